@@ -1,4 +1,4 @@
-//! Announces an EgressIP of this node if nothing comes back to it, and no other host has it.
+//! Announces a local EgressIP when its return traffic stops, unless another host owns the address.
 //!
 //! | state | event | next state |
 //! | --- | --- | --- |
@@ -9,7 +9,8 @@
 //! | ANNOUNCE | the announcements are sent | STALE, with a backoff |
 //! | any | a packet comes back, or the address is no longer this node's | STALE |
 //!
-//! The next hop's answer shows that the uplink works. A node that was cut off may have lost the address meanwhile.
+//! Waiting for the next hop to answer proves that the uplink works. This matters because the
+//! address may have been reassigned while the node was disconnected.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
@@ -22,22 +23,22 @@ use super::{
 };
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 
-/// The numbers of requests and announcements (RFC 5227, 1.1).
+/// Number of requests and announcements per attempt (RFC 5227, 1.1).
 const PROBE_NUM: u8 = 3;
 const ANNOUNCE_NUM: u8 = 2;
-/// The time after each of these frames, ms. So a new owner has 2.4 s to reply.
+/// Wait after each request or announcement. A new owner therefore has 2.4 s to reply.
 const RETRANS_MS: u64 = 800;
-/// For how long after another host's frame the address counts as that host's, ms.
+/// How long an address is considered taken after another host claims it.
 const OTHER_CLAIM_MS: u64 = 10_000;
-/// For how long a packet from the next hop shows that the uplink works, ms.
+/// How long a packet from the next hop is accepted as proof that the uplink works.
 const UPLINK_ANSWER_MS: u64 = 500;
-/// The interval at which a waiting entry is checked, ms.
+/// Polling interval for waiting entries.
 const POLL_MS: u64 = 100;
-/// An announcement has had an effect if the first packet after it is answered within this time, ms.
+/// An announcement is considered successful if the next packet is answered within this time.
 const EFFECT_MS: u64 = 500;
-/// The longest backoff, ms.
+/// Upper bound on the backoff between attempts.
 const MAX_BACKOFF_MS: u64 = 480_000;
-/// For how long after its last packet an address is listed as silent, ms.
+/// How long an address stays listed as silent after its last packet.
 const LISTED_MS: u64 = 60_000;
 const MAX_ENTRIES: usize = 4_096;
 
@@ -56,15 +57,17 @@ struct Entry {
     next_hop: Path,
     reported: Millis,
     silent_since: Millis,
-    /// The number of attempts in this silence.
+    /// Attempts made since return traffic stopped.
     attempts: u32,
-    /// Whether the last attempt has stopped for a recent frame of a host that did not reply.
+    /// Whether the last attempt was aborted because another host recently claimed the address, even
+    /// though it did not reply to our requests.
     is_postponed: bool,
     not_before: Millis,
     poll_at: Option<Millis>,
-    /// The host that has replied for the address in the last attempt.
+    /// The host that replied for this address during the last attempt.
     other_mac: Option<Mac>,
-    /// The time of the last attempt's last announcement, and of the first packet after that.
+    /// When the latest attempt last announced the address. `next_packet` records the first packet
+    /// sent after that.
     announced: Option<Millis>,
     next_packet: Option<Millis>,
 }
@@ -92,7 +95,8 @@ fn is_claimed(ip: IpAddr, node: &impl Node, now: Millis) -> bool {
 }
 
 impl EgressIps {
-    /// Applies the report that nothing comes back to `ip`. Without `may_send`, the silence is only listed.
+    /// Handles a report that `ip` receives no return traffic. If `may_send` is false, the address
+    /// is listed as silent but no frames are sent.
     pub(super) fn suspect(
         &mut self,
         ip: IpAddr,
@@ -124,7 +128,7 @@ impl EgressIps {
         };
         let entry = self.table.entry(ip).or_insert(new_entry(now));
         if entry.silent_since != silent_since && entry.state == State::Stale {
-            // Packets have come back in between, which ends a longer backoff.
+            // Traffic recovered in the meantime, so reset the backoff to its minimum.
             let excess = backoff_ms(entry.attempts) - REACHABLE_TIME_MS;
             *entry = new_entry(Millis(entry.not_before.0.saturating_sub(excess)));
         }
@@ -137,7 +141,7 @@ impl EgressIps {
         }
     }
 
-    /// Starts the requests that are due, and reports the announcements that had an effect.
+    /// Starts any requests that are due and reports successful announcements.
     pub(super) fn poll(
         &mut self,
         neighbours: &mut Neighbours,
@@ -155,12 +159,13 @@ impl EgressIps {
             if entry.state == State::Delay {
                 entry.start_requests(ip, neighbours, prober, node, now);
             } else {
-                entry.look_for_effect(ip, node, output, now);
+                entry.check_recovery(ip, node, output, now);
             }
         }
     }
 
-    /// Whether an entry needs the next frame for `target`. The target of an announcement has the bridge's MAC.
+    /// Returns whether the next frame for this target should still be sent. Announcements use the
+    /// bridge MAC as their target.
     pub(super) fn needs_frame(&mut self, (ip, mac): Target, node: &impl Node, now: Millis) -> bool {
         let Some(entry) = self
             .table
@@ -175,7 +180,7 @@ impl EgressIps {
         }
         if entry.state == State::Announce {
             if is_claimed(ip, node, now) {
-                // The other host has not replied, so its frame may be what has misled the next hop.
+                // The other host never replied, so its claim may be what misled the next hop.
                 entry.state = State::Stale;
                 entry.not_before = now;
                 entry.is_postponed = true;
@@ -220,7 +225,7 @@ impl EgressIps {
         prober.start((ip, node.group().bridge_mac), announcements);
     }
 
-    /// Ends all attempts. The silences stay listed.
+    /// Cancels all attempts. Silent addresses remain listed.
     pub(super) fn stop(&mut self) {
         for entry in self.table.values_mut() {
             entry.state = State::Stale;
@@ -243,7 +248,8 @@ impl EgressIps {
             .map(|(ip, _)| *ip)
     }
 
-    /// The next hops of the addresses whose first attempt is running, or has announced after `since`.
+    /// Returns the next hop for each address whose first attempt is in progress or sent an
+    /// announcement after `since`.
     pub(super) fn healing(&self, since: Millis) -> impl Iterator<Item = Path> {
         let healing = self.table.values().filter(move |entry| {
             entry.attempts == 1
@@ -347,7 +353,7 @@ impl Entry {
         prober.start((ip, Mac::BROADCAST), requests);
     }
 
-    fn look_for_effect(&mut self, ip: IpAddr, node: &impl Node, output: &mut Output, now: Millis) {
+    fn check_recovery(&mut self, ip: IpAddr, node: &impl Node, output: &mut Output, now: Millis) {
         let traffic = traffic(ip, node);
         if Some(traffic.sent) > self.announced {
             self.next_packet.get_or_insert(traffic.sent);

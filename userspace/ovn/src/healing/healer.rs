@@ -1,4 +1,5 @@
-//! The entry point of healing for one bridge: evidence and time in, frames and results out.
+//! The per-bridge healing state machine. It consumes reports of unanswered traffic, replies and the
+//! current time, and produces frames to send and probe outcomes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,12 +15,13 @@ use super::{
 };
 use crate::{base::time::Millis, ids::Mac, model::constants::METER_RATE};
 
-/// The least and the greatest time between the starts of two routine probes, ms.
+/// Bounds on the interval between routine probes.
 const MIN_ROUTINE_GAP_MS: u64 = 200;
 const MAX_ROUTINE_GAP_MS: u64 = 2_000;
-/// For how long after a repair the monitor's evidence may still show the fault, ms.
+/// How long the monitor may keep seeing a fault after it was repaired.
 const SETTLE_MS: u64 = 5_000;
-/// For how long the monitor counts unanswered requests to a former MAC, including those that Linux sends later, ms.
+/// How long unanswered requests to an old MAC remain visible to the monitor, including requests
+/// that Linux sends later.
 const MOVED_MS: u64 = 20_000;
 
 /// Heals one bridge's stale MACs, and probes for the mirror and the static bindings. Call [`poll`](Self::poll) after each
@@ -29,7 +31,7 @@ pub struct Healer {
     ipv4: Family,
     ipv6: Family,
     is_healing: bool,
-    /// Whether ovs-vswitchd has yet to confirm the last frames. No timer runs meanwhile.
+    /// Set until ovs-vswitchd confirms the last frames. Timers are paused in the meantime.
     is_sending: bool,
     output: Output,
 }
@@ -53,7 +55,7 @@ impl Healer {
         (family, &mut self.output)
     }
 
-    /// Turns healing on or off. While it is off, only a [`Requester`] causes frames.
+    /// Enables or disables healing. Probes for a [`Requester`] are sent either way.
     pub fn set_healing(&mut self, is_on: bool) {
         let was_on = mem::replace(&mut self.is_healing, is_on);
         if was_on && !is_on {
@@ -64,7 +66,7 @@ impl Healer {
         }
     }
 
-    /// Applies the report that no packet comes back on a path.
+    /// Handles a report that `path` has no return traffic.
     pub fn unanswered(&mut self, path: Path, node: &impl Node, now: Millis) {
         if !self.is_healing {
             return;
@@ -77,7 +79,8 @@ impl Healer {
         }
     }
 
-    /// Applies the report that no packet comes back to `source`, whose last packet took `path`.
+    /// Handles a report that `source` receives no return traffic. `path` is the path its last
+    /// packet took.
     pub fn unanswered_source(&mut self, source: IpAddr, path: Path, node: &impl Node, now: Millis) {
         let may_send = self.is_healing;
         let (family, _) = self.family(source);
@@ -102,7 +105,7 @@ impl Healer {
         family.prober.start((ip, mac), probe);
     }
 
-    /// Applies a reply or an announcement by which another host names `mac` for `ip`.
+    /// Handles a reply or announcement from another host that maps `ip` to `mac`.
     pub fn reply(&mut self, ip: IpAddr, mac: Mac, is_announcement: bool, now: Millis) {
         if mac == Mac::BROADCAST || mac.is_zero() {
             return;
@@ -129,14 +132,14 @@ impl Healer {
         mem::take(&mut self.output)
     }
 
-    /// Notes that ovs-vswitchd has sent the last frames, or has failed to.
+    /// Records whether ovs-vswitchd managed to send the last frames.
     pub fn confirm(&mut self, is_sent: bool, now: Millis) {
         self.is_sending = false;
         self.ipv4.prober.confirm(is_sent, now);
         self.ipv6.prober.confirm(is_sent, now);
     }
 
-    /// When [`poll`](Self::poll) is due; `None` at rest.
+    /// Returns when to call [`poll`](Self::poll) next, or `None` if idle.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
         if self.is_sending {
@@ -152,7 +155,8 @@ impl Healer {
         deadlines.flatten().min()
     }
 
-    /// The addresses whose replies [`reply`](Self::reply) needs, each with the MAC whose reply matters most.
+    /// Returns the addresses whose replies must be passed to [`reply`](Self::reply), along with the
+    /// MAC of most interest for each.
     #[must_use]
     pub fn probed(&self) -> BTreeMap<IpAddr, Mac> {
         let mut probed = BTreeMap::new();
@@ -166,8 +170,10 @@ impl Healer {
         probed
     }
 
-    /// The neighbours whose silence is no incident yet, because healing is under way or has just succeeded. Also the
-    /// EgressIPs and the former MACs, whose probes are meant to go unanswered.
+    /// Returns the addresses that should not raise an incident for being silent.
+    ///
+    /// This covers neighbours that are being healed or were just healed, as well as EgressIPs and
+    /// neighbours that changed MAC, where probes are expected to go unanswered.
     pub fn healing(&mut self, node: &impl Node, now: Millis) -> BTreeSet<IpAddr> {
         let since = Millis(now.0.saturating_sub(SETTLE_MS));
         let mut healing = BTreeSet::new();
@@ -183,7 +189,7 @@ impl Healer {
         healing
     }
 
-    /// The EgressIPs to which nothing comes back.
+    /// Returns the EgressIPs that receive no return traffic.
     pub fn silent_egress_ips(&self, node: &impl Node, now: Millis) -> Vec<SilentEgressIp> {
         let ipv4 = self.ipv4.egress_ips.silent(node, now);
         ipv4.chain(self.ipv6.egress_ips.silent(node, now)).collect()
@@ -228,7 +234,8 @@ impl Family {
     }
 }
 
-/// The time between two routine probes. The copies of their replies must not use up OVN's meter, or ovs-vswitchd's time.
+/// Returns the interval between routine probes. It grows with the number of routers that receive
+/// each reply, to avoid exhausting OVN's meter or overloading ovs-vswitchd.
 fn routine_gap_ms(node: &impl Node) -> u64 {
     let copies = if node.fans_out() {
         node.group().followers.len() + 1

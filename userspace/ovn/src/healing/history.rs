@@ -1,34 +1,37 @@
-//! The last result for a neighbour's MAC, and when that MAC may be probed again.
+//! Remembers the last probe result for each neighbour MAC and decides when it may be probed again.
 
 use super::{Node, Path, Traffic, prober::Target};
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 
-/// The least time between two probes of a healthy neighbour (RFC 4861's ReachableTime), ms.
+/// Minimum interval between probes to a healthy neighbour (ReachableTime in RFC 4861).
 pub(super) const REACHABLE_TIME_MS: u64 = 60_000;
-/// The longest pause between two probes of a next hop that does not answer, ms.
+/// Maximum interval between probes to an unresponsive next hop.
 const MAX_NEXT_HOP_PAUSE_MS: u64 = 4_000;
-/// The least pause between two probes of a replaced MAC that only had one-way traffic, ms. The move was probably real.
+/// Minimum interval between probes to a replaced MAC that only ever had one-way traffic. In that
+/// case the address has probably really moved.
 const MIN_REPLACED_PAUSE_MS: u64 = 15_000;
-/// For how long a result is kept, ms. Without the agent, a replaced MAC could have stayed in its rows for this long.
+/// How long results are retained. This is how long a replaced MAC could have stayed in the routers'
+/// rows without the agent.
 pub(super) const HISTORY_MS: u64 = 2 * BINDING_AGE_MS;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastResult {
     pub(super) at: Millis,
     pub(super) kind: ResultKind,
-    /// The other MAC that had claimed the address by then.
+    /// A competing MAC that had claimed the address when this result was recorded.
     pub(super) claimant: Option<Mac>,
-    /// Whether this probe came within a minute of a healthy result. The next one must not.
+    /// Whether the probe ran within a minute of a healthy result. Two early probes in a row are not
+    /// allowed.
     pub(super) is_early: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ResultKind {
-    /// The MAC has answered, so it is not why this path was silent.
+    /// The MAC answered, so the path was silent for some other reason.
     Healthy(Path),
-    /// The MAC has answered after a failure, or in place of the MAC `replaced`.
+    /// The MAC answered after an earlier failure, or took over from `replaced`.
     Recovered { replaced: Option<Mac> },
-    /// The MAC has not answered since this time. `successor` has answered in its place.
+    /// The MAC stopped answering at `since`. `successor` is the MAC that answered instead, if any.
     Failed {
         since: Millis,
         retry_at: Millis,
@@ -37,7 +40,8 @@ pub(super) enum ResultKind {
 }
 
 impl ResultKind {
-    /// A failure, whose pause grows with its length. A host that had two-way traffic may be back soon.
+    /// Creates a failure whose retry delay grows with the length of the outage. Hosts that had
+    /// two-way traffic are retried sooner, since they may be back shortly.
     pub(super) fn failed(
         since: Millis,
         is_next_hop: bool,
@@ -64,7 +68,7 @@ impl ResultKind {
 }
 
 impl LastResult {
-    /// Whether the silence of `path` may cause a probe of `target`.
+    /// Returns whether unanswered traffic on `path` may trigger another probe to this target.
     pub(super) fn allows_probe(
         &self,
         (ip, mac): Target,
@@ -94,7 +98,7 @@ impl LastResult {
                 .is_some_and(|claim| claim.at > self.at && Some(claim.mac) != self.claimant)
     }
 
-    /// Since when the MAC has answered neither a probe nor a packet.
+    /// Returns when the MAC started failing, unless it has since answered a probe or a packet.
     pub(super) fn failed_since(&self, traffic: &Traffic) -> Option<Millis> {
         match self.kind {
             ResultKind::Failed { since, .. } if traffic.answered <= Some(self.at) => Some(since),

@@ -1,4 +1,5 @@
-//! What healing reads of the node.
+//! Inputs to the healer: per-path traffic state from the eBPF program, and the [`Node`] trait
+//! through which it queries the bridge and its routers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,27 +14,30 @@ use crate::{
     model::topology::BridgeGroup,
 };
 
-/// The time from the first unanswered packet to the first probe, ms.
+/// Delay between the first unanswered packet and the first probe.
 const DELAY_FIRST_PROBE_MS: u64 = 1_000;
-/// The time that the latest packet has for its answer, ms.
+/// How long to wait for a response to the most recent packet.
 const ANSWER_MS: u64 = 200;
-/// A packet that comes this long after the first unanswered one is no retransmission, ms.
+/// Packets sent more than this long after the first unanswered one are not treated as
+/// retransmissions.
 const RETRANSMISSION_MS: u64 = 2_500;
-/// A path without a packet for this long is no longer in use, ms.
+/// A path is considered idle after this long without a packet.
 const IDLE_MS: u64 = 10_000;
 
-/// The packets to an address at a MAC. The unspecified address stands for all off-link addresses of its family, and the
-/// bridge's MAC for the packets from an address of this node.
+/// Identifies traffic by destination address and MAC.
+///
+/// The unspecified address represents all off-link destinations in its family. If the MAC is the
+/// bridge's own, the path instead covers traffic sent from that local address.
 pub type Path = (IpAddr, Mac);
 
-/// The IP packets of a [`Path`], as the eBPF program has seen them.
+/// IP traffic that the eBPF program observed on a [`Path`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub(super) sent: Millis,
     pub(super) answered: Option<Millis>,
     /// The number of incoming packets. A burst counts as one.
     pub(super) answers: u32,
-    /// The time of the first unanswered packet, unless a packet has come back since.
+    /// When the first unanswered packet was sent. Cleared by any return traffic.
     pub(super) silent_since: Option<Millis>,
 }
 
@@ -50,13 +54,14 @@ impl From<PathSlot> for Traffic {
 }
 
 impl Traffic {
-    /// Whether the path is still in use, and nothing has come back after `since`.
+    /// Returns whether the path is still in use and has had no return traffic after `since`.
     pub(super) fn is_still_silent(&self, since: Millis, now: Millis) -> bool {
         self.silent_since == Some(since) && now.since(self.sent) < IDLE_MS
     }
 }
 
-/// When to send the first probe for a path that is silent `since`, and has had a further packet `now`.
+/// Returns when to send the first probe, given that the path went silent at `since` and another
+/// packet was sent at `now`.
 pub(super) fn end_of_delay(since: Millis, now: Millis) -> Millis {
     if now.since(since) > RETRANSMISSION_MS {
         now.after(DELAY_FIRST_PROBE_MS)
@@ -65,18 +70,19 @@ pub(super) fn end_of_delay(since: Millis, now: Millis) -> Millis {
     }
 }
 
-/// An ARP or NDP frame that has named an unexpected MAC for an address.
+/// An ARP or NDP frame that advertised an unexpected MAC for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OtherClaim {
     /// The MAC in the frame.
     pub mac: Mac,
     /// The time of the last such frame.
     pub at: Millis,
-    /// Whether the sender is behind another port of the bridge than the uplink, so that its replies are not reported.
+    /// Whether the sender is on a bridge port other than the uplink. Replies from such hosts are
+    /// not reported.
     pub is_local: bool,
 }
 
-/// The part of the agent that needs to know whether a MAC still answers.
+/// A component that can request a reachability probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {
     /// The mirror, after a stray frame.
@@ -93,18 +99,18 @@ pub trait Node {
     fn is_mirrored(&self) -> bool;
     /// Whether each reply is copied to all routers.
     fn fans_out(&self) -> bool;
-    /// The packets of a path; the default for an unknown path.
+    /// Returns the traffic seen on `path`, or the default value if the path is unknown.
     fn traffic(&self, path: Path) -> Traffic;
-    /// The next hops of the routers' routes and policies.
+    /// Returns the next hops used by any route or policy on the routers.
     fn next_hops(&self) -> BTreeSet<IpAddr>;
-    /// The MACs to which any router may send its packets for a neighbour.
+    /// Returns every MAC that a router may currently be using for `ip`.
     fn macs_in_use(&self, ip: IpAddr) -> BTreeSet<Mac>;
-    /// The MAC in each router's `MAC_Binding` row for a neighbour, by the router's port on the bridge.
+    /// Returns the MAC in each router's `MAC_Binding` row for `ip`, keyed by bridge port.
     fn rows(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac>;
     /// Whether this node answers ARP requests or NS for an address other than its node address.
     fn is_egress_ip(&self, ip: IpAddr) -> bool;
-    /// The latest frame that has named another MAC than `mac` for an address.
+    /// Returns the most recent claim to `ip` by a MAC other than `mac`.
     fn other_claim(&self, ip: IpAddr, mac: Mac) -> Option<OtherClaim>;
-    /// Whether a [`Requester`] still waits for the result of a probe.
+    /// Returns whether a [`Requester`] is still waiting for this probe's result.
     fn awaits(&self, ip: IpAddr, mac: Mac) -> bool;
 }

@@ -1,13 +1,13 @@
-//! Heals stale MACs, and sends every probe of the agent.
+//! Detects and repairs stale MACs. All probes that the agent sends are scheduled here.
 //!
-//! | file | job |
+//! | module | purpose |
 //! | --- | --- |
-//! | `healer` | the entry point: evidence and time in, frames and results out |
-//! | `prober` | the table of probes: retransmission, priority and the rate limit |
+//! | `healer` | the per-bridge state machine and entry point |
+//! | `prober` | schedules, retransmits and rate-limits probes |
 //! | `neighbours` | neighbour unreachability detection (RFC 4861, 7.3) for the gateway routers |
-//! | `history` | when a neighbour may be probed again |
-//! | `replies` | which MAC the routers must have after the replies to a probe |
-//! | `egress_ips` | announcements of this node's EgressIPs |
+//! | `history` | decides when a neighbour may be probed again |
+//! | `replies` | picks the correct MAC from the replies to a probe |
+//! | `egress_ips` | announces this node's EgressIPs |
 
 mod egress_ips;
 mod healer;

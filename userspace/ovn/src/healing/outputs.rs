@@ -1,4 +1,5 @@
-//! What healing sends and reports.
+//! Outputs of the healer: the ARP and NDP frames it sends, and the outcomes it reports to the rest
+//! of the agent.
 
 use std::{fmt, net::IpAddr};
 
@@ -25,31 +26,32 @@ pub struct Output {
 /// A frame to send by packet-out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// An ARP request or NS for an address, to this MAC alone.
+    /// An ARP request or NS, unicast to the given MAC.
     Probe(IpAddr, Mac),
-    /// An ARP request or NS for a neighbour, to all hosts.
+    /// An ARP request or NS for a neighbour, sent to all hosts.
     Request(IpAddr),
-    /// An ARP request or NS for an EgressIP of this node, to all hosts.
+    /// An ARP request or NS for a local EgressIP, sent to all hosts.
     OwnerRequest(IpAddr),
-    /// A gratuitous ARP or an unsolicited NA for an EgressIP of this node.
+    /// A gratuitous ARP or unsolicited NA for a local EgressIP.
     Announcement(IpAddr),
-    /// A neighbour's reply for one router. It does not leave the node.
+    /// A reply sent to one router on a neighbour's behalf. It never leaves the node.
     ReplyToRouter(IpAddr, Mac, OfPort),
-    /// A neighbour's reply for the host. It does not leave the node.
+    /// A reply sent to the host on a neighbour's behalf. It never leaves the node.
     ReplyToHost(IpAddr, Mac),
 }
 
 /// How a packet-out is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {
-    /// Through `NORMAL`, as if the frame had come by this port.
+    /// Through `NORMAL`, as if the frame had arrived on this port.
     Normal(OfPort),
     /// Directly to this port.
     Output(Port),
 }
 
 impl Frame {
-    /// Builds the frame, and chooses how to forward it; `None` if the node has no address of its family.
+    /// Builds the frame and chooses how to forward it. Returns `None` if the node lacks an address
+    /// in that IP family.
     #[must_use]
     pub fn build(self, group: &BridgeGroup) -> Option<(Via, Vec<u8>)> {
         let as_source = Via::Normal(group.source.ofport);
@@ -64,7 +66,8 @@ impl Frame {
                 (Via::Output(port.into()), Neighbour::answer(group, ip, mac))
             }
             Self::ReplyToHost(ip, mac) => {
-                // Linux ignores a second ARP reply for a second, but not a gratuitous ARP.
+                // Linux ignores further ARP replies for one second, but still accepts a gratuitous
+                // ARP.
                 let mut frame = announcement(group, ip, mac);
                 frame.vlan = None;
                 (Via::Output(host_port(&group.host)), frame)
@@ -89,13 +92,13 @@ fn announcement(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Neighbour {
 /// A result for the rest of the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// This MAC has answered a probe for this address.
+    /// The MAC answered a probe for the address.
     Reachable(IpAddr, Mac),
-    /// This MAC has answered no probe for this address.
+    /// The MAC did not answer any probe for the address.
     Unreachable(IpAddr, Mac),
-    /// All routers must get this MAC for this address.
+    /// All routers should use this MAC for the address.
     Resolved(IpAddr, Mac),
-    /// A stale MAC is healed.
+    /// A stale MAC was repaired.
     Repaired(Repair),
 }
 
@@ -106,11 +109,11 @@ pub struct Repair {
     pub address: IpAddr,
     /// Whether `address` is an EgressIP.
     pub is_egress_ip: bool,
-    /// The stale MAC. For an EgressIP, the last other MAC that has claimed it; `None` if this node has seen none.
+    /// The stale MAC. For an EgressIP, this is the last foreign MAC seen claiming it, if any.
     pub old_mac: Option<Mac>,
-    /// The right MAC.
+    /// The correct MAC.
     pub new_mac: Mac,
-    /// The time from the first unanswered packet to the repair, ms.
+    /// Time from the first unanswered packet to the repair.
     pub duration_ms: u64,
 }
 
@@ -141,14 +144,14 @@ impl fmt::Display for Repair {
     }
 }
 
-/// An EgressIP from which packets leave, and to which none comes back.
+/// An EgressIP that sends traffic but receives none in return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SilentEgressIp {
     /// The EgressIP.
     pub address: IpAddr,
-    /// The time since the first unanswered packet, ms.
+    /// Time since the first unanswered packet.
     pub silent_ms: u64,
-    /// Whether packets came back before that.
+    /// Whether the address received return traffic before it went silent.
     pub was_answered: bool,
     /// Another host that has answered this node's request for the address.
     pub other_mac: Option<Mac>,

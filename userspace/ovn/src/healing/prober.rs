@@ -1,28 +1,30 @@
-//! The table of probes of one IP family: retransmission, priority and the rate limit.
+//! Schedules the probes for one IP family, handling retransmission, priorities and rate limiting.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
 use crate::{base::time::Millis, ids::Mac};
 
-/// The least time between two frames, ms. Switches with ARP inspection shut a port at 15 frames a second, and the node
-/// has frames of its own.
+/// Minimum interval between frames. Switches with ARP inspection disable a port at 15 frames per
+/// second, and the node's own frames count towards that.
 pub(super) const FRAME_GAP_MS: u64 = 100;
-/// How many probes a MAC gets (RFC 4861, 10).
+/// Number of unicast probes sent to a MAC (RFC 4861, 10).
 pub(super) const MAX_UNICAST_SOLICIT: u8 = 3;
-/// The pause after ovs-vswitchd has failed to send a frame, ms.
+/// How long to pause after ovs-vswitchd fails to send a frame.
 const FAILURE_PAUSE_MS: u64 = 1_000;
-/// A later class gets a frame at least this often, unless next hops need them all, ms.
+/// Lower-priority classes may send at least this often, unless next hops use up the whole rate.
 const MAX_CLASS_WAIT_MS: u64 = 500;
-/// With more waiting addresses than this, a MAC goes last in its class: it may be a proxy that a tenant scans.
+/// A MAC with more pending addresses than this is served last in its class, since it may be a proxy
+/// that a tenant is scanning.
 const MAX_ADDRESSES_PER_MAC: usize = 16;
-/// The size of the table beyond which the mirror's probes are refused. The mirror repeats its requests, and all other
-/// users have bounds of their own.
+/// Table size at which probes from the mirror are rejected. The mirror retries, and all other
+/// callers enforce their own limits.
 const MAX_PROBES: usize = 4_096;
 
-/// The address that a probe is about, and the MAC that it goes to.
+/// The address being probed and the probe's destination MAC.
 pub(super) type Target = (IpAddr, Mac);
 
-/// Why a probe is sent. The first two classes go first, and the others take turns: see [`MAX_CLASS_WAIT_MS`].
+/// The reason for a probe. The first two classes have priority, and the rest take turns (see
+/// [`MAX_CLASS_WAIT_MS`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
     /// A next hop has become silent.
@@ -31,34 +33,34 @@ pub(super) enum Class {
     Interrupted,
     /// Another MAC has claimed the address of a node with static bindings.
     NodeClaim,
-    /// A stray frame has named another MAC.
+    /// A stray frame advertised a different MAC.
     StrayFrame,
     /// Traffic has had few answers or none, or an earlier probe has failed.
     Routine,
 }
 
-/// A probe's place in its class.
+/// Orders probes within a class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Turn {
-    /// Frames have been sent for this address, from this time on.
+    /// Probing has been in progress since the given time.
     Started(Millis),
-    /// The latest goes first, so that it does not wait for the backlog of a scan.
+    /// The path had steady traffic. Served newest first, to avoid queueing behind a scan.
     Steady(Reverse<Millis>),
-    /// The path has had few answers. The latest probe goes first.
+    /// The path had only a few answers. Served newest first.
     Answered(Reverse<Millis>),
-    /// The first probe of a path without answers. The latest goes first.
+    /// The first probe for a path that has had no answers. Served newest first.
     First(Reverse<Millis>),
-    /// The earliest goes first.
+    /// Served oldest first.
     Repeated(Millis),
 }
 
-/// The frames for one [`Target`].
+/// Parameters for probing one [`Target`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
     pub(super) class: Class,
     pub(super) turn: Turn,
     pub(super) frames: u8,
-    /// The time that each frame has for its reply (RFC 4861's RetransTimer), ms.
+    /// How long to wait for a reply to each frame (RetransTimer in RFC 4861).
     pub(super) retrans_ms: u64,
 }
 
@@ -76,15 +78,16 @@ pub(super) struct Prober {
     /// The frame that ovs-vswitchd has not confirmed yet.
     unconfirmed: Option<Target>,
     next_frame: Millis,
-    /// The earliest start of a probe of [`Class::Routine`].
+    /// Earliest time at which the next [`Class::Routine`] probe may start.
     next_routine: Millis,
-    /// Every other routine probe is the earliest, so that a scan which keeps adding addresses starves no probe.
-    takes_earliest: bool,
+    /// Routine probes alternate between newest and oldest, so that an ongoing scan cannot starve
+    /// older probes.
+    oldest_first: bool,
     last_frame_by_class: BTreeMap<Class, Millis>,
 }
 
 impl Prober {
-    /// Adds a probe. Two users of one target share its frames.
+    /// Adds a probe, merging it with any existing probe for the same target.
     pub(super) fn start(&mut self, target: Target, probe: Probe) {
         if let Some(entry) = self.table.get_mut(&target) {
             entry.probe = Probe {
@@ -114,7 +117,7 @@ impl Prober {
         self.table.get(&target).is_some_and(|entry| entry.sent > 0)
     }
 
-    /// The probes that wait for a reply.
+    /// Returns the probes that are waiting for a reply.
     pub(super) fn running(&self) -> impl Iterator<Item = Target> {
         self.table
             .iter()
@@ -132,7 +135,8 @@ impl Prober {
             .collect()
     }
 
-    /// The target of the next frame, if one may be sent. Removes the probes before it that are no longer needed.
+    /// Returns the target of the next frame, if one may be sent now. Probes that are no longer
+    /// needed are dropped along the way.
     pub(super) fn take_frame(
         &mut self,
         routine_gap_ms: u64,
@@ -150,7 +154,7 @@ impl Prober {
                 entry.probe.turn = Turn::Started(now);
                 if entry.probe.class == Class::Routine {
                     self.next_routine = now.after(routine_gap_ms);
-                    self.takes_earliest = !self.takes_earliest;
+                    self.oldest_first = !self.oldest_first;
                 }
             }
             self.last_frame_by_class.insert(entry.probe.class, now);
@@ -186,7 +190,7 @@ impl Prober {
                 }
             };
             let turn = match turn {
-                Turn::First(Reverse(at)) if self.takes_earliest => Turn::Repeated(at),
+                Turn::First(Reverse(at)) if self.oldest_first => Turn::Repeated(at),
                 turn => turn,
             };
             let is_crowded = !matches!(turn, Turn::Started(_))
@@ -196,8 +200,8 @@ impl Prober {
         ready.into_iter().map(|(target, _)| *target).collect()
     }
 
-    /// Starts the timers of the last frame, now that ovs-vswitchd has sent it or has failed to. So a stall of
-    /// ovs-vswitchd causes neither a timeout nor a burst.
+    /// Starts the timers for the last frame once ovs-vswitchd reports success or failure. Waiting
+    /// until then prevents an ovs-vswitchd stall from causing timeouts or a burst of frames.
     pub(super) fn confirm(&mut self, is_sent: bool, now: Millis) {
         let Some(target) = self.unconfirmed.take() else {
             return;

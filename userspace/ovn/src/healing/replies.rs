@@ -1,6 +1,7 @@
-//! Which MAC the routers must have after the replies to a probe.
+//! Collects the replies to a probe and decides which MAC the routers should use.
 //!
-//! OVN keeps the MAC of the last reply, even a proxy's, and its meter keeps a reply from some routers.
+//! Rows may need correcting afterwards: OVN keeps whichever MAC replied last, even if it is a
+//! proxy, and its meter can drop the reply for some routers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use crate::{
     ids::{Mac, OfPort},
 };
 
-/// The most MACs that are kept for one address.
+/// Maximum number of replying MACs tracked per address.
 const MAX_REPLIERS: usize = 8;
 
 /// The replies for one address since its first probe.
@@ -17,18 +18,19 @@ const MAX_REPLIERS: usize = 8;
 pub(super) struct Replies {
     /// The MAC to which packets went unanswered.
     pub(super) old: Mac,
-    /// The MAC that gets the unicast probes: `old`, or the MAC that `old` has replaced.
+    /// Destination of the unicast probes: either `old` or the MAC that `old` replaced.
     pub(super) probed: Mac,
     /// The routers' rows before the first probe; `None` until then.
     pub(super) rows_before: Option<BTreeMap<OfPort, Mac>>,
-    /// The MACs that have replied, the earliest first.
+    /// The MACs that replied, in order of arrival.
     repliers: Vec<Mac>,
     last_replier: Option<Mac>,
-    /// How many more times the host gets the owner's reply.
+    /// How many more times to send the owner's reply to the host.
     host_corrections: u8,
-    /// The last MAC that has announced the address, which all routers would get without the agent too.
+    /// The last MAC to announce the address. All routers would learn it even without the agent.
     pub(super) announcer: Option<Mac>,
-    /// When no row was left with the silent MAC. If a row gets that MAC later, another frame has given it.
+    /// When the silent MAC disappeared from the last row. If it reappears later, it was learnt from
+    /// some other frame.
     pub(super) healed: Option<Millis>,
 }
 
@@ -59,13 +61,15 @@ impl Replies {
         }
     }
 
-    /// Forgets all frames but the last reply, because the address has moved again. An earlier MAC may be dead by now.
+    /// Discards everything except the last reply. Called when the address has moved again, since
+    /// earlier MACs may be dead by now.
     pub(super) fn keep_last_reply(&mut self) {
         self.repliers = self.last_replier.into_iter().collect();
         self.announcer = None;
     }
 
-    /// Whether `mac` is the probed MAC, and has the address by its reply. That host may ignore further unicast probes.
+    /// Returns whether `mac` is the probed MAC and its reply settles ownership. Such a host may
+    /// ignore further unicast probes.
     pub(super) fn is_confirmed(&self, mac: Mac) -> bool {
         mac == self.probed && self.announcer.is_none()
     }
@@ -77,8 +81,11 @@ impl Replies {
         has_conflict
     }
 
-    /// The MAC that has the address. The probed MAC goes first, then a MAC that other routers use. A router's MAC goes last,
-    /// and an earlier reply before a later one, because proxies are routers that reply late.
+    /// Picks the MAC that owns the address.
+    ///
+    /// An announcer always wins. Otherwise the probed MAC is preferred, followed by a MAC that
+    /// other routers already use. Since proxies are routers that reply late, router MACs rank last
+    /// and earlier replies break ties.
     pub(super) fn owner(&self, is_router: impl Fn(Mac) -> bool) -> Option<Mac> {
         let rows = self.rows_before.iter().flat_map(BTreeMap::values);
         let in_use: BTreeSet<&Mac> = rows.filter(|mac| **mac != self.old).collect();
@@ -88,9 +95,11 @@ impl Replies {
         self.announcer.or(best_replier)
     }
 
-    /// The right MAC for each router whose row still has the silent MAC, or has got a wrong one from a reply.
+    /// Returns the correct MAC for each router that still uses the silent MAC or learnt a wrong one
+    /// from a reply.
     ///
-    /// If the old MAC has answered, nothing was stale, and `restores_rows` gives each router its earlier MAC back.
+    /// If the old MAC answered, nothing was stale. In that case `restores_rows` reverts each router
+    /// to its previous MAC.
     pub(super) fn corrections(
         &self,
         owner: Mac,

@@ -1,4 +1,5 @@
-//! Mirroring: the rows that give followers the source's bindings and the nodes' MACs.
+//! Provides followers with the bindings that the source has learnt and with the MACs of other
+//! nodes.
 
 pub mod mirror;
 #[doc(hidden)]

@@ -1,4 +1,5 @@
-//! What follows from the replies to a neighbour's probes: corrections of rows, the result, and the report of a repair.
+//! Acts on the replies to a neighbour probe: corrects the routers' rows, records the result and
+//! reports any repair.
 
 use std::net::IpAddr;
 
@@ -12,12 +13,12 @@ use crate::{
     model::gateway::known_macs::are_forwarders,
 };
 
-/// The maximum number of routers that get a reply per [`CORRECTION_MS`]. This stays below OVN's meter.
+/// Maximum number of routers corrected per [`CORRECTION_MS`], chosen to stay within OVN's meter.
 const MAX_CORRECTIONS: usize = 5;
 const CORRECTION_MS: u64 = 250;
 
 impl Neighbours {
-    /// Gives the owner's MAC to the routers that lack it. Returns whether all rows are right.
+    /// Sends the owner's MAC to the routers that need it. Returns `true` once all rows are correct.
     pub(super) fn correct_rows(
         &mut self,
         ip: IpAddr,
@@ -37,13 +38,13 @@ impl Neighbours {
             return true;
         };
 
-        let former = entry.owner.replace(owner);
-        if former.is_none() {
+        let previous_owner = entry.owner.replace(owner);
+        if previous_owner.is_none() {
             output
                 .outcomes
                 .push(probe_outcome((ip, entry.replies.probed), owner));
         }
-        if owner != former.unwrap_or(entry.replies.old) {
+        if owner != previous_owner.unwrap_or(entry.replies.old) {
             output.outcomes.push(Outcome::Resolved(ip, owner));
         }
         if entry.replies.take_conflict() {
@@ -77,7 +78,7 @@ impl Neighbours {
         false
     }
 
-    /// Removes an entry, and keeps its result.
+    /// Removes the entry for `ip` and records its result in the history.
     pub(super) fn finish(
         &mut self,
         ip: IpAddr,
@@ -122,7 +123,8 @@ impl Neighbours {
                 let successor = if old == probed { None } else { Some(old) };
                 vec![(probed, failed(successor))]
             }
-            // A reply may have named another MAC, as with load sharing. That MAC must not get a probe at once.
+            // A reply may have carried a different MAC, for example with load sharing. Avoid
+            // probing that MAC straight away.
             None => node
                 .macs_in_use(ip)
                 .into_iter()

@@ -11,8 +11,8 @@
 //! | PROBE | the probes time out | INCOMPLETE: requests to all hosts |
 //! | INCOMPLETE | any MAC replies | REACHABLE |
 //! | INCOMPLETE | the requests time out | STALE, with a backoff |
-//! | REACHABLE | a row has a wrong MAC | REACHABLE: the router gets the right reply |
-//! | REACHABLE | a further MAC replies | REACHABLE: a new owner keeps the address if it answers a probe |
+//! | REACHABLE | a row has a wrong MAC | REACHABLE: the correct reply is sent to that router |
+//! | REACHABLE | another MAC replies | REACHABLE: a new owner keeps the address if it answers a probe |
 //! | REACHABLE | no late reply is expected any more | STALE, and no probe for a minute |
 
 mod conclude;
@@ -37,26 +37,29 @@ use crate::{
     model::gateway::known_macs::are_forwarders,
 };
 
-/// The retransmission timer for a MAC from which no packet has ever come back, ms. Such a path probably works, so a slow
-/// host gets more time.
+/// Retransmission timeout for a MAC that has never sent return traffic. Such a path probably works,
+/// so allow extra time for slow hosts.
 const ONE_WAY_RETRANS_MS: u64 = 400;
-/// The number of requests to all hosts, and their timer in ms.
+/// Number of requests sent to all hosts, and their retransmission timeout.
 const MAX_MULTICAST_SOLICIT: u8 = 2;
 const MULTICAST_RETRANS_MS: u64 = 1_000;
-/// For how long after the first reply further replies are expected, ms.
+/// How long to wait for more replies after the first one.
 const LATE_REPLY_MS: u64 = 2_000;
-/// For how long after the first reply rows are corrected at most, ms.
+/// How long to keep correcting rows after the first reply before giving up.
 const MAX_CORRECTION_MS: u64 = 10_000;
-/// The interval at which rows are compared after a reply, ms. It is also the old MAC's time to reply after another MAC.
+/// How often rows are checked after a reply. This is also the grace period for the old MAC if
+/// another MAC replies first.
 const COMPARE_MS: u64 = 50;
-/// The number of answers from which traffic counts as two-way, and as steady.
+/// Number of answers needed to classify traffic as two-way and as steady, respectively.
 const TWO_WAY_ANSWERS: u32 = 3;
 const STEADY_ANSWERS: u32 = 8;
-/// The most entries and results for routine probes. Two-way traffic has twice the room, and next hops always have room.
+/// Limit on entries plus stored results for routine probes. It is doubled for two-way traffic and
+/// does not apply to next hops.
 const MAX_ENTRIES: usize = 8_192;
-/// A routine probe does not start this long after the last packet, ms. A scan has moved on by then.
+/// Routine probes are not started once the path has been idle this long. A scan will have moved on
+/// by then.
 const ROUTINE_IDLE_MS: u64 = 2_500;
-/// For how long the MACs of the next hops are cached, ms.
+/// How long next-hop MACs are cached.
 const NEXT_HOPS_MS: u64 = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,16 +78,16 @@ struct Entry {
     silent_since: Millis,
     probe: Probe,
     is_next_hop: bool,
-    /// Since when the probed MAC has failed earlier probes.
+    /// When the probed MAC started failing, if earlier probes went unanswered.
     failed_since: Option<Millis>,
     /// Whether the unicast probes have timed out.
     has_timed_out: bool,
     replies: Replies,
-    /// The MAC that the rest of the agent was last given.
+    /// The MAC most recently reported to the rest of the agent.
     owner: Option<Mac>,
     /// Whether `owner` is being probed, because another MAC has replied after it. The address may have moved again.
-    is_owner_doubted: bool,
-    /// The last router that got a correction. The others come first next time.
+    is_verifying_owner: bool,
+    /// The most recently corrected router. The next round resumes after it.
     corrected: Option<OfPort>,
 }
 
@@ -92,7 +95,7 @@ struct Entry {
 pub(super) struct Neighbours {
     table: BTreeMap<IpAddr, Entry>,
     history: BTreeMap<Target, LastResult>,
-    /// The next hops by the MACs that routers use for them.
+    /// Next hops, indexed by the MACs that routers use to reach them.
     next_hops: BTreeMap<Mac, BTreeSet<IpAddr>>,
     next_hops_expiry: Millis,
     next_correction: Millis,
@@ -101,7 +104,8 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    /// The neighbours whose binding gives the packets of a path their MAC. The host's own packets have none.
+    /// Returns the neighbours whose binding supplied the path's destination MAC. The result is
+    /// empty for traffic from the host itself.
     pub(super) fn on_path(
         &mut self,
         (ip, mac): Path,
@@ -134,8 +138,8 @@ impl Neighbours {
         }
     }
 
-    /// Applies the report that a path through the neighbour `ip` is silent. `is_forced` overrides the last result,
-    /// once a minute.
+    /// Handles a report that a path through neighbour `ip` is silent. `is_forced` probes regardless
+    /// of the last result, at most once a minute.
     pub(super) fn suspect(
         &mut self,
         ip: IpAddr,
@@ -235,7 +239,7 @@ impl Neighbours {
             has_timed_out: false,
             replies: Replies::new(mac, probed),
             owner: None,
-            is_owner_doubted: false,
+            is_verifying_owner: false,
             corrected: None,
         };
         self.table.insert(ip, entry);
@@ -248,7 +252,8 @@ impl Neighbours {
             .filter(|entry| entry.destination() == Some(mac))
     }
 
-    /// Whether an entry needs the next frame for this target. Ends the entry if its reason is gone.
+    /// Returns whether the next frame for this target should still be sent. Finishes the entry if
+    /// the neighbour is no longer suspect.
     pub(super) fn needs_frame(
         &mut self,
         (ip, mac): Target,
@@ -259,7 +264,7 @@ impl Neighbours {
         let Some(entry) = self.entry_probing((ip, mac)) else {
             return false;
         };
-        if entry.is_owner_doubted || entry.is_suspect(ip, node, now) {
+        if entry.is_verifying_owner || entry.is_suspect(ip, node, now) {
             entry
                 .replies
                 .rows_before
@@ -270,14 +275,14 @@ impl Neighbours {
         false
     }
 
-    /// Lets an entry that has joined another user's probe take that probe's reply.
+    /// Allows an entry to accept the reply to a shared probe that another requester started.
     pub(super) fn share_probe(&mut self, (ip, mac): Target) {
         if let Some(entry) = self.entry_probing((ip, mac)) {
             entry.replies.rows_before.get_or_insert_default();
         }
     }
 
-    /// Applies a reply or an announcement that names `mac` for `ip`.
+    /// Handles a reply or announcement that maps `ip` to `mac`.
     pub(super) fn reply(
         &mut self,
         (ip, mac): Target,
@@ -300,7 +305,7 @@ impl Neighbours {
             mac
         };
         if is_announcement || Some(mac) == entry.owner {
-            entry.is_owner_doubted = false;
+            entry.is_verifying_owner = false;
         }
         if is_announcement {
             entry.replies.announcer = Some(mac);
@@ -311,7 +316,7 @@ impl Neighbours {
                 && !entry.replies.is_confirmed(owner)
                 && !entry.replies.is_confirmed(mac)
             {
-                entry.is_owner_doubted = true;
+                entry.is_verifying_owner = true;
                 let probe = Probe {
                     class: entry.probe.class.min(Class::Interrupted),
                     turn: Turn::Started(entry.silent_since),
@@ -321,7 +326,8 @@ impl Neighbours {
                 prober.start((ip, owner), probe);
             }
         } else {
-            // Another sender's request has caused this reply, so the routers would get it without the agent too.
+            // This reply answers someone else's request, so the routers would have received it even
+            // without the agent.
             entry.replies.rows_before = Some(BTreeMap::new());
             return;
         }
@@ -335,7 +341,8 @@ impl Neighbours {
         }
     }
 
-    /// Applies the timeout of a probe. Returns whether its result must wait for the requests to all hosts.
+    /// Handles a probe timeout. Returns `true` if the outcome is deferred until the requests to all
+    /// hosts complete.
     pub(super) fn timeout(
         &mut self,
         (ip, mac): Target,
@@ -347,7 +354,7 @@ impl Neighbours {
         let Some(entry) = self.entry_probing((ip, mac)) else {
             return false;
         };
-        if mem::take(&mut entry.is_owner_doubted) {
+        if mem::take(&mut entry.is_verifying_owner) {
             entry.replies.keep_last_reply();
             self.correct_rows(ip, node, output, now);
             return false;
@@ -391,13 +398,13 @@ impl Neighbours {
             let Some(entry) = self.table.get_mut(&ip) else {
                 continue;
             };
-            let is_over = if let State::Reachable { since, .. } = entry.state {
+            let is_finished = if let State::Reachable { since, .. } = entry.state {
                 entry.state = State::Reachable {
                     since,
                     compare_at: now.after(COMPARE_MS),
                 };
                 let are_rows_correct =
-                    !entry.is_owner_doubted && self.correct_rows(ip, node, output, now);
+                    !entry.is_verifying_owner && self.correct_rows(ip, node, output, now);
                 let timeout_ms = if are_rows_correct {
                     LATE_REPLY_MS
                 } else {
@@ -411,14 +418,15 @@ impl Neighbours {
             } else {
                 true
             };
-            if is_over {
+            if is_finished {
                 self.finish(ip, node, output, now);
             }
         }
     }
 
-    /// Serves another user's probe from the requests to all hosts, which also reach a host that ignores unicast. Returns
-    /// whether the result is in `output`, or will follow.
+    /// Answers another requester's probe using the requests sent to all hosts, which also reach
+    /// hosts that ignore unicast. Returns `true` if the outcome was added to `output` or will be
+    /// reported later.
     pub(super) fn answer_from_broadcast(&self, (ip, mac): Target, output: &mut Output) -> bool {
         let Some(entry) = self
             .table
@@ -435,7 +443,7 @@ impl Neighbours {
         is_known
     }
 
-    /// Ends all probes. The results stay, so that a replaced MAC is probed again after a pause.
+    /// Cancels all probes. The history is kept so that replaced MACs are still retried later.
     pub(super) fn stop(&mut self) {
         self.table.clear();
     }
@@ -483,12 +491,12 @@ fn probe_outcome((ip, mac): Target, owner: Mac) -> Outcome {
 }
 
 impl Entry {
-    /// The MAC to which the entry's frames go now.
+    /// Returns the destination MAC for frames sent in the current state.
     const fn destination(&self) -> Option<Mac> {
         match self.state {
             State::Probe => Some(self.replies.probed),
             State::Incomplete => Some(Mac::BROADCAST),
-            State::Reachable { .. } if self.is_owner_doubted => self.owner,
+            State::Reachable { .. } if self.is_verifying_owner => self.owner,
             State::Delay { .. } | State::Reachable { .. } => None,
         }
     }
@@ -501,7 +509,7 @@ impl Entry {
         }
     }
 
-    /// Whether packets have come back from the probed MAC at any time.
+    /// Returns whether the probed MAC has ever sent return traffic.
     fn was_two_way(&self, node: &impl Node) -> bool {
         let (destination, _) = self.path;
         node.traffic((destination, self.replies.probed)).answers > 0

@@ -1,4 +1,5 @@
-//! A healer on a simulated node, with the eBPF program's own slots.
+//! Test harness that runs a healer on a simulated node and network. Traffic is tracked with the
+//! same slot logic that the eBPF program uses.
 
 mod egress_ips;
 mod neighbours;
@@ -26,7 +27,7 @@ const OLD: Mac = mac(9);
 const NEW: Mac = mac(10);
 const PROXY: Mac = mac(11);
 const STEP_MS: u64 = 10;
-/// The time between two packets of a stream.
+/// Interval between packets in a stream.
 const PACKET_MS: u64 = 500;
 
 const fn ip(host: u16) -> IpAddr {
@@ -70,7 +71,7 @@ impl Host {
     }
 }
 
-/// The source router's packets for a destination through a neighbour.
+/// A stream of packets from the source router to `destination` via `neighbour`.
 #[derive(Clone, Copy)]
 struct Stream {
     destination: IpAddr,
@@ -226,7 +227,8 @@ impl World {
         repairs.collect()
     }
 
-    /// Lets almost a minute pass, in which a host answers one packet after each `silent_ms`.
+    /// Runs for almost a minute, with the host answering a single packet after every `silent_ms` of
+    /// silence.
     fn answer_rarely(&mut self, ip: IpAddr, host: Host, silent_ms: u64) {
         for _ in 0..58_000 / (silent_ms + PACKET_MS) {
             for (answers_packets, ms) in [(false, silent_ms), (true, PACKET_MS)] {
@@ -237,13 +239,13 @@ impl World {
                         ..host
                     }],
                 );
-                self.pass(ms);
+                self.advance(ms);
             }
         }
     }
 
-    /// Lets time pass, and checks the rate limit.
-    fn pass(&mut self, ms: u64) {
+    /// Advances the simulation by `ms` and asserts that the rate limit was respected.
+    fn advance(&mut self, ms: u64) {
         for _ in 0..ms / STEP_MS {
             self.step();
         }

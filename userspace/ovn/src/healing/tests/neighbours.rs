@@ -1,17 +1,18 @@
-//! Neighbours that move, and healthy ones that only look silent.
+//! Tests that neighbours are healed when their MAC changes, and that healthy neighbours are left
+//! undisturbed when they merely appear silent.
 
 use super::*;
 
 #[test]
-fn a_silent_mac_gets_three_probes_and_then_the_address_is_resolved_within_two_seconds() {
+fn silent_mac_is_probed_three_times_and_healed_in_two_seconds() {
     for ip in [HOST, GATEWAY] {
         let mut world = World::with(ip, Host::two_way(OLD));
-        world.pass(100_000);
+        world.advance(100_000);
         assert_eq!(world.healer.next_deadline(), None);
         world.hosts.insert(ip, vec![Host::two_way(NEW)]);
-        world.pass(2_100);
+        world.advance(2_100);
         assert!(world.all_rows_have(ip, NEW));
-        world.pass(100_000);
+        world.advance(100_000);
         let probe = Frame::Probe(ip, OLD);
         assert_eq!(world.frames(), [probe, probe, probe, Frame::Request(ip)]);
         let [repair] = world.repairs()[..] else {
@@ -23,42 +24,42 @@ fn a_silent_mac_gets_three_probes_and_then_the_address_is_resolved_within_two_se
 }
 
 #[test]
-fn a_host_that_moves_back_and_forth_heals_each_time() {
+fn flapping_host_is_healed_after_every_move() {
     let mut world = World::with(HOST, Host::two_way(OLD));
-    world.pass(5_000);
+    world.advance(5_000);
     for mac in [NEW, OLD].repeat(3) {
         world.hosts.insert(HOST, vec![Host::two_way(mac)]);
-        world.pass(2_500);
+        world.advance(2_500);
         assert!(world.all_rows_have(HOST, mac));
-        world.pass(2_500);
+        world.advance(2_500);
     }
     assert_eq!(world.repairs().len(), 6);
 }
 
 #[test]
-fn one_way_traffic_costs_one_probe_a_minute_and_heals_within_about_that_time() {
+fn one_way_traffic_is_probed_once_per_minute_and_heals() {
     let mut world = World::with(HOST, Host::one_way(OLD).after(300));
-    world.pass(260_000);
+    world.advance(260_000);
     assert_eq!(world.frames(), [Frame::Probe(HOST, OLD); 5]);
     world.hosts.insert(HOST, vec![Host::one_way(NEW)]);
-    world.pass(65_000);
+    world.advance(65_000);
     assert!(world.all_rows_have(HOST, NEW));
 }
 
 #[test]
-fn a_healthy_host_whose_answers_come_and_go_is_probed_once_a_minute() {
+fn intermittent_host_is_probed_once_per_minute() {
     let mut world = World::with(HOST, Host::two_way(OLD));
     for host in [Host::two_way(OLD), Host::one_way(OLD)].repeat(6) {
         world.hosts.insert(HOST, vec![host]);
-        world.pass(5_000);
+        world.advance(5_000);
     }
     assert_eq!(world.frames().len(), 1);
 }
 
 #[test]
-fn a_frame_from_another_mac_ends_the_minute_without_probes() {
+fn claim_from_new_mac_triggers_early_probe() {
     let mut world = World::with(HOST, Host::one_way(OLD));
-    world.pass(10_000);
+    world.advance(10_000);
     world.hosts.insert(HOST, vec![Host::one_way(NEW)]);
     world.node.claims.insert(
         HOST,
@@ -68,12 +69,12 @@ fn a_frame_from_another_mac_ends_the_minute_without_probes() {
             is_local: false,
         },
     );
-    world.pass(4_000);
+    world.advance(4_000);
     assert!(world.all_rows_have(HOST, NEW));
 }
 
 #[test]
-fn unanswered_packets_to_the_gateway_itself_do_not_delay_its_healing() {
+fn unanswered_packets_to_gateway_do_not_delay_healing() {
     let mut world = World::with(GATEWAY, Host::two_way(OLD));
     for _ in 0..20 {
         if world.note_packet((GATEWAY, OLD), false) {
@@ -81,16 +82,16 @@ fn unanswered_packets_to_the_gateway_itself_do_not_delay_its_healing() {
                 .healer
                 .unanswered((GATEWAY, OLD), &world.node, world.now);
         }
-        world.pass(500);
+        world.advance(500);
     }
     assert_eq!(world.frames().len(), 1);
     world.hosts.insert(GATEWAY, vec![Host::two_way(NEW)]);
-    world.pass(2_500);
+    world.advance(2_500);
     assert!(world.all_rows_have(GATEWAY, NEW));
 }
 
 #[test]
-fn a_host_that_is_slow_or_ignores_unicast_keeps_its_address_against_a_proxy() {
+fn proxy_does_not_displace_slow_or_broadcast_only_host() {
     let ignores_unicast = Host {
         ignores_unicast: true,
         ..Host::one_way(OLD)
@@ -105,9 +106,9 @@ fn a_host_that_is_slow_or_ignores_unicast_keeps_its_address_against_a_proxy() {
             world
                 .hosts
                 .insert(HOST, vec![host, Host::one_way(PROXY).after(proxy_ms)]);
-            world.pass(5_000);
+            world.advance(5_000);
             assert!(world.all_rows_have(HOST, OLD), "{proxy_ms}");
-            world.pass(50_000);
+            world.advance(50_000);
             assert_eq!(world.frames().len(), 4);
             assert_eq!(world.repairs(), []);
         }
@@ -115,34 +116,34 @@ fn a_host_that_is_slow_or_ignores_unicast_keeps_its_address_against_a_proxy() {
 }
 
 #[test]
-fn a_late_proxy_does_not_displace_the_new_mac() {
+fn late_proxy_does_not_displace_new_mac() {
     let mut world = World::with(HOST, Host::two_way(OLD));
-    world.pass(5_000);
+    world.advance(5_000);
     world.hosts.insert(
         HOST,
         vec![Host::two_way(NEW), Host::one_way(PROXY).after(800)],
     );
-    world.pass(4_000);
+    world.advance(4_000);
     assert!(world.all_rows_have(HOST, NEW));
 }
 
 #[test]
-fn a_host_that_restarts_gets_its_address_back_from_a_proxy() {
+fn restarted_host_reclaims_address_from_proxy() {
     for down_ms in [5_000, 30_000, 200_000] {
         let mut world = World::with(HOST, Host::two_way(OLD));
-        world.pass(5_000);
+        world.advance(5_000);
         world.hosts.insert(HOST, vec![Host::one_way(PROXY)]);
-        world.pass(down_ms);
+        world.advance(down_ms);
         world
             .hosts
             .insert(HOST, vec![Host::two_way(OLD), Host::one_way(PROXY)]);
-        world.pass(4_000 + down_ms / 32);
+        world.advance(4_000 + down_ms / 32);
         assert!(world.all_rows_have(HOST, OLD), "{down_ms}");
     }
 }
 
 #[test]
-fn the_reply_of_a_healthy_mac_takes_no_router_from_another_mac() {
+fn healthy_reply_preserves_rows_with_other_macs() {
     let mut world = World::with(HOST, Host::one_way(OLD));
     let follower = world.node.group.followers[0].ofport;
     world
@@ -152,13 +153,13 @@ fn the_reply_of_a_healthy_mac_takes_no_router_from_another_mac() {
         .unwrap()
         .insert(follower, NEW);
     let before = world.node.rows(HOST);
-    world.pass(3_000);
+    world.advance(3_000);
     assert_eq!(world.frames().len(), 1);
     assert_eq!(world.node.rows(HOST), before);
 }
 
 #[test]
-fn the_former_owners_late_reply_does_not_undo_an_announcement() {
+fn late_reply_from_old_owner_does_not_undo_announcement() {
     let mut world = World::with(HOST, Host::one_way(OLD).after(300));
     while world.wire.is_empty() {
         world.step();
@@ -167,34 +168,34 @@ fn the_former_owners_late_reply_does_not_undo_an_announcement() {
     hosts.push(Host::two_way(NEW));
     world.learn(HOST, NEW);
     world.healer.reply(HOST, NEW, true, world.now);
-    world.pass(5_000);
+    world.advance(5_000);
     assert!(world.all_rows_have(HOST, NEW));
     assert_eq!(world.repairs(), []);
 }
 
 #[test]
-fn the_last_of_several_quick_moves_wins() {
+fn rapid_moves_settle_on_last_mac() {
     let mut world = World::with(HOST, Host::two_way(OLD));
-    world.pass(5_000);
+    world.advance(5_000);
     world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
     while !world.all_rows_have(HOST, NEW) {
         world.step();
     }
     let last = Mac([2, 0, 0, 0, 9, 9]);
     for (mac, is_announcement) in [(OLD, true), (last, false)] {
-        world.pass(200);
+        world.advance(200);
         world.hosts.insert(HOST, vec![Host::two_way(mac)]);
         world.learn(HOST, mac);
         world.healer.reply(HOST, mac, is_announcement, world.now);
     }
     for _ in 0..30 {
-        world.pass(100);
+        world.advance(100);
         assert!(world.all_rows_have(HOST, last));
     }
 }
 
 #[test]
-fn routers_that_share_load_are_no_repair() {
+fn load_sharing_is_not_reported_as_repair() {
     let [first, second] = [1, 2].map(|number| Mac([0, 7, 0xb4, 0, 1, number]));
     let mut world = World::with(GATEWAY, Host::one_way(first));
     world.hosts.insert(
@@ -204,51 +205,51 @@ fn routers_that_share_load_are_no_repair() {
             ..Host::one_way(second)
         }],
     );
-    world.pass(55_000);
+    world.advance(55_000);
     assert_eq!(world.frames().len(), 4);
     assert_eq!(world.repairs(), []);
 }
 
 #[test]
-fn a_dead_host_is_probed_ever_more_rarely_and_heals_when_it_is_back() {
+fn dead_host_is_probed_with_backoff_and_heals_on_return() {
     let mut world = World::with(HOST, Host::two_way(OLD));
-    world.pass(5_000);
+    world.advance(5_000);
     world.hosts.insert(HOST, Vec::new());
-    world.pass(240_000);
+    world.advance(240_000);
     world.wire.clear();
-    world.pass(60_000);
+    world.advance(60_000);
     assert!(world.wire.len() <= 18, "{:?}", world.wire);
     world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
-    world.pass(15_000);
+    world.advance(15_000);
     assert!(world.all_rows_have(HOST, NEW));
 }
 
 #[test]
-fn the_hosts_own_packets_cause_no_probe() {
+fn host_traffic_does_not_trigger_probes() {
     let mut world = World::new();
     for path in [(HOST, OLD), (OFF_LINK, OLD)].repeat(10) {
         world.note_packet(path, false);
         world.healer.unanswered(path, &world.node, world.now);
-        world.pass(500);
+        world.advance(500);
     }
     assert_eq!(world.frames(), []);
 }
 
 #[test]
-fn turning_healing_off_ends_a_running_probe() {
+fn disabling_healing_cancels_running_probe() {
     let mut world = World::with(HOST, Host::one_way(OLD));
     world.is_uplink_down = true;
     while world.wire.is_empty() {
         world.step();
     }
     world.healer.set_healing(false);
-    world.pass(70_000);
+    world.advance(70_000);
     assert_eq!(world.frames().len(), 1);
     assert_eq!(world.healer.next_deadline(), None);
 }
 
 #[test]
-fn a_probe_that_an_answer_cuts_short_counts_for_the_minute() {
+fn interrupted_probe_counts_towards_rate_limit() {
     let ignores_unicast = Host {
         ignores_unicast: true,
         ..Host::one_way(OLD)
@@ -261,7 +262,7 @@ fn a_probe_that_an_answer_cuts_short_counts_for_the_minute() {
 }
 
 #[test]
-fn a_proxy_keeps_no_address_after_an_idle_time_whichever_way_the_host_comes_back() {
+fn host_reclaims_address_from_proxy_after_idle_period() {
     let ignores_unicast = Host {
         ignores_unicast: true,
         ..Host::two_way(OLD)
@@ -269,25 +270,25 @@ fn a_proxy_keeps_no_address_after_an_idle_time_whichever_way_the_host_comes_back
     for host in [Host::two_way(OLD), ignores_unicast, Host::two_way(NEW)] {
         let proxy = Host::one_way(PROXY).after(300);
         let mut world = World::with(HOST, Host::two_way(OLD));
-        world.pass(5_000);
+        world.advance(5_000);
         world.hosts.insert(HOST, vec![proxy]);
-        world.pass(10_000);
+        world.advance(10_000);
         let streams = std::mem::take(&mut world.streams);
-        world.pass(280_000);
+        world.advance(280_000);
         world.hosts.insert(HOST, vec![host, proxy]);
         world.streams = streams;
-        world.pass(2_000);
+        world.advance(2_000);
         assert!(world.all_rows_have(HOST, host.mac));
     }
 }
 
 #[test]
-fn a_further_move_right_after_a_repair_is_not_undone() {
+fn move_right_after_repair_is_not_undone() {
     for (mac, is_reply) in [(PROXY, true), (OLD, true), (OLD, false)] {
         let mut world = World::with(HOST, Host::two_way(OLD));
-        world.pass(5_000);
+        world.advance(5_000);
         world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
-        world.pass(2_500);
+        world.advance(2_500);
         world.hosts.insert(HOST, vec![Host::two_way(mac)]);
         world.learn(HOST, mac);
         if is_reply {

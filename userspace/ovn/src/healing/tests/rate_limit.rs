@@ -1,4 +1,5 @@
-//! Many probes at once, stalls, and the probes of other users.
+//! Tests probe scheduling under load, during ovs-vswitchd stalls, and when the mirror or the static
+//! bindings request probes too.
 
 use std::ops::Range;
 
@@ -18,7 +19,7 @@ impl World {
     /// Adds the rack's hosts, and runs two-way traffic for five seconds.
     fn start_rack(&mut self) {
         self.add_hosts(RACK, Host::two_way);
-        self.pass(5_000);
+        self.advance(5_000);
     }
 
     fn power_off_rack(&mut self) {
@@ -29,86 +30,86 @@ impl World {
 }
 
 #[test]
-fn the_gateway_goes_before_a_rack_that_has_lost_power() {
+fn gateway_has_priority_over_powered_off_rack() {
     let mut world = World::with(GATEWAY, Host::two_way(OLD));
     world.start_rack();
     world.power_off_rack();
-    world.pass(3_000);
+    world.advance(3_000);
     world.hosts.insert(GATEWAY, vec![Host::two_way(NEW)]);
-    world.pass(2_500);
+    world.advance(2_500);
     assert!(world.all_rows_have(GATEWAY, NEW));
 }
 
 #[test]
-fn a_hundred_hosts_that_move_at_once_heal_at_the_pace_of_the_limit() {
+fn hundred_simultaneous_moves_heal_within_rate_limit() {
     let mut world = World::new();
     world.add_hosts(RACK, |_| Host::two_way(OLD));
-    world.pass(5_000);
+    world.advance(5_000);
     world
         .hosts
         .extend(RACK.map(|host| (ip(host), vec![Host::two_way(NEW)])));
-    world.pass(45_000);
+    world.advance(45_000);
     assert_eq!(world.repairs().len(), 100);
 }
 
 #[test]
-fn a_scan_does_not_delay_another_tenant_even_if_it_got_answers_before() {
-    for (scanned, healthy_ms) in [
+fn scan_does_not_delay_other_tenants() {
+    for (make_scan_target, healthy_ms) in [
         (Host::one_way as fn(_) -> _, 5_000),
         (Host::two_way, 5_000),
         (Host::one_way, 0),
     ] {
         let mut world = World::new();
-        world.add_hosts(100..400, scanned);
-        world.pass(5_000);
+        world.add_hosts(100..400, make_scan_target);
+        world.advance(5_000);
         world
             .hosts
             .extend((100..400).map(|host| (ip(host), vec![Host::one_way(mac(host))])));
         world.add(HOST, Host::two_way(OLD));
-        world.pass(healthy_ms);
+        world.advance(healthy_ms);
         world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
-        world.pass(3_500);
+        world.advance(3_500);
         assert!(world.all_rows_have(HOST, NEW));
     }
 }
 
 #[test]
-fn routine_probes_are_rare_if_each_reply_reaches_many_routers() {
+fn routine_probes_slow_down_with_large_fan_out() {
     let mut world = World::new();
     let followers = &mut world.node.group.followers;
     followers.resize(49, followers[0].clone());
     world.add_hosts(RACK, Host::one_way);
-    world.pass(20_000);
+    world.advance(20_000);
     assert_eq!(world.frames().len(), 10);
 }
 
 #[test]
-fn no_probe_times_out_while_ovs_vswitchd_stalls() {
+fn probes_do_not_time_out_while_ovs_vswitchd_stalls() {
     let mut world = World::with(HOST, Host::one_way(OLD));
     world.is_stalled = true;
-    world.pass(10_000);
+    world.advance(10_000);
     world.is_stalled = false;
-    world.pass(10_000);
+    world.advance(10_000);
     assert_eq!(world.frames(), [Frame::Probe(HOST, OLD)]);
 }
 
 #[test]
-fn an_outage_of_the_uplink_changes_no_row_and_its_probes_end_with_it() {
+fn uplink_outage_leaves_no_changed_rows_or_running_probes() {
     let mut world = World::new();
     world.start_rack();
     let before = world.node.rows.clone();
     world.is_uplink_down = true;
-    world.pass(10_000);
+    world.advance(10_000);
     world.is_uplink_down = false;
-    world.pass(PACKET_MS);
+    world.advance(PACKET_MS);
     world.wire.clear();
-    world.pass(10_000);
+    world.advance(10_000);
     assert_eq!(world.frames(), []);
     assert_eq!(world.node.rows, before);
 }
 
 #[test]
-fn other_users_get_their_results_without_healing_and_without_a_broadcast() {
+fn requesters_use_unicast_probes_while_healing_is_off() {
     let mut world = World::with(HOST, Host::two_way(NEW));
     world.healer.set_healing(false);
     for mac in [OLD, NEW] {
@@ -116,7 +117,7 @@ fn other_users_get_their_results_without_healing_and_without_a_broadcast() {
         for requester in [Requester::Mirror, Requester::StaticBindings] {
             world.healer.probe(HOST, mac, requester, world.now);
         }
-        world.pass(350);
+        world.advance(350);
     }
     assert_eq!(
         world.frames(),
@@ -132,7 +133,7 @@ fn other_users_get_their_results_without_healing_and_without_a_broadcast() {
 }
 
 #[test]
-fn a_flood_of_stray_frames_does_not_starve_healing() {
+fn stray_frame_flood_does_not_starve_healing() {
     let mut world = World::with(HOST, Host::one_way(OLD));
     for host in 100..400 {
         world.node.awaited.insert((ip(host), mac(host)));
@@ -141,23 +142,23 @@ fn a_flood_of_stray_frames_does_not_starve_healing() {
             .probe(ip(host), mac(host), Requester::Mirror, world.now);
     }
     world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
-    world.pass(4_000);
+    world.advance(4_000);
     assert!(world.all_rows_have(HOST, NEW));
 }
 
 #[test]
-fn the_unanswered_probes_of_a_former_mac_are_no_incident() {
+fn unanswered_probes_to_old_mac_do_not_raise_incident() {
     let mut world = World::new();
     world.node.awaited.insert((HOST, OLD));
     world.healer.probe(HOST, OLD, Requester::Mirror, world.now);
-    world.pass(10_000);
+    world.advance(10_000);
     assert_eq!(world.healer.healing(&world.node, world.now), [HOST].into());
-    world.pass(20_000);
+    world.advance(20_000);
     assert_eq!(world.healer.healing(&world.node, world.now), [].into());
 }
 
 #[test]
-fn a_scan_that_keeps_adding_addresses_starves_no_other_path() {
+fn ongoing_scan_does_not_starve_other_paths() {
     let mut world = World::new();
     for step in 0..30 {
         world.add_hosts(100 + 5 * step..105 + 5 * step, Host::one_way);
@@ -168,19 +169,19 @@ fn a_scan_that_keeps_adding_addresses_starves_no_other_path() {
             world.add(HOST, Host::one_way(OLD));
             world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
         }
-        world.pass(PACKET_MS);
+        world.advance(PACKET_MS);
     }
     assert!(world.all_rows_have(HOST, NEW));
 }
 
 #[test]
-fn a_rack_that_has_lost_power_does_not_starve_a_path_with_one_answer() {
+fn powered_off_rack_does_not_starve_path_with_one_answer() {
     let mut world = World::new();
     world.start_rack();
     world.power_off_rack();
     world.add(HOST, Host::two_way(OLD));
-    world.pass(PACKET_MS);
+    world.advance(PACKET_MS);
     world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
-    world.pass(5_000);
+    world.advance(5_000);
     assert!(world.all_rows_have(HOST, NEW));
 }

@@ -1,11 +1,13 @@
-//! Chooses the neighbours for which every follower gets a row. Followers resolve the others themselves.
+//! Decides which neighbours are mirrored to every follower. Followers resolve all other neighbours
+//! themselves.
 //!
 //! A host on the wire can announce any number of addresses under any number of MACs, and each costs a
 //! row on every follower. So the number of admitted neighbours is bounded:
 //!
-//! * A next hop is always admitted, and does not count.
-//! * A neighbour stays admitted as long as the source knows it, and then as long as its followers' rows live.
-//! * A quarter of the limit is reserved for MACs with few addresses. A flood under one MAC cannot take it.
+//! * Next hops are always admitted and do not count towards the limit.
+//! * A neighbour stays admitted until its source row and follower rows are gone.
+//! * A quarter of the limit is reserved for MACs with few addresses, out of reach of a flood from a
+//!   single MAC.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,12 +36,12 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Whether a neighbour is admitted, so that the mirror may give every follower a row for it.
+    /// Returns whether `ip` is admitted and may be mirrored to every follower.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
         self.admitted.contains_key(&ip)
     }
 
-    /// The neighbours that the source knows, admitted or not.
+    /// Returns all neighbours that the source has learnt, whether admitted or waiting.
     pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
         self.admitted
             .iter()
@@ -59,8 +61,8 @@ impl Admission {
         self.waiting.len()
     }
 
-    /// Admits a neighbour for mirroring if the limit `max` allows, or else lets it wait. Returns whether it is
-    /// admitted. A next hop always is.
+    /// Admits a neighbour if there is room, and puts it on the waiting list otherwise. Returns
+    /// `true` if it was admitted. Next hops always are.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool) -> bool {
         let is_admitted = is_next_hop || self.has(ip) || self.has_room_for(mac);
         if is_admitted {
@@ -83,8 +85,8 @@ impl Admission {
         }
     }
 
-    /// Removes the entries that have expired, and makes those beyond a lowered limit wait. Then admits waiting
-    /// neighbours up to the limit, and returns them.
+    /// Removes expired entries and, if the limit was lowered, moves the excess to the waiting list.
+    /// Then fills any free capacity from that list and returns the newly admitted neighbours.
     pub(super) fn expire_and_admit(
         &mut self,
         is_next_hop: impl Fn(IpAddr) -> bool,
@@ -162,14 +164,14 @@ mod tests {
         Mac([2, 0, a, b, c, d])
     }
 
-    /// A limit of 100, and a minute between two expiries.
-    struct Bench {
+    /// An `Admission` with a limit of 100 that expires entries once a minute.
+    struct Fixture {
         admission: Admission,
         now: Millis,
         next_hop: Option<IpAddr>,
     }
 
-    impl Bench {
+    impl Fixture {
         fn new() -> Self {
             let admission = Admission {
                 max: 100,
@@ -187,87 +189,87 @@ mod tests {
             self.admission.admit(ip, mac, is_next_hop)
         }
 
-        fn pass_a_minute(&mut self) -> Vec<IpAddr> {
+        fn advance_one_minute(&mut self) -> Vec<IpAddr> {
             self.now = self.now.after(60_000);
             let next_hop = self.next_hop;
             let admitted = self
                 .admission
                 .expire_and_admit(|ip| next_hop == Some(ip), self.now);
             assert!(self.admission.admitted.len() <= 100 + usize::from(next_hop.is_some()));
-            let counted: usize = self.admission.by_mac.values().sum();
-            assert_eq!(counted, self.admission.admitted.len());
+            let total: usize = self.admission.by_mac.values().sum();
+            assert_eq!(total, self.admission.admitted.len());
             admitted
         }
     }
 
     #[test]
-    fn a_flood_under_one_mac_leaves_room_for_others_at_once() {
-        let mut bench = Bench::new();
-        let flood = (1_000..16_000).filter(|number| bench.admit(ip(*number), mac(0)));
+    fn single_mac_flood_leaves_room_for_others() {
+        let mut fixture = Fixture::new();
+        let flood = (1_000..16_000).filter(|number| fixture.admit(ip(*number), mac(0)));
         assert_eq!(flood.count(), 75);
-        assert_eq!(bench.admission.waiting(), 14_925);
-        assert!((1..=25).all(|number| bench.admit(ip(number), mac(number))));
-        assert!(!bench.admit(ip(26), mac(26)));
+        assert_eq!(fixture.admission.waiting(), 14_925);
+        assert!((1..=25).all(|number| fixture.admit(ip(number), mac(number))));
+        assert!(!fixture.admit(ip(26), mac(26)));
     }
 
     #[test]
-    fn a_flood_under_many_macs_displaces_no_earlier_neighbour() {
-        let mut bench = Bench::new();
-        assert!((1..=50).all(|number| bench.admit(ip(number), mac(number))));
+    fn multi_mac_flood_does_not_evict_existing_neighbours() {
+        let mut fixture = Fixture::new();
+        assert!((1..=50).all(|number| fixture.admit(ip(number), mac(number))));
         for _ in 0..20 {
             for number in 1_000..1_500 {
-                bench.admit(ip(number), mac(number));
+                fixture.admit(ip(number), mac(number));
             }
-            assert_eq!(bench.pass_a_minute(), [] as [IpAddr; 0]);
-            assert!((1..=50).all(|number| bench.admission.has(ip(number))));
+            assert_eq!(fixture.advance_one_minute(), [] as [IpAddr; 0]);
+            assert!((1..=50).all(|number| fixture.admission.has(ip(number))));
         }
     }
 
     #[test]
-    fn a_next_hop_is_admitted_beyond_the_limit_and_stays() {
-        let mut bench = Bench::new();
+    fn next_hop_is_exempt_from_limit() {
+        let mut fixture = Fixture::new();
         for number in 0..200 {
-            bench.admit(ip(number), mac(number));
+            fixture.admit(ip(number), mac(number));
         }
-        bench.next_hop = Some(ip(500));
-        assert!(bench.admit(ip(500), mac(500)));
+        fixture.next_hop = Some(ip(500));
+        assert!(fixture.admit(ip(500), mac(500)));
         for _ in 0..20 {
-            bench.pass_a_minute();
-            assert!(bench.admission.has(ip(500)));
+            fixture.advance_one_minute();
+            assert!(fixture.admission.has(ip(500)));
         }
     }
 
     #[test]
-    fn a_neighbour_that_the_source_forgets_can_come_back_until_its_followers_rows_are_gone() {
-        let mut bench = Bench::new();
-        bench.admit(ip(1), mac(1));
-        bench
+    fn forgotten_neighbour_stays_admitted_until_follower_rows_expire() {
+        let mut fixture = Fixture::new();
+        fixture.admit(ip(1), mac(1));
+        fixture
             .admission
-            .forget(ip(1), bench.now.after(ROW_LIFETIME_MS));
+            .forget(ip(1), fixture.now.after(ROW_LIFETIME_MS));
         for number in 100..300 {
-            bench.admit(ip(number), mac(number));
+            fixture.admit(ip(number), mac(number));
         }
-        bench.pass_a_minute();
-        assert!(bench.admit(ip(1), mac(1)));
-        bench
+        fixture.advance_one_minute();
+        assert!(fixture.admit(ip(1), mac(1)));
+        fixture
             .admission
-            .forget(ip(1), bench.now.after(ROW_LIFETIME_MS));
+            .forget(ip(1), fixture.now.after(ROW_LIFETIME_MS));
         for _ in 0..5 {
-            bench.pass_a_minute();
+            fixture.advance_one_minute();
         }
-        assert!(!bench.admission.has(ip(1)));
+        assert!(!fixture.admission.has(ip(1)));
     }
 
     #[test]
-    fn with_a_lower_limit_the_first_neighbours_stay() {
-        let mut bench = Bench::new();
+    fn lowering_limit_keeps_first_neighbours() {
+        let mut fixture = Fixture::new();
         for number in 0..60 {
-            bench.now = bench.now.after(1);
-            bench.admit(ip(number), mac(number));
+            fixture.now = fixture.now.after(1);
+            fixture.admit(ip(number), mac(number));
         }
-        bench.admission.max = 20;
-        bench.pass_a_minute();
-        let left: Vec<IpAddr> = bench.admission.admitted.keys().copied().collect();
-        assert_eq!(left, (0..20).map(ip).collect::<Vec<_>>());
+        fixture.admission.max = 20;
+        fixture.advance_one_minute();
+        let remaining: Vec<IpAddr> = fixture.admission.admitted.keys().copied().collect();
+        assert_eq!(remaining, (0..20).map(ip).collect::<Vec<_>>());
     }
 }

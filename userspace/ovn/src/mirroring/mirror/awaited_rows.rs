@@ -1,25 +1,26 @@
-//! The rows that OVN is about to make, because their routers have sent an ARP request or NS.
+//! Tracks the rows that OVN is about to create because a router sent an ARP request or NS.
 //!
-//! The resolver serves these requests and reports them. The mirror must not insert such a row too, and incidents name the
-//! routers that never get one.
+//! The resolver handles these requests and reports them here. This stops the mirror from inserting
+//! a duplicate row, and lets incidents report routers whose row never appears.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::row_key::{Key, Slot, keys_for};
 use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
-/// How long OVN may take to make a row of a reply, ms.
+/// How long OVN may take to turn a reply into a row.
 const LEARNING_MS: u64 = 2_000;
-/// For how much of that time the rows of other routers wait, ms. If OVN's meter has dropped requests, their routers
-/// still get a copy before TCP's first retry.
+/// How long copies for other routers are held back while OVN is learning. If OVN's meter dropped a
+/// router's request, it still receives a copy before the first TCP retry.
 const OTHERS_WAIT_MS: u64 = 500;
-/// For how long those rows still wait after a requested row has appeared, ms.
+/// How much longer those copies are held back after a requested row appears.
 const QUIET_MS: u64 = 50;
-/// The size of a router's token bucket: for how many new addresses in a burst its requests are tracked.
+/// Capacity of each router's token bucket, i.e. the largest burst of new addresses that is tracked.
 const REQUEST_BURST: u64 = 200;
 const REQUESTS_PER_SECOND: u64 = 20;
 
-/// A token bucket that limits how many of one router's requests are tracked. A tenant that scans uses up only its own.
+/// A token bucket limiting how many requests are tracked per router, so that a scanning tenant only
+/// exhausts its own budget.
 #[derive(Clone, Copy, Debug)]
 struct Budget {
     /// The tokens left, in thousandths of a request.
@@ -32,22 +33,22 @@ struct Budget {
 struct Request {
     first: Millis,
     last: Millis,
-    /// Until when OVN may be making the row.
+    /// Deadline for OVN to create the row.
     learns_until: Millis,
 }
 
-/// The followers' requests that have not led to a row yet.
+/// Follower requests that have not produced a row yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Requests {
     waiting: BTreeMap<Key, Request>,
     budgets: BTreeMap<Slot, Budget>,
-    /// When OVN last made a requested row for each neighbour.
+    /// When OVN last created a requested row for each neighbour.
     answered: BTreeMap<IpAddr, Millis>,
 }
 
 impl Requests {
-    /// Records a router's ARP request or NS. Returns the time by which OVN should have made the row, which a retry does
-    /// not extend; `None` if the router has requested too many new addresses.
+    /// Records a router's ARP request or NS and returns the deadline for OVN to create the row.
+    /// Retries do not extend it. Returns `None` if the router has requested too many new addresses.
     pub(super) fn request(&mut self, key: Key, now: Millis) -> Option<Millis> {
         if let Some(request) = self.waiting.get_mut(&key)
             && now.since(request.last) < BUFFER_TIMEOUT_MS
@@ -83,16 +84,17 @@ impl Requests {
         Some(request.learns_until)
     }
 
-    /// Records that the source has learnt a neighbour. OVN may now be making rows for all routers
-    /// that wait for it.
+    /// Records that the source has learnt a neighbour. OVN may now be creating rows for every
+    /// router waiting for it.
     pub(super) fn source_learnt(&mut self, ip: IpAddr, now: Millis) {
         for (_, request) in self.waiting.range_mut(keys_for(ip)) {
             request.learns_until = now.after(LEARNING_MS);
         }
     }
 
-    /// Until when OVN may be making a router's row, which can be in the past; `None` if the router does not wait. A
-    /// second row would fail ovn-controller's transaction, and make it recompute everything.
+    /// Returns the deadline for OVN to create this row, which may have passed, or `None` if the
+    /// router is not waiting. Inserting a duplicate would fail ovn-controller's transaction and
+    /// force a full recompute.
     pub(super) fn learns_until(&self, key: Key, now: Millis) -> Option<Millis> {
         let request = self.waiting.get(&key)?;
         let is_waiting = now.since(request.last) < BUFFER_TIMEOUT_MS;
@@ -103,8 +105,9 @@ impl Requests {
         }
     }
 
-    /// Until when a neighbour's copies wait, because OVN is making rows for it. Further routers' requests may be
-    /// queued in ovs-vswitchd then, and a copy for one of them would fail ovn-controller's transaction.
+    /// Returns when copies for `ip` may be written, if OVN is currently creating rows for it.
+    /// Requests from more routers may still be queued in ovs-vswitchd, and a copy for one of those
+    /// would fail ovn-controller's transaction.
     pub(super) fn delay(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
         let is_learning = self.waiting.range(keys_for(ip)).any(|(_, request)| {
             request.learns_until.since(now) > LEARNING_MS - OTHERS_WAIT_MS
@@ -119,7 +122,7 @@ impl Requests {
         if now < until { Some(until) } else { None }
     }
 
-    /// Whether any router waits for a neighbour.
+    /// Returns whether any router is waiting for `ip`.
     pub(super) fn is_awaited(&self, ip: IpAddr, now: Millis) -> bool {
         let mut waiting = self.waiting.range(keys_for(ip));
         waiting.any(|(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
@@ -134,7 +137,7 @@ impl Requests {
         is_waiting.then(|| now.since(request.first))
     }
 
-    /// The rows that routers wait for, each with the time since the first request, ms.
+    /// Returns the pending rows, with the milliseconds elapsed since each was first requested.
     pub(super) fn waiting(&self, now: Millis) -> impl Iterator<Item = (Key, u64)> {
         self.waiting
             .iter()
@@ -162,8 +165,7 @@ impl Requests {
         self.budgets.remove(&slot);
     }
 
-    /// Forgets the requests for which OVN buffers no packet any more, and the budgets that are full
-    /// again.
+    /// Drops requests whose packets OVN no longer buffers, and buckets that have refilled.
     pub(super) fn purge(&mut self, now: Millis) {
         self.answered.retain(|_, at| now.since(*at) < QUIET_MS);
         self.waiting
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_router_that_scans_the_network_costs_its_own_requests_only() {
+    fn scanning_router_exhausts_only_its_own_budget() {
         let mut requests = Requests::default();
         let scanner = Slot::FIRST;
         let other = scanner.next();
@@ -193,7 +195,7 @@ mod tests {
             now = Millis(1 + u64::from(number) / 10);
             tracked += usize::from(requests.request(key(number, scanner), now).is_some());
         }
-        // Ten seconds at 10,000 a second.
+        // The scan lasted ten seconds at 10,000 requests per second.
         assert_eq!(tracked, 200 + 10 * 20 - 1);
         assert_eq!(requests.len(), tracked);
         assert_eq!(
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_router_that_repeats_a_request_has_one_entry() {
+    fn repeated_requests_share_one_entry() {
         let mut requests = Requests::default();
         let accepted =
             (0..100_000).all(|ms| requests.request(key(1, Slot::FIRST), Millis(ms)).is_some());

@@ -1,4 +1,5 @@
-//! Rows of the southbound database's `MAC_Binding` table.
+//! Parses rows from the southbound `MAC_Binding` table and defines the compact forms in which the
+//! mirror stores them.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -26,10 +27,11 @@ pub struct BindingRow {
     pub datapath: Uuid,
     /// The neighbour's address.
     pub ip: IpAddr,
-    /// The address as the row spells it: `(logical_port, ip)` is unique as text.
+    /// The address exactly as written in the row. The unique index on `(logical_port, ip)` compares
+    /// strings.
     pub ip_text: Arc<str>,
-    /// The neighbour's MAC; `None` if the column cannot be parsed. Such a row is no binding, but
-    /// still blocks an insert for its port and address.
+    /// The neighbour's MAC, or `None` if it cannot be parsed. Such a row is unusable, but still
+    /// blocks inserts for the same port and address.
     pub mac: Option<Mac>,
     /// When the binding was last confirmed, ms since the epoch; 0 if the row has no timestamp.
     pub timestamp: i64,
@@ -41,7 +43,7 @@ pub enum RowSkip {
     /// `logical_port` is missing, empty or not a string.
     #[error("it has no logical_port")]
     NoPort,
-    /// An `ip` that is empty or no address.
+    /// `ip` is empty or not a valid address.
     #[error("its ip is not an IP address")]
     BadIp,
 }
@@ -53,10 +55,10 @@ impl BindingRow {
         self.port == member.port && !is_other_datapath(self.datapath, member.datapath)
     }
 
-    /// Parses a row. An unreadable MAC is no error: it gives `mac: None`.
+    /// Parses a row. An invalid MAC is tolerated and yields `mac: None`.
     ///
     /// # Errors
-    /// If the row has no port or its ip is empty or no address.
+    /// Fails if the port is missing or `ip` is not a valid address.
     pub fn parse(uuid: Uuid, row: &Row) -> Result<Self, RowSkip> {
         let port = logical_port(row)?;
         let ip_text = row.string("ip").map_err(|_| RowSkip::BadIp)?;
@@ -81,8 +83,8 @@ pub(crate) fn logical_port(row: &Row) -> Result<Arc<str>, RowSkip> {
     port.filter(|port| !port.is_empty()).ok_or(RowSkip::NoPort)
 }
 
-/// Whether a row with the datapath `row` was left by a former router; false if `row` is nil. `member` is the datapath
-/// of the router that has the row's port now.
+/// Returns whether a row was left behind by a previous router. `row` is the row's datapath, and
+/// `member` is the datapath that now owns the port. Always `false` if `row` is nil.
 pub(super) fn is_other_datapath(row: Uuid, member: Uuid) -> bool {
     row != Uuid::NIL && row != member
 }
@@ -94,12 +96,12 @@ pub(super) struct SourceBinding {
     pub(super) row: Uuid,
     pub(super) mac: Mac,
     pub(super) timestamp: i64,
-    /// The address as the source spells it.
+    /// The address exactly as written in the source's row.
     pub(super) text: Arc<str>,
 }
 
-/// The columns that the mirror keeps of each row. The datapath shows whether the row belongs to the
-/// port's current router.
+/// The columns that the mirror stores for each row. The datapath identifies whether the row belongs
+/// to the port's current router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StoredRow {
     pub(super) uuid: Uuid,
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_keeps_the_text_of_its_address_and_compares_as_an_address() {
+    fn parse_normalises_address_and_keeps_original_text() {
         let one = parse("rtoe-GR_node", "FD00::1", "02:00:00:00:00:AA").unwrap();
         let other = parse("rtoe-GR_node", "fd00:0::1", "02:00:00:00:00:aa").unwrap();
         assert_eq!(one.ip, other.ip);
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unusable_row_is_skipped_with_a_reason() {
+    fn unusable_row_is_skipped_with_reason() {
         assert_eq!(
             parse("", "10.0.0.1", "02:00:00:00:00:aa"),
             Err(RowSkip::NoPort)
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_without_columns_is_skipped() {
+    fn row_without_columns_is_skipped() {
         let empty = Row::new(Arc::from([]), Vec::new()).unwrap();
         assert_eq!(
             BindingRow::parse(Uuid(uuid::Uuid::nil()), &empty),

@@ -1,4 +1,5 @@
-//! The one store of `MAC_Binding` rows: of each mirror, of an agent that only observes, and of the commands.
+//! In-memory store for `MAC_Binding` rows. The same type is used by mirrors, observe-only agents
+//! and the commands.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -16,7 +17,8 @@ use crate::{ids::Mac, mirroring::writer, ovsdb::Uuid};
 /// Maximum number of addresses in [`Deletions`].
 const MAX_DELETIONS: usize = 4_096;
 
-/// The latest addresses whose last row was deleted. A reader that polls the table would miss a short-lived row.
+/// A log of addresses whose last row was recently deleted. Without it, code that polls the table
+/// would miss short-lived rows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deletions {
     /// Newest first.
@@ -33,30 +35,30 @@ impl Deletions {
 
     /// The addresses that were added since the last call with this cursor.
     pub(crate) fn since(&self, cursor: &mut usize) -> impl Iterator<Item = IpAddr> + use<'_> {
-        // If the cursor is ahead, it is that of a former table, and all addresses are new.
+        // A cursor that is ahead belongs to a previous table, so every address is new to it.
         let new = self.total.wrapping_sub(*cursor);
         *cursor = self.total;
         self.latest.iter().copied().take(new)
     }
 }
 
-/// `MAC_Binding` rows, by neighbour and by UUID. A port has one row for a neighbour, unless its rows spell the address
-/// in several ways.
+/// `MAC_Binding` rows, indexed by neighbour and by UUID. A port normally has one row per neighbour,
+/// but can have several if they format the address differently.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     rows: writer::Table<Slot, StoredRow>,
-    /// The number that stands for each router port, by name. `tidy` removes the ports that are no longer needed.
+    /// Maps router port names to slots. `tidy` removes ports that are no longer needed.
     ports: HashMap<Arc<str>, Slot>,
     next_slot: Slot,
-    /// The column `ip` of the rows that do not spell their address canonically, by the row's UUID.
-    texts: BTreeMap<Uuid, Arc<str>>,
-    /// The slot of the source's port, and the source's datapath.
+    /// The original `ip` string for rows where it is not in canonical form, keyed by row UUID.
+    raw_ips: BTreeMap<Uuid, Arc<str>>,
+    /// The source's slot and datapath.
     pub(super) source: Option<(Slot, Uuid)>,
     pub(crate) deletions: Deletions,
 }
 
 impl Table {
-    /// The number that stands for a router port in this table. An unknown port gets a new one.
+    /// Returns the slot for a router port, allocating one if needed.
     pub(super) fn slot(&mut self, port: &Arc<str>) -> Slot {
         if let Some(slot) = self.slot_of(port) {
             return slot;
@@ -67,7 +69,7 @@ impl Table {
         slot
     }
 
-    /// The number that stands for a router port in this table; `None` if the port is unknown.
+    /// Returns the slot for a router port, if it has one.
     pub(super) fn slot_of(&self, port: &str) -> Option<Slot> {
         self.ports.get(port).copied()
     }
@@ -79,7 +81,8 @@ impl Table {
             .retain(|_, slot| with_rows.contains(slot) || is_member(*slot));
     }
 
-    /// A port's newest row with a readable MAC. If `datapath` is given, rows of another datapath are ignored.
+    /// Returns the port's newest row with a valid MAC. If `datapath` is set, rows from other
+    /// datapaths are ignored.
     pub(super) fn binding(&self, key: Key, datapath: Option<Uuid>) -> Option<(&StoredRow, Mac)> {
         self.rows
             .rows_at(key.slot, key.ip)
@@ -96,7 +99,7 @@ impl Table {
             row: row.uuid,
             mac,
             timestamp: row.timestamp,
-            text: self.spelling(row.uuid, ip),
+            text: self.raw_ip(row.uuid, ip),
         })
     }
 
@@ -106,14 +109,16 @@ impl Table {
         Some((slot, ip))
     }
 
-    /// A follower's row for a neighbour. Of several, it is one with another MAC than `mac`, or else the oldest.
+    /// Returns a follower's row for a neighbour. If there are several, prefers one whose MAC
+    /// differs from `mac`, then the oldest.
     pub(super) fn follower_row(&self, key: Key, mac: Mac) -> Option<&StoredRow> {
         let rows = self.rows.rows_at(key.slot, key.ip);
         rows.min_by_key(|row| (row.mac == Some(mac), row.timestamp, row.uuid))
     }
 
-    /// Whether the stored rows make a write redundant. For an insert, any row at `key` does; for an update, the row is
-    /// gone, or has the MAC and at least the timestamp.
+    /// Returns whether `write` is redundant. An insert is redundant if any row exists at `key`. An
+    /// update is redundant if the row is gone, or already has that MAC and an equal or newer
+    /// timestamp.
     pub(super) fn shows(&self, key: Key, write: &RowWrite) -> bool {
         match write {
             RowWrite::Insert { .. } => self.has(key),
@@ -127,7 +132,7 @@ impl Table {
         }
     }
 
-    /// Whether a port has a row about a neighbour.
+    /// Returns whether a row exists at `key`.
     pub(super) fn has(&self, key: Key) -> bool {
         self.rows.rows_at(key.slot, key.ip).next().is_some()
     }
@@ -165,7 +170,7 @@ impl Table {
         self.rows.ips()
     }
 
-    /// The MACs that other ports than the source's have for a neighbour.
+    /// Returns the MACs stored for `ip` on every port except the source.
     pub(super) fn others(&self, ip: IpAddr) -> impl Iterator<Item = Option<Mac>> {
         let source = self.source.map(|(slot, _)| slot);
         self.rows_for(ip)
@@ -173,14 +178,14 @@ impl Table {
             .map(|(_, mac)| mac)
     }
 
-    /// The slot of each row's port, once for each row.
+    /// Yields the slot of every row, including duplicates.
     fn slots(&self) -> impl Iterator<Item = Slot> {
         self.ips()
             .flat_map(|ip| self.rows.rows_for(ip))
             .map(|(slot, _)| *slot)
     }
 
-    /// How many rows each port has. This takes a pass over all rows.
+    /// Counts the rows on each port. This scans the whole table.
     pub(crate) fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize> {
         let mut counts = HashMap::<Slot, usize>::new();
         for slot in self.slots() {
@@ -204,18 +209,18 @@ impl Table {
         self.rows.len()
     }
 
-    /// Inserts or replaces a row of the port with this slot.
+    /// Inserts or replaces a row in the given slot.
     pub(super) fn put(&mut self, slot: Slot, row: &BindingRow) {
         if row.ip.to_string() == *row.ip_text {
-            self.texts.remove(&row.uuid);
+            self.raw_ips.remove(&row.uuid);
         } else {
-            self.texts.insert(row.uuid, Arc::clone(&row.ip_text));
+            self.raw_ips.insert(row.uuid, Arc::clone(&row.ip_text));
         }
         self.rows.put(slot, row.ip, row.into());
     }
 
-    /// Inserts or replaces a row. Only for a table outside a mirror, because it may forget the slots of ports without
-    /// rows.
+    /// Inserts or replaces a row. Must not be used on a mirror's table, because it may free the
+    /// slots of empty ports.
     pub(crate) fn upsert(&mut self, row: &BindingRow) {
         // The pass over all rows is amortised over at least as many removed ports.
         if self.ports.len() > 2 * self.len() {
@@ -225,7 +230,8 @@ impl Table {
         self.put(slot, row);
     }
 
-    /// Removes and returns the rows of the ports for which `is_taken` is true. Without such a port, it visits no row.
+    /// Removes and returns the rows on all ports matching `is_taken`. Skips the scan if no port
+    /// matches.
     pub(super) fn take_rows(&mut self, is_taken: impl Fn(&str) -> bool) -> Vec<BindingRow> {
         let ports: HashMap<Slot, &Arc<str>> = self
             .ports
@@ -244,7 +250,7 @@ impl Table {
                     port: Arc::clone(ports.get(slot)?),
                     datapath: row.datapath,
                     ip,
-                    ip_text: self.spelling(row.uuid, ip),
+                    ip_text: self.raw_ip(row.uuid, ip),
                     mac: row.mac,
                     timestamp: row.timestamp,
                 })
@@ -256,15 +262,15 @@ impl Table {
         taken
     }
 
-    /// An address as the row with this UUID spells it.
-    fn spelling(&self, row: Uuid, ip: IpAddr) -> Arc<str> {
-        let text = self.texts.get(&row).cloned();
+    /// Returns `ip` exactly as written in the given row.
+    fn raw_ip(&self, row: Uuid, ip: IpAddr) -> Arc<str> {
+        let text = self.raw_ips.get(&row).cloned();
         text.unwrap_or_else(|| ip.to_string().into())
     }
 
     /// Removes the row with this UUID, if the table has it.
     pub(crate) fn remove(&mut self, uuid: Uuid) {
-        self.texts.remove(&uuid);
+        self.raw_ips.remove(&uuid);
         if let Some((_, ip)) = self.rows.remove(uuid)
             && self.rows.rows_for(ip).is_empty()
         {
@@ -280,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_latest_deletions_are_kept_and_each_is_read_once() {
+    fn deletion_log_is_bounded_and_yields_entries_once() {
         let ip = |bits| IpAddr::from(Ipv4Addr::from_bits(bits));
         let mut deletions = Deletions::default();
         let mut cursor = 0;

@@ -1,4 +1,4 @@
-//! The rows that the mirror writes, as OVSDB operations.
+//! Describes the mirror's `MAC_Binding` inserts and updates, and converts them to OVSDB operations.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -17,24 +17,24 @@ use crate::{
 /// An insert or an update of one `MAC_Binding` row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowWrite {
-    /// A new row of `MAC_Binding`.
+    /// Inserts a new `MAC_Binding` row.
     Insert {
-        /// `datapath`.
+        /// The follower's datapath.
         datapath: Uuid,
-        /// `ip`, spelt as the source's.
+        /// The neighbour's address, exactly as written in the source's row.
         ip: Arc<str>,
-        /// `mac`.
+        /// The neighbour's MAC.
         mac: Mac,
-        /// `timestamp`, ms since the epoch.
+        /// Milliseconds since the epoch.
         timestamp: i64,
     },
     /// An update of a `MAC_Binding` row, addressed by its `_uuid`.
     Update {
         /// The row's UUID.
         uuid: Uuid,
-        /// `mac`, if it changes.
+        /// The new MAC, if it changes.
         mac: Option<Mac>,
-        /// `timestamp`, ms since the epoch.
+        /// Milliseconds since the epoch.
         timestamp: i64,
     },
 }
@@ -45,7 +45,7 @@ pub type RowOperation = writer::RowOperation<RowWrite, Reason>;
 pub type Batch = writer::Batch<RowWrite, Reason>;
 
 impl RowWrite {
-    /// The write that meets a follower's `need`, with this timestamp; `None` if it needs nothing.
+    /// Builds the write that satisfies `need`, or returns `None` if no write is required.
     pub(super) fn of(
         need: Need,
         follower: &Member,
@@ -152,7 +152,7 @@ mod tests {
 
     /// The error text is from ovsdb-server 3.1.
     #[test]
-    fn the_row_that_was_there_already_is_named_by_its_values() {
+    fn duplicate_row_is_identified_by_its_values() {
         let details = "Transaction causes multiple rows in \"MAC_Binding\" table to have identical \
             values (rtoe-GR_net1_node and \"fd00::1\") for index on columns \"logical_port\" and \
             \"ip\".  First row, with UUID f81af6d2-0e68-4ddd-b86d-81a971952877, existed in the \
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rows_of_a_datapath_that_is_gone_are_named_by_its_uuid() {
+    fn missing_datapath_is_identified_by_uuid() {
         let details = "Table MAC_Binding column datapath row c5395cbf-dffd-489b-824d-4520cbb9fb9b \
             references nonexistent row 00000000-0000-0000-0000-00000000beef in table \
             Datapath_Binding.";
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn details_that_name_no_row_blame_none() {
+    fn unrecognised_error_details_blame_no_rows() {
         for details in [
             "",
             "disk full",

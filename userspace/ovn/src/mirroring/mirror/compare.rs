@@ -1,5 +1,5 @@
-//! Compares every follower's rows with the source's. It needs nothing but the rows, and so it also checks
-//! the state machine.
+//! Compares each follower's rows against the source. The comparison is stateless, so it also serves
+//! as a cross-check for the state machine.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -23,13 +23,14 @@ pub enum RowState {
     Right,
     /// The row has the source's MAC, but needs a refresh: it would expire before the source's.
     Stale,
-    /// The follower has no row, and should get one.
+    /// The row is missing and should be inserted.
     Missing,
-    /// The follower's row is absent or differs, and stays so, because the source's row is about to expire.
+    /// The row is missing or differs, but is left as is because the source's row is about to
+    /// expire.
     Expiring,
-    /// The follower has no row, and gets one only by sending a request itself.
+    /// The row is missing and is only created if the follower sends a request itself.
     Unasked,
-    /// The row has another MAC than the source's, or an unreadable one.
+    /// The row's MAC is invalid or differs from the source's.
     Wrong,
     /// The row belongs to a former router with the same port name.
     OtherDatapath,
@@ -52,9 +53,11 @@ pub struct Compared<'a> {
     pub(super) source_binding: SourceBinding,
 }
 
-/// Compares all followers' rows with the source's. The result is ordered by neighbour, then like
-/// `members.followers`. It leaves out the neighbours that are never mirrored: nodes' addresses,
-/// addresses that are not on the external network, and those with a MAC of all zeros or all ones.
+/// Compares each follower's rows against the source. Results are sorted by neighbour, then in
+/// `members.followers` order.
+///
+/// Neighbours that are never mirrored are omitted: node addresses, addresses outside the external
+/// network, and all-zero or broadcast MACs.
 #[doc(hidden)]
 #[must_use]
 pub fn compare_rows<'a>(
@@ -77,8 +80,8 @@ pub fn compare_rows<'a>(
             if is_source(&follower.port) {
                 continue;
             }
-            // If several rows spell the same address differently, take one with a wrong MAC, else
-            // the oldest.
+            // If the address appears in several formats, prefer a row with a wrong MAC, then the
+            // oldest.
             let rows = by_port.get(&(&*follower.port, ip));
             let rows = rows.into_iter().flatten().copied();
             let row = rows
@@ -116,9 +119,9 @@ pub fn compare_rows<'a>(
     compared
 }
 
-/// The operations that bring every follower's rows in line with the source's, in the order of
-/// neighbours and followers. Their reasons are only [`Reason::Fill`], [`Reason::Correction`] and
-/// [`Reason::Refresh`], since rows have no history.
+/// Computes the operations that bring all followers in line with the source, sorted by neighbour
+/// and then follower. Rows carry no history, so the only reasons used are [`Reason::Fill`],
+/// [`Reason::Correction`] and [`Reason::Refresh`].
 #[must_use]
 pub fn recompute<'a>(
     rows: impl IntoIterator<Item = &'a BindingRow>,
@@ -162,18 +165,18 @@ fn source_bindings(
     rows: &[&BindingRow],
     members: &GroupMembers,
 ) -> BTreeMap<IpAddr, SourceBinding> {
-    let mut learnt: BTreeMap<IpAddr, (&BindingRow, Mac)> = BTreeMap::new();
+    let mut newest_rows: BTreeMap<IpAddr, (&BindingRow, Mac)> = BTreeMap::new();
     if let Some(source) = &members.source {
         for row in rows.iter().filter(|row| row.belongs_to(source)) {
             let Some(mac) = row.mac else { continue };
-            let newest = learnt.entry(row.ip).or_insert((row, mac));
+            let newest = newest_rows.entry(row.ip).or_insert((row, mac));
             if (newest.0.timestamp, newest.0.uuid) < (row.timestamp, row.uuid) {
                 *newest = (row, mac);
             }
         }
     }
-    learnt.retain(|ip, (_, mac)| members.refuse(*ip, *mac).is_none());
-    let source_bindings = learnt.into_iter().map(|(ip, (row, mac))| {
+    newest_rows.retain(|ip, (_, mac)| members.refuse(*ip, *mac).is_none());
+    let source_bindings = newest_rows.into_iter().map(|(ip, (row, mac))| {
         let source_binding = SourceBinding {
             row: row.uuid,
             mac,

@@ -1,4 +1,4 @@
-//! What the mirror has done, as plain numbers.
+//! Counters and latency histograms for the mirror's writes, skipped rows and errors.
 
 use std::collections::BTreeMap;
 
@@ -28,14 +28,14 @@ impl<'de, K: Ord + DeserializeOwned> Deserialize<'de> for Counts<K> {
 }
 
 impl<K: Ord> Counts<K> {
-    pub(super) fn count(&mut self, what: K, times: u64) {
-        *self.0.entry(what).or_default() += times;
+    pub(super) fn count(&mut self, key: K, times: u64) {
+        *self.0.entry(key).or_default() += times;
     }
 
     /// The count for one value; 0 if it was never counted.
     #[must_use]
-    pub fn of(&self, what: &K) -> u64 {
-        self.0.get(what).copied().unwrap_or(0)
+    pub fn of(&self, key: &K) -> u64 {
+        self.0.get(key).copied().unwrap_or(0)
     }
 
     /// The sum of all counts.
@@ -49,11 +49,12 @@ impl<K: Ord> Counts<K> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BadRows {
-    /// How often a source row was received with an empty or unreadable `mac`. One row can count several times.
+    /// Number of times a source row arrived with an empty or invalid `mac`. The same row may be
+    /// counted repeatedly.
     pub bad_mac: u64,
 }
 
-/// Everything that the mirror counts, from its start.
+/// Cumulative statistics since the mirror started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counters {
@@ -61,20 +62,19 @@ pub struct Counters {
     pub writes: Counts<Reason>,
     /// Rows not written, by reason. An unchanged row is counted each time that it is evaluated.
     pub skips: Counts<Skip>,
-    /// How often a row of the source was received without a readable MAC.
+    /// Source rows received without a valid MAC.
     pub bad_rows: BadRows,
     /// Failed transactions and rows, by kind.
     pub errors: Errors,
-    /// The time from seeing a new or changed row of the source to the commit of the last follower's
-    /// row, ms.
+    /// Milliseconds from seeing a new or changed source row until the last copy is committed.
     pub latency: Histogram,
-    /// The time from building a transaction to its commit, ms.
+    /// Milliseconds from building a transaction until it commits.
     pub transaction: Histogram,
-    /// The followers' ARP requests and NS for unresolved neighbours.
+    /// ARP requests and NS that followers sent for unresolved neighbours.
     pub questions: u64,
-    /// The followers' probes of neighbours that they have a row for.
+    /// Probes that followers sent to already resolved neighbours.
     pub probes: u64,
-    /// The time from a follower's request until its row appears, ms.
+    /// Milliseconds from a follower's request until its row appears.
     pub answer: Histogram,
 }
 
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_upper_bounds_and_never_above_the_largest_sample() {
+    fn percentiles_are_upper_bounds_capped_at_largest_sample() {
         let mut histogram = Histogram::default();
         assert_eq!(histogram.percentile(50), None);
         for sample in 1..=100 {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_histogram_is_read_back_and_keeps_its_percentiles_without_buckets() {
+    fn histogram_round_trips_with_and_without_buckets() {
         let mut histogram = Histogram::default();
         for sample in 1..=200 {
             histogram.record(sample * sample * 2);
@@ -115,7 +115,7 @@ mod tests {
                 histogram.percentile(99),
             )
         };
-        let read = Histogram::deserialize(&json).unwrap();
-        assert_eq!(summary(&read), summary(&histogram));
+        let decoded = Histogram::deserialize(&json).unwrap();
+        assert_eq!(summary(&decoded), summary(&histogram));
     }
 }

@@ -1,14 +1,14 @@
-//! A histogram of durations, and its JSON.
+//! A fixed-bucket histogram for durations, with percentile estimates and JSON serialisation.
 
 use serde::{Deserialize, Serialize};
 
-/// The upper bounds of a histogram's buckets, inclusive; the last bucket has none.
+/// Inclusive upper bounds of the buckets. One extra, unbounded bucket follows them.
 const BUCKETS: [u64; 24] = [
     1, 2, 3, 4, 5, 7, 10, 15, 20, 30, 40, 50, 70, 100, 150, 200, 300, 500, 700, 1_000, 2_000,
     5_000, 10_000, 60_000,
 ];
 
-/// A histogram of fixed size.
+/// A histogram with fixed buckets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "HistogramJson", into = "HistogramJson")]
 pub struct Histogram {
@@ -41,7 +41,7 @@ impl Histogram {
         self.counts.into_iter().fold(0, u64::saturating_add)
     }
 
-    /// An upper bound for the `percent`-th percentile of the samples; `None` without samples.
+    /// Returns an upper bound for the given percentile, or `None` if the histogram is empty.
     #[must_use]
     pub fn percentile(&self, percent: u64) -> Option<u64> {
         let count = self.count();
@@ -50,11 +50,11 @@ impl Histogram {
         }
         let rank = count.saturating_mul(percent).div_ceil(100).max(1);
         let mut seen = 0;
-        let reached = self.counts.iter().position(|samples| {
+        let bucket_index = self.counts.iter().position(|samples| {
             seen = samples.saturating_add(seen);
             seen >= rank
         });
-        let bound = reached.and_then(|bucket| BUCKETS.get(bucket));
+        let bound = bucket_index.and_then(|bucket| BUCKETS.get(bucket));
         Some(bound.map_or(self.max, |bound| self.max.min(*bound)))
     }
 }
@@ -68,7 +68,7 @@ struct HistogramJson {
     max: u64,
     p50: Option<u64>,
     p99: Option<u64>,
-    /// Only the buckets that have samples.
+    /// Empty buckets are omitted.
     buckets: Vec<Bucket>,
 }
 
@@ -110,7 +110,7 @@ impl From<HistogramJson> for Histogram {
         for bucket in &json.buckets {
             histogram.add_to_bucket(bucket.at_most.unwrap_or(u64::MAX), bucket.count);
         }
-        // One release sends no buckets. Two made-up ones give the same count and percentiles.
+        // One release omits the buckets. Synthesise two that reproduce its count and percentiles.
         if let ([], Some(p50), Some(p99)) = (&*json.buckets, json.p50, json.p99) {
             histogram.add_to_bucket(p50, json.count.div_ceil(2));
             histogram.add_to_bucket(p99, json.count / 2);

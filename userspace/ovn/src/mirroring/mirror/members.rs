@@ -1,4 +1,5 @@
-//! The gateway routers that share a bridge.
+//! Describes the gateway routers that share a bridge, and the rules for which neighbours are
+//! mirrored between them.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -23,8 +24,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// The member for a router; `None` until northd has made the datapath that its bindings must
-    /// refer to.
+    /// Creates a member from a router. Returns `None` until northd has created the datapath that
+    /// its bindings must reference.
     #[must_use]
     pub fn of(router: &GatewayRouter) -> Option<Self> {
         Some(Self {
@@ -34,27 +35,27 @@ impl Member {
         })
     }
 
-    /// After how many ms a neighbour's binding expires, if it does.
+    /// Returns the age threshold for `ip`, or `None` if its binding never expires.
     pub(super) fn age_ms(&self, ip: IpAddr) -> Option<u64> {
         let age = self.age.of(ip)?;
         Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
-/// Which followers get a row for a neighbour, and in which order.
+/// Controls which followers receive a row for a neighbour, and in what order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Recipients {
-    /// All followers, at once. This is for bridges without packet-ins, where the routers' requests
-    /// are not seen.
+    /// All followers, immediately. Used on bridges without packet-ins, where router requests are
+    /// not visible.
     #[default]
     All,
-    /// All followers, but a neighbour's copies wait while routers request it. A router that sends one
-    /// learns the neighbour itself.
+    /// All followers, but copies are delayed while any router is requesting the neighbour. That
+    /// router learns the neighbour itself.
     AskersFirst,
-    /// Only followers that send a request, and OVN makes their rows from the reply. The mirror
-    /// corrects existing rows. It still gives next hops to all, because each network needs them for
-    /// its first packet.
+    /// Only followers that send a request. OVN creates their rows from the reply, and the mirror
+    /// corrects existing rows. Next hops are still copied to all followers, because every network
+    /// needs them for its first packet.
     Askers,
 }
 
@@ -65,9 +66,10 @@ pub struct GroupMembers {
     pub source: Option<Member>,
     /// The routers that get copies of the source's bindings.
     pub followers: Vec<Member>,
-    /// The neighbours that the routers can need a binding for; no others are mirrored.
+    /// The addresses that the routers may need a binding for. Nothing else is mirrored.
     pub on_link: Arc<OnLink>,
-    /// The addresses that are never mirrored: this node's own, and those of nodes with static bindings.
+    /// Addresses that are never mirrored because they belong to this node or to a node with static
+    /// bindings.
     pub node_ips: Arc<BTreeSet<IpAddr>>,
     /// Addresses that are not copied, because routers resolve them on demand. Their rows are still corrected.
     pub nodes: Arc<BTreeSet<IpAddr>>,
@@ -109,22 +111,22 @@ impl GroupMembers {
             .map(|member| &member.port)
     }
 
-    /// Whether a neighbour is meant for every follower: except in mode `all` only a next hop is, and one of `nodes` never.
-    /// This checks neither `refuse` nor the limit of neighbours.
+    /// Returns whether `ip` should be copied to every follower. Outside `all` mode this only
+    /// applies to next hops, and it never applies to addresses in `nodes`. Does not check `refuse`
+    /// or the neighbour limit.
     #[must_use]
     pub fn is_for_all(&self, ip: IpAddr) -> bool {
         let is_for_all = self.recipients != Recipients::Askers || self.on_link.is_next_hop(ip);
         is_for_all && !self.nodes.contains(&ip)
     }
 
-    /// The reason why a neighbour that the source has at this MAC is never mirrored; `None` if it
-    /// may be.
+    /// Returns the reason this binding must never be mirrored, if any.
     #[must_use]
     pub fn refuse(&self, ip: IpAddr, mac: Mac) -> Option<Skip> {
         if self.node_ips.contains(&ip) {
             Some(Skip::NodeIp)
         } else if mac == Mac::BROADCAST || mac.is_zero() {
-            // Other multicast MACs are in use: by clusters that balance their load.
+            // Other multicast MACs are allowed because load-balancing clusters use them.
             Some(Skip::BadMac)
         } else if !self.on_link.contains(ip) {
             Some(Skip::OffLink)
@@ -140,12 +142,12 @@ mod tests {
     use crate::fixtures::{Network, Node};
 
     #[test]
-    fn the_nodes_own_addresses_are_not_mirrored_whatever_others_are_named() {
+    fn local_node_addresses_are_always_excluded() {
         let topology = Node::new(&[Network::default_network()]).topology();
         let group = topology.group("breth0").unwrap();
         let other: IpAddr = "172.18.0.4".parse().unwrap();
         let members = GroupMembers::of(group, Arc::new([other].into()));
-        let wanted = ["172.18.0.3", "172.18.0.4", "fd00::3"].map(|text| text.parse().unwrap());
-        assert_eq!(*members.node_ips, BTreeSet::from(wanted));
+        let expected = ["172.18.0.3", "172.18.0.4", "fd00::3"].map(|text| text.parse().unwrap());
+        assert_eq!(*members.node_ips, BTreeSet::from(expected));
     }
 }

@@ -2,34 +2,35 @@
 
 use crate::mirroring::writer::Retry;
 
-/// The mirror's limits on transactions and neighbours, and its delays. All times in ms.
+/// Limits and delays for the mirror. All times are in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The most rows of followers in one transaction; as many refreshes of the source's rows may be added.
+    /// Maximum number of follower rows per transaction. Up to the same number of source refreshes
+    /// may be added.
     ///
-    /// ovsdb-server's time for a row grows with the transaction: with 500 followers, transactions of 100 rows are a
-    /// fifth slower than those of 25 to 50, and those of 1,000 half as fast.
+    /// ovsdb-server's per-row cost grows with transaction size. With 500 followers, 100-row
+    /// transactions are 20% slower than 25 to 50 rows, and 1,000-row transactions run at half the
+    /// speed.
     pub rows: usize,
-    /// The most transactions under way at the same time.
+    /// Maximum number of concurrent transactions.
     pub in_flight: usize,
-    /// The least time between two corrections of a row that another client keeps changing.
+    /// Minimum interval between corrections to a row that another client keeps changing.
     pub correction_ms: u64,
     /// The backoff after the server has refused a write.
     pub retry: Retry,
-    /// The backoff for mirroring the MAC changes of a neighbour whose MAC keeps changing.
+    /// The backoff for mirroring a flapping MAC.
     pub moving: Retry,
-    /// A correct row is refreshed no sooner than this after its timestamp. `None` means half of the
-    /// follower's age threshold. It is capped at three quarters of that threshold.
+    /// Minimum age at which a correct row is refreshed. Defaults to half the follower's age
+    /// threshold and is capped at three quarters of it.
     pub cooldown_ms: Option<u64>,
-    /// How long refreshes of the source's row are collected before the followers' rows are
-    /// evaluated.
+    /// How long to coalesce source refreshes before evaluating follower rows.
     pub coalesce_ms: u64,
     /// The interval between full comparisons of all rows.
     pub compare_ms: u64,
     /// Has no effect.
     pub spread_ms: u64,
-    /// The most neighbours that are copied to a follower; next hops are copied beyond it. `None` means 250,000
-    /// divided by the number of followers, but at least 100 and at most 4,000.
+    /// Maximum number of neighbours copied to a follower, excluding next hops. Defaults to 250,000
+    /// divided by the number of followers, clamped to between 100 and 4,000.
     pub neighbours: Option<usize>,
 }
 
@@ -50,22 +51,23 @@ impl Default for Settings {
     }
 }
 
-/// The default cooldown of rows that do not age: the least time between two inserts of a row that
-/// keeps being deleted.
+/// Default cooldown when ageing is disabled. It limits how often a repeatedly deleted row is
+/// reinserted.
 const COOLDOWN_WITHOUT_AGING_MS: u64 = 150_000;
 
-/// The default bound on all followers' rows together. An ovn-controller with this many bindings
-/// takes more than a gigabyte.
+/// Default limit on the total number of follower rows. With this many bindings, ovn-controller uses
+/// more than a gigabyte of memory.
 const MAX_ROWS: usize = 250_000;
 
 impl Settings {
-    /// The most neighbours that are mirrored, given the number of followers.
+    /// Returns the neighbour limit for the given number of followers.
     pub(super) fn neighbours(&self, followers: usize) -> usize {
         let max = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);
         self.neighbours.unwrap_or(max)
     }
 
-    /// The least time between two refreshes or reinsertions of a row, ms. `age` is its age threshold, if it has one.
+    /// Returns the minimum interval in ms between refreshes or reinsertions of a row with age
+    /// threshold `age`.
     pub(super) fn cooldown(&self, age: Option<u64>) -> u64 {
         let configured = self.cooldown_ms;
         match age {

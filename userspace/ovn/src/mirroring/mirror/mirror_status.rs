@@ -1,4 +1,4 @@
-//! The mirror's state, as `status` and the metrics show it.
+//! A serialisable snapshot of the mirror's state, used by `status` and the metrics.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,37 +19,38 @@ pub struct Status {
     pub source: Option<String>,
     /// The number of followers.
     pub followers: usize,
-    /// The number of the source's bindings.
+    /// The number of bindings on the source.
     pub bindings: usize,
-    /// How many neighbours are copied to a follower at most, next hops aside.
+    /// Maximum number of neighbours copied to a follower, excluding next hops.
     pub most_neighbours: usize,
     /// How many neighbours are not copied because of `most_neighbours`; 0 unless the mode is `all`.
     pub left_out: usize,
     /// The first ten neighbours whose MAC keeps changing. Their changes may reach the followers
     /// late.
     pub moving: Vec<Moving>,
-    /// The number of `MAC_Binding` rows of this bridge's routers.
+    /// The number of `MAC_Binding` rows across this bridge's routers.
     pub rows: usize,
     /// Which followers get rows.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub recipients: Recipients,
     /// Why these recipients were chosen.
     pub mode: Option<ModeStatus>,
-    /// The number of followers' requests that have not led to a row. Expired ones count until the next full comparison.
+    /// Follower requests that have not produced a row. Expired requests are included until the next
+    /// full comparison.
     pub unanswered: usize,
-    /// By external port, the number of a router's ARP requests and NS that the mirror did not track, because the router
-    /// requested too many new addresses.
+    /// ARP requests and NS that went untracked because a router requested too many new addresses,
+    /// keyed by external port.
     pub ask_too_much: BTreeMap<Arc<str>, u64>,
-    /// The number of neighbours whose rows wait to be evaluated, by urgency.
+    /// The number of neighbours awaiting evaluation at each priority.
     pub queued: QueueDepth,
-    /// Transactions under way.
+    /// The number of transactions in flight.
     pub in_flight: usize,
-    /// How long the oldest new or changed source row has waited for the followers' rows, ms.
+    /// Age of the oldest source change that has not reached all followers.
     pub lag_ms: Option<u64>,
     /// How the node's clock compares with the source's latest new timestamp.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub clock: ClockState,
-    /// The counters since the mirror's start.
+    /// Cumulative counters since the mirror started.
     pub counters: Counters,
 }
 
@@ -57,7 +58,7 @@ pub struct Status {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state", content = "ms")]
 pub enum ClockState {
-    /// The clocks cannot be compared: no row was seen just after it was written.
+    /// No freshly written row has been seen, so the clocks cannot be compared.
     #[default]
     Unknown,
     /// This node's clock and the server's differ by at most 5 s.
@@ -69,7 +70,7 @@ pub enum ClockState {
 }
 
 impl ClockState {
-    /// The state if a timestamp that was written just now is this many ms old.
+    /// Derives the state from the apparent age of a freshly written timestamp.
     pub(super) const fn of_age(ms: i64) -> Self {
         match ms {
             ..-5_000 => Self::Behind(ms.saturating_neg()),

@@ -1,16 +1,17 @@
-//! Copies the bindings that a group's source learns to the followers. They are rows of the southbound
+//! Copies the bindings learnt by a group's source to its followers, as rows in the southbound
 //! `MAC_Binding` table (OKEP-6691, "MAC_Binding Propagation").
 //!
-//! Pure: rows and instants go in, transactions come out. The driver holds the connection:
+//! This module performs no I/O. The driver owns the connection, supplies rows and the current time,
+//! and sends the resulting transactions:
 //!
-//! 1. [`Mirror::upsert`] for the monitored rows ([`COLUMNS`]), then [`Mirror::set_group`] with the routers
-//!    of a bridge once the monitor covers their ports, then [`Mirror::synced`].
-//! 2. After that and after each event, [`Mirror::take_batch`] until there is none; once more at
+//! 1. Call [`Mirror::upsert`] for each monitored row ([`COLUMNS`]). Once the monitor covers the
+//!    bridge's router ports, call [`Mirror::set_group`] and then [`Mirror::synced`].
+//! 2. Call [`Mirror::take_batch`] until it returns `None`. Repeat after every event and at
 //!    [`Mirror::next_deadline`].
-//! 3. Each batch is one transaction (see [`writer`](crate::mirroring::writer)). Its outcome goes to
-//!    [`Mirror::committed`] or [`Mirror::failed`], after the row changes that came before it.
-//! 4. A lost connection is [`Mirror::disconnected`]; then again rows (what differs from before is
-//!    enough, with [`Mirror::remove`]) and [`Mirror::synced`].
+//! 3. Send each batch as one transaction (see [`writer`](crate::mirroring::writer)). Apply any row
+//!    changes that precede the reply, then call [`Mirror::committed`] or [`Mirror::failed`].
+//! 4. If the connection drops, call [`Mirror::disconnected`]. After reconnecting, supply the rows
+//!    that changed, using [`Mirror::remove`] for deletions, and call [`Mirror::synced`] again.
 
 mod admission;
 mod awaited_rows;

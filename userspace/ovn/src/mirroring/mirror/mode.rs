@@ -1,4 +1,5 @@
-//! The values of `--mirror`, and how `status` explains them.
+//! Defines the `--mirror` modes, maps them to recipients and describes the active mode for
+//! `status`.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use super::members::Recipients;
 /// An OVN release as year, month and patch level.
 type Release = (u32, u32, u32);
 
-/// The newest branch of OVN that is tested. `UNTESTED` follows it: patch level 90 is the main branch after a release.
+/// The newest tested OVN branch. `UNTESTED` is the first version after it, since OVN's main branch
+/// uses patch level 90 following a release.
 const NEWEST_TESTED: &str = "26.09";
 const UNTESTED: Release = (26, 9, 90);
 
@@ -27,8 +29,8 @@ pub enum MirrorTo {
 }
 
 impl MirrorTo {
-    /// The recipients for this setting. Without packet-ins, the mirror does not see the
-    /// followers' requests, so no write waits for one.
+    /// Returns the recipients for this setting. Without packet-ins the mirror cannot see follower
+    /// requests, so writes never wait for them.
     #[must_use]
     pub const fn recipients(self, has_packet_ins: bool) -> Recipients {
         match self {
@@ -39,7 +41,7 @@ impl MirrorTo {
     }
 }
 
-/// What decides which followers get rows, and when.
+/// The inputs that determine which followers receive rows, and when.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mode {
     /// The value of `--mirror`.
@@ -52,28 +54,28 @@ pub struct Mode {
     pub drops_requests: bool,
 }
 
-/// Which mode of `--mirror` is in use and why, as `status` shows it.
+/// The active `--mirror` mode and the reason for it, as shown by `status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ModeStatus {
     /// The value of `--mirror`.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub setting: MirrorTo,
-    /// The mode in effect: `all` or `asked`. `auto` counts as `asked`.
+    /// The effective mode, either `all` or `asked`. `auto` is reported as `asked`.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub in_use: MirrorTo,
-    /// Why this mode is in use, as text.
+    /// A human-readable explanation of the mode.
     pub why: String,
     /// Whether the bridge sends packet-ins.
     pub packet_ins: bool,
-    /// The most probes that OVN sends for unused copies. Only agents up to 0.2.0 set it.
+    /// Upper bound on the probes that OVN sends for unused copies. Only set by agents up to 0.2.0.
     pub expected_probes: Option<usize>,
-    /// A warning about [`expected_probes`](Self::expected_probes), as a sentence.
+    /// A human-readable warning about [`expected_probes`](Self::expected_probes).
     pub warning: Option<String>,
 }
 
 impl Mode {
-    /// The recipients. They depend neither on the number of rows nor on the current choice.
+    /// Returns the recipients for this mode. Both arguments are ignored.
     #[must_use]
     pub fn recipients(&self, _rows: usize, _before: Recipients) -> Recipients {
         self.setting.recipients(self.has_packet_ins)
@@ -144,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn auto_makes_no_copies_in_advance_on_any_ovn() {
+    fn auto_never_copies_eagerly_on_any_ovn_version() {
         for version in ["23.03.1-20.27.4-70.6", "26.03.1", "30.09.2", "main", ""] {
             let recipients = auto(version).recipients(usize::MAX, Recipients::Askers);
             assert_eq!(recipients, Recipients::Askers, "{version}");
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ovn_that_is_newer_than_all_tested_ones_gets_a_warning() {
+    fn untested_ovn_version_produces_warning() {
         for version in ["26.09.90", "27.03.0-22.0.0-90.1", "30.09.2"] {
             assert!(auto(version).untested().unwrap().contains("is untested"));
         }
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mode_says_which_copies_followers_get() {
+    fn status_describes_each_mode() {
         for (setting, copies) in [
             (MirrorTo::All, "all neighbours"),
             (MirrorTo::Asked, "next hops, and resolve other neighbours"),

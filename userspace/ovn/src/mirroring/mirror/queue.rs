@@ -1,7 +1,7 @@
-//! The neighbours whose rows wait to be evaluated, the most urgent first.
+//! A priority queue of neighbours whose rows need evaluating.
 //!
-//! A neighbour has one entry, whatever happens to it meanwhile and however many followers there
-//! are. What each follower's row needs is decided when its turn comes.
+//! Each neighbour has at most one entry, regardless of the number of events or followers. The
+//! writes for each follower are only determined when the entry is processed.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{reasons::Reason, row_key::Slot};
 
-/// Why a neighbour's rows are to be evaluated.
+/// The reason a neighbour was queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// A router has sent a request for the neighbour, and OVN has made no row.
+    /// A router requested the neighbour, but OVN has not created its row.
     Requested,
     /// The source has a new binding.
     NewBinding,
@@ -24,12 +24,12 @@ pub(super) enum Cause {
     Repair,
     /// A timer has fired, or a row or an age threshold has changed. A refresh may be due.
     Settle,
-    /// The periodic comparison of all followers' rows with the source's is due.
+    /// The periodic full comparison is due.
     Compare,
 }
 
 impl From<Reason> for Cause {
-    /// The cause for evaluating a row again whose write for this reason was not committed.
+    /// Maps the reason for an uncommitted write to the cause under which it is requeued.
     fn from(reason: Reason) -> Self {
         match reason {
             Reason::Asked => Self::Requested,
@@ -59,7 +59,7 @@ impl Cause {
     }
 }
 
-/// A priority class of the mirror's queue of neighbours, the most urgent first.
+/// A priority class within the queue. Variants are ordered from most to least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
     /// A packet may be waiting for the rows.
@@ -76,40 +76,41 @@ pub(super) enum Lane {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiting {
     pub(super) cause: Cause,
-    /// The first follower whose row is still to be evaluated. All later ones are, too.
+    /// Evaluation resumes at this follower and covers all later ones.
     pub(super) from: Slot,
     lane: Lane,
     /// The entry's position in its lane.
     position: i64,
 }
 
-/// How many neighbours wait in each lane of the mirror's queue.
+/// The number of neighbours waiting in each lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueDepth {
-    /// Neighbours that a follower has requested, or whose MAC has changed. New ones count only with `Recipients::All`.
+    /// Neighbours that a follower requested or whose MAC changed. New neighbours are only included
+    /// with `Recipients::All`.
     pub urgent: usize,
-    /// Neighbours to copy to followers that no packet waits for, such as new followers.
+    /// Neighbours whose copies are not blocking any packet, such as copies for new followers.
     pub backfill: usize,
     /// Neighbours with missing or wrong rows.
     pub repair: usize,
     /// Neighbours whose rows are to be refreshed or compared.
     pub refresh: usize,
-    /// Rows whose write was refused before. They get transactions of their own, so that they make
-    /// no others fail.
+    /// Previously rejected rows. They are retried in separate transactions so that they cannot fail
+    /// other writes.
     pub suspect: usize,
 }
 
-/// The neighbours that wait to be evaluated, in lanes by urgency.
+/// Neighbours awaiting evaluation, split into lanes by priority.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
-    /// Whether routers resolve the neighbours that they need themselves. A new binding is then not
-    /// urgent, because no packet waits for its copies.
+    /// Whether routers resolve neighbours on demand. If so, new bindings are not urgent, because no
+    /// packet is waiting for the copies.
     pub(super) requests_go_first: bool,
     waiting: BTreeMap<IpAddr, Waiting>,
     lanes: BTreeMap<Lane, BTreeMap<i64, IpAddr>>,
-    /// The number of insertions so far. It gives each entry its position, negated at the front of a
-    /// lane.
+    /// Insertion counter, used as each entry's position. It is negated for entries pushed to the
+    /// front.
     insertions: i64,
 }
 
@@ -119,12 +120,12 @@ impl Queue {
         self.lanes.get(&lane).map_or(0, BTreeMap::len)
     }
 
-    pub(super) fn retain(&mut self, keeps: impl Fn(IpAddr) -> bool) {
+    pub(super) fn retain(&mut self, predicate: impl Fn(IpAddr) -> bool) {
         let removed: Vec<_> = self
             .waiting
             .keys()
             .copied()
-            .filter(|ip| !keeps(*ip))
+            .filter(|ip| !predicate(*ip))
             .collect();
         for ip in removed {
             self.remove(ip);
@@ -139,8 +140,8 @@ impl Queue {
         self.waiting.get(&ip).copied()
     }
 
-    /// Queues a neighbour at the end of the lane for `cause`, for follower `from` and all later
-    /// ones. A neighbour that already waits in a lane at least as urgent keeps its position.
+    /// Appends a neighbour to the lane for `cause`, covering followers from `from` onwards. If it
+    /// is already queued at the same or a higher priority, it keeps its position.
     pub(super) fn push(&mut self, ip: IpAddr, cause: Cause, from: Slot) {
         self.insert(ip, cause, from, 1);
     }
@@ -156,10 +157,10 @@ impl Queue {
             Cause::NewBinding if self.requests_go_first => Lane::Backfill,
             _ => cause.lane(),
         };
-        if let Some(known) = self.waiting.get_mut(&ip) {
-            from = from.min(known.from);
-            if known.lane <= lane {
-                known.from = from;
+        if let Some(existing) = self.waiting.get_mut(&ip) {
+            from = from.min(existing.from);
+            if existing.lane <= lane {
+                existing.from = from;
                 return;
             }
             self.remove(ip);
@@ -202,7 +203,7 @@ impl Queue {
     }
 }
 
-/// Schedules the lanes, so that a lane that is never empty starves no other.
+/// Schedules the lanes so that a busy lane cannot starve the others.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Turns {
     /// The number of consecutive transactions for the urgent lane.
@@ -212,10 +213,14 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// Whether the urgent lane gets the next transaction. It goes first, but yields one in sixteen
-    /// to other lanes that wait.
-    pub(super) const fn is_urgent_next(&mut self, urgent_waits: bool, others_wait: bool) -> bool {
-        if !urgent_waits || others_wait && self.urgent >= 15 {
+    /// Returns whether to serve the urgent lane next. It has priority, but yields one transaction
+    /// in sixteen if other lanes have work.
+    pub(super) const fn is_urgent_next(
+        &mut self,
+        has_urgent_work: bool,
+        has_other_work: bool,
+    ) -> bool {
+        if !has_urgent_work || has_other_work && self.urgent >= 15 {
             self.urgent = 0;
             return false;
         }
@@ -223,8 +228,8 @@ impl Turns {
         true
     }
 
-    /// The order in which to try the three lanes that are not urgent. Backfill is first in every second call, repair
-    /// and refresh each in every fourth.
+    /// Returns the order in which to try the non-urgent lanes. Backfill leads half of the time, and
+    /// repair and refresh a quarter each.
     pub(super) const fn next_order(&mut self) -> [Lane; 3] {
         self.others = self.others.wrapping_add(1);
         match self.others % 4 {
@@ -243,7 +248,7 @@ mod tests {
         [10, 0, 0, number].into()
     }
 
-    fn order(queue: &mut Queue, lane: Lane) -> Vec<IpAddr> {
+    fn drain(queue: &mut Queue, lane: Lane) -> Vec<IpAddr> {
         let next = || {
             let ip = queue.first(lane)?;
             queue.remove(ip);
@@ -253,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_neighbour_waits_once_and_for_the_most_urgent_cause() {
+    fn neighbour_is_queued_once_with_most_urgent_cause() {
         let mut queue = Queue::default();
         let first = Slot::FIRST;
         let second = first.next();
@@ -263,18 +268,18 @@ mod tests {
         assert_eq!(queue.len(Lane::Refresh) + queue.len(Lane::Repair), 0);
         let waiting = queue.get(ip(1)).unwrap();
         assert_eq!((waiting.cause, waiting.from), (Cause::MacChange, first));
-        assert_eq!(order(&mut queue, Lane::Urgent), [ip(1)]);
+        assert_eq!(drain(&mut queue, Lane::Urgent), [ip(1)]);
         assert!(queue.is_empty() && queue.lanes.values().all(BTreeMap::is_empty));
     }
 
     #[test]
-    fn neighbours_come_in_the_order_in_which_they_began_to_wait() {
+    fn lanes_preserve_insertion_order() {
         let mut queue = Queue::default();
         for number in [3, 1, 2, 3] {
             queue.push(ip(number), Cause::Repair, Slot::FIRST);
         }
         queue.push_first(ip(4), Cause::Repair, Slot::FIRST);
         assert_eq!(queue.last(Lane::Repair), Some(ip(2)));
-        assert_eq!(order(&mut queue, Lane::Repair), [4, 3, 1, 2].map(ip));
+        assert_eq!(drain(&mut queue, Lane::Repair), [4, 3, 1, 2].map(ip));
     }
 }

@@ -1,4 +1,4 @@
-//! Why the mirror writes a row, or does not.
+//! The reasons for writing or skipping a row, which key the mirror's counters.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// The router has sent a request for the neighbour, and OVN has made no row.
+    /// The router requested the neighbour, but OVN did not create the row.
     Asked,
     /// The source has learnt a neighbour.
     NewBinding,
@@ -17,11 +17,11 @@ pub enum Reason {
     Refresh,
     /// The row was missing, and no more specific reason applies.
     Fill,
-    /// The row went away while the source's stays.
+    /// The row was deleted while the source's row still existed.
     PutBack,
     /// The row was missing when the follower joined or the agent started, or the follower keeps using the neighbour.
     Backfill,
-    /// The follower's row had another MAC than the source's.
+    /// The follower's MAC differed from the source's.
     Correction,
     /// The periodic comparison found a difference that no event had reported.
     Drift,
@@ -31,34 +31,34 @@ pub enum Reason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Skip {
-    /// The row is right, and does not expire before the source's.
+    /// The row is correct and will not expire before the source's.
     Fresh,
-    /// The row is right, and too young for a refresh: see `Settings::cooldown_ms`.
+    /// The row is correct and too recent to refresh. See `Settings::cooldown_ms`.
     Cooldown,
-    /// A refresh would write no newer timestamp than the row has. Only agents up to 0.3.0 count this.
+    /// A refresh would not advance the timestamp. Only reported by agents up to 0.3.0.
     Newer,
-    /// The source's row has reached its age: it is about to be removed or refreshed.
+    /// The source's row has reached its age threshold and is about to be removed or refreshed.
     SourceExpiring,
     /// The source has no row for the neighbour, or the group has no source.
     SourceGone,
     /// The follower is gone.
     FollowerGone,
-    /// The address is this node's own, or that of a node with static bindings.
+    /// The address belongs to this node or to a node with static bindings.
     NodeIp,
     /// The neighbour is not on the external network.
     OffLink,
     /// The source's MAC for the neighbour is all zeros or all ones.
     BadMac,
-    /// The limit of mirrored neighbours is reached.
+    /// The neighbour limit has been reached.
     NoPlace,
-    /// OVN makes and refreshes this row itself, because the neighbour is not copied to all
-    /// followers.
+    /// The neighbour is not copied to all followers, so OVN creates and refreshes this row itself.
     NotAsked,
-    /// The row belongs to a former router with the same port: it blocks an insert until it is removed.
+    /// The row belongs to a previous router with the same port, and blocks inserts until it is
+    /// removed.
     OtherDatapath,
-    /// A write of the row is under way.
+    /// A write to the row is in flight.
     InFlight,
-    /// The write is delayed: by the backoff after a deletion, correction or refusal of the row, while OVN may be making
-    /// the row, or while the neighbour's MAC keeps changing.
+    /// The write is delayed because OVN may be creating the row, the MAC is flapping, or the row is
+    /// in backoff after being deleted, corrected or rejected.
     HeldBack,
 }

@@ -1,4 +1,4 @@
-//! Numbers the ports of a group's members, and finds what changes when the members are replaced.
+//! Assigns slots to a group's ports and computes the difference when its membership changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,14 +20,14 @@ pub(super) struct Group {
     pub(super) followers: BTreeMap<Slot, Member>,
 }
 
-/// The changes between the former members and the new ones.
+/// The difference between the old and new membership.
 #[derive(Debug, Default)]
 pub(super) struct Regrouping {
-    /// Former followers, and those whose router was recreated under the same name.
+    /// Removed followers, including routers that were recreated under the same name.
     pub(super) gone: Vec<Slot>,
     /// The new followers, including those whose router was recreated.
     pub(super) added: Vec<Slot>,
-    /// Followers that stay, but whose age threshold has changed.
+    /// Existing followers whose age threshold changed.
     pub(super) aged: Vec<Slot>,
     /// Whether the source, the on-link addresses, the recipients or the nodes without static
     /// bindings have changed.
@@ -37,12 +37,12 @@ pub(super) struct Regrouping {
 }
 
 impl Group {
-    /// Whether a port is the source's or a follower's.
+    /// Returns whether `slot` belongs to the source or a follower.
     pub(super) fn has(&self, slot: Slot) -> bool {
         self.source == Some(slot) || self.followers.contains_key(&slot)
     }
 
-    /// Replaces the members, and returns what has changed; `None` if nothing has.
+    /// Replaces the members and returns the difference, or `None` if they are unchanged.
     pub(super) fn replace(
         &mut self,
         mut members: GroupMembers,
@@ -70,12 +70,12 @@ impl Group {
         let source = members.source.as_ref();
         self.source = source.map(|source| table.slot(&source.port));
 
-        let mut former = std::mem::take(&mut self.followers);
+        let mut old_followers = std::mem::take(&mut self.followers);
         for member in &members.followers {
             let slot = table.slot(&member.port);
-            match former.remove(&slot) {
-                Some(same) if same.datapath == member.datapath => {
-                    if same.age != member.age {
+            match old_followers.remove(&slot) {
+                Some(existing) if existing.datapath == member.datapath => {
+                    if existing.age != member.age {
                         change.aged.push(slot);
                     }
                 }
@@ -88,7 +88,7 @@ impl Group {
             }
             self.followers.insert(slot, member.clone());
         }
-        change.gone.extend(former.into_keys());
+        change.gone.extend(old_followers.into_keys());
         self.members = members;
         Some(change)
     }

@@ -1,5 +1,5 @@
-//! Delays the repair of rows that other clients delete or change, so that the mirror does not fight
-//! them at full speed.
+//! Rate-limits repairs to rows that other clients delete or change, so that the mirror does not
+//! fight them in a tight loop.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -10,29 +10,30 @@ use super::{
 };
 use crate::{base::time::Millis, mirroring::writer::MEMORY_MS};
 
-/// The delay before a follower's deleted row is inserted again, ms. It leaves time to learn that
-/// the follower or the source's row is going away too.
+/// Delay before reinserting a deleted follower row, in case the follower or the source's row is
+/// about to be removed too.
 const REINSERT_DELAY_MS: u64 = 200;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Hold {
-    /// When to insert the row again, if it was deleted while the source's row stayed.
+    /// When to reinsert the row, if it was deleted while the source's row still existed.
     reinsert_at: Option<Millis>,
-    /// When the row was last inserted again after a deletion.
+    /// When the row was last reinserted.
     reinserted_at: Option<Millis>,
     /// When the row was last corrected.
     corrected_at: Option<Millis>,
 }
 
-/// The delays before the mirror repairs rows that another client has deleted or changed. Few rows have one at a time.
+/// Repair delays for rows that another client deleted or changed. Only a few rows are held at any
+/// time.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Holds {
     rows: BTreeMap<Key, Hold>,
 }
 
 impl Holds {
-    /// Until when a row's insert or correction is delayed; `None` if it may be written now.
-    /// `pause_ms` is the least time between two corrections.
+    /// Returns when the row may be inserted or corrected, or `None` if it may be written now.
+    /// `pause_ms` is the minimum interval between corrections.
     pub(super) fn until(&self, key: Key, need: Need, pause_ms: u64, now: Millis) -> Option<Millis> {
         let hold = self.rows.get(&key)?;
         let until = match need {
@@ -43,7 +44,8 @@ impl Holds {
         if now < until { Some(until) } else { None }
     }
 
-    /// Whether a deletion, reinsertion or correction of a row for a neighbour is on record, even if its delay is over.
+    /// Returns whether any row for `ip` has a recorded deletion or repair, even if its delay has
+    /// elapsed.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
         self.rows.range(keys_for(ip)).next().is_some()
     }
@@ -54,8 +56,8 @@ impl Holds {
             .is_some_and(|hold| hold.reinsert_at.is_some())
     }
 
-    /// Records that a follower's row was deleted while the source's stays. Returns when to insert
-    /// it again: at least `cooldown` ms after the last such insert.
+    /// Records that a follower's row was deleted while the source's row still exists. Returns when
+    /// to reinsert it, which is at least `cooldown` ms after the previous reinsertion.
     pub(super) fn record_deletion(&mut self, key: Key, cooldown: u64, now: Millis) -> Millis {
         let hold = self.rows.entry(key).or_default();
         let cooldown_end = hold.reinserted_at.map(|at| at.after(cooldown));
@@ -88,8 +90,7 @@ impl Holds {
         }
     }
 
-    /// Ends the delays before the followers' rows for a neighbour are inserted again or corrected. Called when the
-    /// source's row was refreshed, has changed or is gone.
+    /// Clears all holds for `ip`. Called when the source's row is refreshed, changed or deleted.
     pub(super) fn release(&mut self, ip: IpAddr) {
         self.rows
             .extract_if(keys_for(ip), |_, _| true)
@@ -107,7 +108,7 @@ impl Holds {
         self.rows.retain(|key, _| key.slot != slot);
     }
 
-    /// Forgets the rows to which nothing has happened for [`MEMORY_MS`].
+    /// Drops entries that have been inactive for [`MEMORY_MS`].
     pub(super) fn purge(&mut self, now: Millis) {
         self.rows.retain(|_, hold| {
             [hold.reinsert_at, hold.reinserted_at, hold.corrected_at]

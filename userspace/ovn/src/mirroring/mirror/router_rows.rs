@@ -1,4 +1,5 @@
-//! The bindings of some routers in a [`Table`], which may have rows of other bridges too.
+//! A view of a [`Table`] restricted to a given set of routers. The table itself may also hold rows
+//! from other bridges.
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
@@ -8,8 +9,8 @@ use super::{
 };
 use crate::{ids::Mac, ovsdb::Uuid};
 
-/// Looks up the MAC bindings of some routers by address. Build it once for many lookups: that takes a pass over the
-/// routers.
+/// Looks up MAC bindings by address for a set of routers. Construction iterates over all routers,
+/// so reuse it across lookups.
 #[derive(Debug)]
 pub(crate) struct RouterRows<'a> {
     table: &'a Table,
@@ -24,7 +25,7 @@ struct Router<'a> {
 }
 
 impl<'a> RouterRows<'a> {
-    /// A lookup in `table` for these routers, each given as its external port and its datapath. The source must be
+    /// Creates a view of `table` from `(external port, datapath)` pairs. The source must come
     /// first.
     pub(crate) fn new(
         table: &'a Table,
@@ -68,7 +69,7 @@ impl<'a> RouterRows<'a> {
             .filter(|ip| self.bindings(*ip).next().is_some())
     }
 
-    /// The MAC that each router has for an address, by its external port and in the order of the routers.
+    /// Returns each router's external port and its MAC for `ip`, in router order.
     pub(crate) fn macs(&self, ip: IpAddr) -> Vec<(&'a Arc<str>, Mac)> {
         let mut bindings: Vec<_> = self.bindings(ip).collect();
         bindings.sort_unstable_by_key(|(router, ..)| router.position);

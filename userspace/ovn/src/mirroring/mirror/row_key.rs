@@ -1,8 +1,8 @@
-//! How the mirror addresses a row: by neighbour and router port.
+//! Keys that identify a row in the mirror by neighbour address and router port.
 
 use std::{net::IpAddr, ops::RangeInclusive};
 
-/// A number that stands for a router port in the mirror. It is never reused for another port.
+/// A numeric ID for a router port. IDs are never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Slot(u32);
 
@@ -22,7 +22,7 @@ pub(super) struct Key {
     pub(super) slot: Slot,
 }
 
-/// The range of keys of all routers' rows for a neighbour.
+/// Returns the key range that covers every router's row for `ip`.
 pub(super) const fn keys_for(ip: IpAddr) -> RangeInclusive<Key> {
     let first = Key {
         ip,

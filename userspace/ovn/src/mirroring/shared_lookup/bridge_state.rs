@@ -1,4 +1,4 @@
-//! Follows OVN's flows on the integration bridge, and plans the lookup's flows from them.
+//! Tracks OVN's flows on the integration bridge and derives the shared lookup's flows from them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -24,16 +24,17 @@ use crate::{
 /// Why the shared lookup is not in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LookupError {
-    /// No source has flows.
+    /// None of the sources has any flows.
     #[error("ovn-controller has not installed the flows of the gateway routers")]
     NoRouterFlows,
-    /// The source has no flow with `get_arp` as we know it.
+    /// The source lacks a `get_arp` flow in a recognised form.
     #[error("this OVN looks up MAC bindings in an unknown way")]
     NoBindingTable,
-    /// A table or a match that we need is taken.
+    /// A table or match that we need is already in use.
     #[error("another program has flows in table {0} of the integration bridge")]
     TableTaken(u8),
-    /// Our flows are gone, as after a restart of ovn-controller. Its tables may differ now.
+    /// Our flows were deleted, for example by an ovn-controller restart. OVN's table layout may
+    /// have changed.
     #[error("its flows were deleted from the integration bridge")]
     FlowsDeleted,
     /// A [`Check`] has failed.
@@ -43,22 +44,22 @@ pub enum LookupError {
     CheckFailed(u8),
 }
 
-/// A source's flows in OVN's table of bindings.
+/// A source's flows in OVN's MAC binding table.
 #[derive(Debug, Default)]
 struct Bindings {
     dynamic: BTreeSet<IpAddr>,
-    /// Static and EVPN bindings, with their priorities. They are meant for the source alone.
+    /// Static and EVPN bindings, with their priorities. These only apply to the source.
     others: BTreeSet<(IpAddr, u16)>,
 }
 
-/// A group as the integration bridge has it.
+/// The tunnel keys that identify a group's routers on the integration bridge.
 #[derive(Debug)]
 struct Routers {
     source: PortKeys,
     followers: BTreeMap<PortKeys, Arc<str>>,
 }
 
-/// What one connection's flow monitors have shown of the integration bridge.
+/// The state of the integration bridge, as reported by the flow monitors on one connection.
 #[derive(Debug, Default)]
 pub struct Lookup {
     port_table: u8,
@@ -70,12 +71,13 @@ pub struct Lookup {
     routers: BTreeMap<Arc<str>, Routers>,
     used: UsedPairs,
     meter_counts: MeterCounts,
-    /// Our flows on the bridge. Those of a former agent have no actions here.
+    /// Our flows on the bridge. Flows installed by a previous agent are stored without their
+    /// actions.
     pub installed: BTreeSet<PipelineFlow>,
 }
 
 impl Lookup {
-    /// The state before the first event, for these tables of OVN.
+    /// Creates an empty state for the given OVN table numbers.
     #[must_use]
     pub fn new(port_table: u8, binding_table: u8) -> Self {
         Self {
@@ -85,11 +87,11 @@ impl Lookup {
         }
     }
 
-    /// Finds the routers' tunnel keys. A router is left out while its port has no flow.
+    /// Resolves the routers' tunnel keys. Routers are skipped until their port has a flow.
     pub fn set_groups(&mut self, groups: &Groups) {
         let mut by_cookie = HashMap::new();
         for (keys, cookie) in &self.ports {
-            // Two ports can have one cookie by chance, and a wrong key reads another router's table.
+            // Ignore colliding cookies, since the wrong key would read another router's table.
             by_cookie
                 .entry(cookie)
                 .and_modify(|keys| *keys = None)
@@ -114,7 +116,7 @@ impl Lookup {
         }
     }
 
-    /// The table and the match of a flow monitor that is still to be added.
+    /// Returns the table and match for the next flow monitor to add.
     pub fn next_monitor(&mut self) -> Option<(u8, Fields)> {
         let whole_table = |table| (table, Fields::new());
         let sources = self.routers.values().map(|routers| routers.source.fields());
@@ -128,7 +130,7 @@ impl Lookup {
     /// Applies a flow monitor's event or a packet-in. Returns whether the flows have to be planned again.
     ///
     /// # Errors
-    /// If the lookup has to be removed, and set up again on a new connection.
+    /// Fails if the lookup must be torn down and set up again on a new connection.
     pub fn apply(&mut self, event: PipelineEvent, now: Millis) -> Result<bool, LookupError> {
         let (flow, is_present) = match event {
             PipelineEvent::Present(flow) => (flow, true),
@@ -168,8 +170,8 @@ impl Lookup {
         }
     }
 
-    /// Whether more packet-ins have arrived since the last call than a meter passes. A starting ovn-controller deletes
-    /// all meters some seconds before it deletes the flows.
+    /// Returns whether packet-ins have exceeded the meter rate since the last call. On startup,
+    /// ovn-controller deletes all meters a few seconds before it deletes the flows.
     pub fn take_excess(&mut self) -> bool {
         std::mem::take(&mut self.meter_counts.is_exceeded)
     }
@@ -196,8 +198,8 @@ impl Lookup {
     /// The flows that the bridge should have.
     ///
     /// # Errors
-    /// If no group has flows of OVN. A starting ovnkube would take a flow of ours as a sign that
-    /// ovn-controller is ready.
+    /// Fails if OVN has not installed flows for any group. During startup, ovnkube would mistake
+    /// our flows for a sign that ovn-controller is ready.
     pub fn flows(&self, groups: &Groups) -> Result<BTreeSet<PipelineFlow>, LookupError> {
         if self.routers.is_empty() {
             return Err(LookupError::NoRouterFlows);
@@ -227,13 +229,14 @@ impl Lookup {
         Ok(flows)
     }
 
-    /// The flows to delete and those to add, so that the bridge has `flows`. With `adds_all`, installed flows are
-    /// added again. The lease comes with every addition, so that no flow is without it.
+    /// Returns the `(deletions, additions)` needed to install `flows`. `reinstall_all` re-adds
+    /// flows that are already installed. Additions always include the lease, so that every flow is
+    /// covered by it.
     #[must_use]
     pub fn changes<'a>(
         &'a self,
         flows: &'a BTreeSet<PipelineFlow>,
-        adds_all: bool,
+        reinstall_all: bool,
     ) -> (Vec<&'a PipelineFlow>, Vec<&'a PipelineFlow>) {
         // An addition replaces a flow in place.
         let flow_key = |flow: &'a PipelineFlow| (flow.table, flow.priority, &flow.fields);
@@ -243,7 +246,7 @@ impl Lookup {
             .iter()
             .filter(|flow| !wanted_keys.contains(&flow_key(flow)));
 
-        let is_due = |flow: &PipelineFlow| adds_all || !self.installed.contains(flow);
+        let is_due = |flow: &PipelineFlow| reinstall_all || !self.installed.contains(flow);
         let has_additions = flows.iter().any(is_due);
         let add = flows
             .iter()
@@ -256,7 +259,8 @@ impl Lookup {
         self.routers.keys()
     }
 
-    /// The pairs of a follower's external port and a neighbour that have shown since the last call that they need a row.
+    /// Returns the `(external port, neighbour)` pairs that have qualified for their own row since
+    /// the last call.
     pub fn used_pairs(&mut self, now: Millis) -> Vec<(Arc<str>, IpAddr)> {
         let port = |keys| {
             self.routers
@@ -270,8 +274,9 @@ impl Lookup {
             .collect()
     }
 
-    /// A check of the installed flows, with one follower and one of its source's neighbours.
-    /// `random` stands for an address without a row. Any host could create a row for a fixed address.
+    /// Builds a trace that verifies the installed flows, using one follower and a neighbour known
+    /// to its source. `random` serves as an address without a row. A fixed address would not work,
+    /// because any host could create a row for it.
     #[must_use]
     pub fn check(&self, random: u32) -> Option<Check> {
         let Routers { source, followers } = self.routers.values().next()?;
@@ -304,7 +309,8 @@ impl Lookup {
     }
 }
 
-/// The arguments of an `ofproto/trace-packet-out`, which changes nothing without packet data.
+/// Arguments for `ofproto/trace-packet-out`. Without packet data, the trace is free of side
+/// effects.
 #[derive(Debug)]
 pub struct Check {
     /// The traced packet.
@@ -316,10 +322,10 @@ pub struct Check {
 }
 
 impl Check {
-    /// Judges the trace.
+    /// Validates the trace output.
     ///
     /// # Errors
-    /// If a lookup has not taken the expected way.
+    /// Fails if a lookup did not take the expected path.
     pub fn judge(&self, trace: &str) -> Result<(), LookupError> {
         let table = format!("{}. ", self.binding_table);
         let first = trace

@@ -1,4 +1,4 @@
-//! Our flows on the integration bridge.
+//! Builds the flows that implement the shared lookup on the integration bridge.
 //!
 //! | table | match | actions |
 //! | --- | --- | --- |
@@ -8,10 +8,10 @@
 //! | 201 | any other address | go to OVN's bindings |
 //! | 202 | `eth.dst` is the broadcast address | clear it |
 //! | 202 | a follower's external port, and `eth.dst` is set now | metered packet-in |
-//! | 204 | a packet-out of the agent | the lease, which owns all of the above, and its spacer |
+//! | 204 | a packet-out from the agent | the lease, which owns all of the above, and its spacer |
 //!
-//! The lease works like the steering lease, whose module explains the spacer. Table 203 is left to 0.4.0, which would
-//! refuse a foreign flow there after a rollback.
+//! The lease works like the steering lease; see that module for an explanation of the spacer. Table
+//! 203 is reserved for version 0.4.0, which would reject a foreign flow there after a rollback.
 
 use std::collections::BTreeSet;
 
@@ -34,13 +34,13 @@ pub const COOKIE: Cookie = Cookie::own(*b"look");
 /// The lease's idle timeout in seconds. It outlasts a restart of the agent.
 const LEASE_TIMEOUT: u16 = 40;
 
-/// How many packet-ins a second each meter passes, and its burst.
+/// Rate (packet-ins per second) and burst size for each meter.
 pub const METER_RATE: u32 = 20;
-/// The first meter's ID: far above those of ovn-controller, which counts from 1.
+/// The first meter ID, chosen to be well clear of ovn-controller's IDs, which start at 1.
 const FIRST_METER: u32 = 0x6e65_6900;
-/// Followers are spread over this many meters, so that one tenant's traffic hides few other followers. A meter for each
-/// follower would make each dump of the bridge's meters grow with the networks. The number is prime, because the tunnel
-/// keys of gateway routers often have a fixed distance.
+/// Followers are spread across this many meters, so that a busy tenant only crowds out a few
+/// others. With one meter per follower, meter dumps would grow with the number of networks. The
+/// value is prime because gateway router tunnel keys are often evenly spaced.
 const METERS: u32 = 31;
 
 const BROADCAST: u64 = 0xffff_ffff_ffff;
@@ -62,8 +62,8 @@ fn flow(table: u8, priority: u16, fields: Fields, actions: Vec<PipelineAction>) 
     }
 }
 
-/// The match for a lookup that has found nothing. `lookup_arp_ip`, by which a router decides
-/// whether to learn, uses the same table but does not clear `eth.dst`.
+/// Matches a lookup miss. Routers also use this table for `lookup_arp_ip`, to decide whether to
+/// learn, but that action does not clear `eth.dst`.
 pub(super) fn missed() -> Fields {
     [(Field::EthDst, 0)].into()
 }
@@ -102,7 +102,7 @@ pub(super) fn lease_and_spacer(binding_table: u8) -> [PipelineFlow; 2] {
     })
 }
 
-/// A flow's idle timeout in seconds; 0 for none.
+/// Returns the flow's idle timeout in seconds, or 0 if it never times out.
 #[must_use]
 pub fn idle_timeout(flow: &PipelineFlow) -> u16 {
     if flow.cookie == LEASE_COOKIE {
@@ -114,9 +114,10 @@ pub fn idle_timeout(flow: &PipelineFlow) -> u16 {
 
 /// The flow that reports a follower's use of the lookup.
 ///
-/// The meter is an argument of the packet-in, and no meter instruction. Until mid-2026, Open vSwitch applies such an
-/// instruction to the tenant's packet even inside a `clone`. And `ovs-ctl restart`, which saves no meters, would fail
-/// to restore all flows of the bridge.
+/// The meter is attached to the packet-in action rather than used as a meter instruction. Before
+/// mid-2026, Open vSwitch applies such an instruction to the tenant's packet even inside a `clone`.
+/// In addition, `ovs-ctl restart` does not save meters, so it would fail to restore the bridge's
+/// flows.
 pub(super) fn report(follower: PortKeys) -> PipelineFlow {
     let meter = meter(follower);
     flow(REPORT_TABLE, 1, follower.fields(), vec![PacketIn { meter }])
@@ -126,7 +127,7 @@ pub(super) const fn meter(follower: PortKeys) -> u32 {
     FIRST_METER + (follower.datapath % METERS as u64) as u32
 }
 
-/// Whether a meter ID of the integration bridge is one of the lookup's.
+/// Returns whether a meter on the integration bridge belongs to the lookup.
 #[must_use]
 pub const fn is_meter(meter: u32) -> bool {
     FIRST_METER <= meter && meter < FIRST_METER + METERS

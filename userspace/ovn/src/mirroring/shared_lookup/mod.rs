@@ -1,12 +1,12 @@
-//! Lets a follower without a `MAC_Binding` row use its source's binding, by flows on the
-//! integration bridge.
+//! Flows on the integration bridge that let a follower fall back to the source's binding when it
+//! lacks its own `MAC_Binding` row.
 //!
-//! OVN's `get_arp` and `get_nd` clear `eth.dst` and resubmit to a table that has a flow for each
-//! binding. Our flows repeat a lookup that has missed, with the source's tunnel keys. They also
-//! send metered packet-ins, which show the pairs of follower and neighbour that need a row.
+//! OVN's `get_arp` and `get_nd` clear `eth.dst` and resubmit to a table with one flow per binding.
+//! On a miss, our flows retry the lookup with the source's tunnel keys. They also send metered
+//! packet-ins, which reveal the neighbours that each follower needs a row for.
 //!
-//! Tables and tunnel keys come from the bridge's own flows. The database would not do: after it
-//! is rebuilt, the bridge keeps the old keys for a while.
+//! Table numbers and tunnel keys are read from the bridge's flows rather than the database, because
+//! the bridge keeps using the old keys for a while after the database is rebuilt.
 
 mod bridge_state;
 mod lookup_flows;

@@ -8,13 +8,14 @@ use crate::openflow::pipeline::{Field, Fields, PipelineAction, PipelineFlow};
 pub(super) const OUTPORT: Field = Field::Reg(15);
 /// The priority of a `MAC_Binding` row's flow. Static and EVPN bindings have other priorities.
 pub(super) const DYNAMIC_PRIORITY: u16 = 100;
-/// The first of the four registers of an IPv6 next hop: from OVN 25.03 on, and before.
+/// The first of the four registers holding an IPv6 next hop: 4 since OVN 25.03, and 0 in older
+/// versions.
 const IPV6_REGISTERS: [u8; 2] = [4, 0];
 
 /// The tunnel keys of a logical port and of its datapath.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PortKeys {
-    /// The datapath's key, which flows have in `metadata`.
+    /// The datapath's key, matched by flows as `metadata`.
     pub datapath: u64,
     pub(super) port: u64,
 }
@@ -40,15 +41,15 @@ impl PortKeys {
     }
 }
 
-/// Among the flows with one port's cookie, finds the port's keys and OVN's logical-to-physical
-/// table. That table has one flow for each local port.
+/// Finds OVN's logical-to-physical table and a port's keys, given the flows with that port's
+/// cookie. The table has one flow per local port.
 #[must_use]
 pub fn port_table(flows: &[PipelineFlow]) -> Option<(u8, PortKeys)> {
-    let found = |flow: &PipelineFlow| Some((flow.table, PortKeys::of_output_flow(flow)?));
-    flows.iter().filter_map(found).max()
+    let table_and_keys = |flow: &PipelineFlow| Some((flow.table, PortKeys::of_output_flow(flow)?));
+    flows.iter().filter_map(table_and_keys).max()
 }
 
-/// Among a router's flows, finds the table that `get_arp` resubmits to.
+/// Searches a router's flows for the table that `get_arp` resubmits to.
 #[must_use]
 pub fn binding_table(flows: &[PipelineFlow]) -> Option<u8> {
     // The second resubmit is the `next` that follows the lookup.
@@ -63,7 +64,7 @@ pub fn binding_table(flows: &[PipelineFlow]) -> Option<u8> {
     })
 }
 
-/// The next hop that a flow of OVN matches, and its first register.
+/// Returns the next hop matched by an OVN flow, and the first register that holds it.
 pub(super) fn address(fields: &Fields) -> Option<(IpAddr, u8)> {
     let register = |number| u32::try_from(*fields.get(&Field::Reg(number))?).ok();
     let ipv6 = IPV6_REGISTERS.into_iter().find_map(|first| {
@@ -75,14 +76,14 @@ pub(super) fn address(fields: &Fields) -> Option<(IpAddr, u8)> {
         return ipv6;
     }
 
-    // An IPv4 next hop takes only register 0.
+    // An IPv4 next hop only occupies register 0.
     if register(1).is_some() {
         return None;
     }
     Some((Ipv4Addr::from_bits(register(0)?).into(), 0))
 }
 
-/// The next hop in the registers of a packet-in, which leaves out those that are 0.
+/// Extracts the next hop from a packet-in. Packet-ins omit registers that are zero.
 pub(super) fn next_hop(fields: &Fields, ipv6_register: u8) -> Option<IpAddr> {
     let register = |number| {
         fields

@@ -1,4 +1,5 @@
-//! The lookup's plan, event by event.
+//! Feeds flow monitor events and packet-ins to the shared lookup, and checks the flows it plans and
+//! the usage it reports.
 
 use super::{ovn_flows::lookup_fields, *};
 use crate::{
@@ -41,7 +42,7 @@ fn binding(keys: PortKeys, ip: &str, register: u8) -> PipelineFlow {
     }
 }
 
-fn started() -> (Lookup, Groups) {
+fn setup() -> (Lookup, Groups) {
     let group = Group {
         source: Cookie(1),
         followers: [("blue".into(), Cookie(2))].into(),
@@ -58,7 +59,7 @@ fn started() -> (Lookup, Groups) {
 }
 
 #[test]
-fn a_source_whose_key_is_gone_taken_or_ambiguous_is_not_read() {
+fn source_with_missing_reused_or_ambiguous_key_is_skipped() {
     let other = PortKeys {
         datapath: 5,
         port: 2,
@@ -68,7 +69,7 @@ fn a_source_whose_key_is_gone_taken_or_ambiguous_is_not_read() {
         Present(port(3, SOURCE)),
         Present(port(1, other)),
     ] {
-        let (mut lookup, groups) = started();
+        let (mut lookup, groups) = setup();
         assert!(
             lookup
                 .flows(&groups)
@@ -82,9 +83,9 @@ fn a_source_whose_key_is_gone_taken_or_ambiguous_is_not_read() {
 }
 
 #[test]
-fn a_static_binding_is_excepted_in_the_registers_of_each_release() {
+fn static_binding_is_excluded_in_every_register_layout() {
     for (ip, register) in [("10.0.0.1", 0), ("fd00::1", 0), ("fd00::1", 4)] {
-        let (mut lookup, groups) = started();
+        let (mut lookup, groups) = setup();
         let flow = PipelineFlow {
             priority: 150,
             ..binding(SOURCE, ip, register)
@@ -100,18 +101,19 @@ fn a_static_binding_is_excepted_in_the_registers_of_each_release() {
 }
 
 #[test]
-fn another_programs_table_is_not_used() {
+fn occupied_table_is_rejected() {
     let flow = PipelineFlow {
         table: 201,
         ..port(9, SOURCE)
     };
     assert_eq!(
-        started().0.apply(Present(flow), START),
+        setup().0.apply(Present(flow), START),
         Err(LookupError::TableTaken(201))
     );
 }
 
-/// The follower's packet to a neighbour that the source knows. Like Open vSwitch, this leaves out registers that are 0.
+/// Adds a source binding for `ip` and returns a packet-in for the follower using it. Zero registers
+/// are omitted, as in Open vSwitch.
 fn packet_in(lookup: &mut Lookup, ip: &str) -> PipelineEvent {
     lookup
         .apply(Present(binding(SOURCE, ip, 4)), START)
@@ -126,9 +128,9 @@ fn packet_in(lookup: &mut Lookup, ip: &str) -> PipelineEvent {
 }
 
 #[test]
-fn one_brief_use_needs_no_row_and_a_second_one_does() {
+fn only_repeated_use_qualifies_for_row() {
     for ip in ["10.0.0.1", "fd00::1"] {
-        let (mut lookup, _) = started();
+        let (mut lookup, _) = setup();
         let packet = packet_in(&mut lookup, ip);
         for at in [0, 1_000, 3_000] {
             lookup.apply(packet.clone(), Millis(at)).unwrap();
@@ -142,8 +144,8 @@ fn one_brief_use_needs_no_row_and_a_second_one_does() {
 }
 
 #[test]
-fn a_stream_that_uses_up_its_meter_needs_a_row_after_two_seconds_and_is_no_excess() {
-    let (mut lookup, _) = started();
+fn stream_at_meter_rate_qualifies_after_two_seconds() {
+    let (mut lookup, _) = setup();
     let packet = packet_in(&mut lookup, "10.0.0.1");
     let burst = std::iter::repeat_n(0, 20);
     for at in burst.chain((50..=2_000).step_by(50)) {
@@ -159,8 +161,8 @@ fn a_stream_that_uses_up_its_meter_needs_a_row_after_two_seconds_and_is_no_exces
 }
 
 #[test]
-fn a_muted_follower_keeps_the_lookup_and_needs_no_meter() {
-    let (lookup, mut groups) = started();
+fn muted_follower_uses_lookup_without_meter() {
+    let (lookup, mut groups) = setup();
     assert_eq!(meters(&lookup.flows(&groups).unwrap()).len(), 1);
     for group in groups.values_mut() {
         group.end_mirroring();
@@ -171,8 +173,8 @@ fn a_muted_follower_keeps_the_lookup_and_needs_no_meter() {
 }
 
 #[test]
-fn every_addition_ends_with_the_lease_and_its_spacer() {
-    let (mut lookup, groups) = started();
+fn additions_end_with_lease_and_spacer() {
+    let (mut lookup, groups) = setup();
     let flows = lookup.flows(&groups).unwrap();
     lookup.installed = flows.clone();
     assert_eq!(lookup.changes(&flows, false), (vec![], vec![]));

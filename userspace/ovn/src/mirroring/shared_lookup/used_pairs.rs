@@ -1,4 +1,5 @@
-//! Finds the neighbours that a follower keeps using, from the lookup's packet-ins.
+//! Analyses the lookup's packet-ins to find the (follower, neighbour) pairs that are used enough to
+//! need their own row.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,14 +12,15 @@ use super::{
 };
 use crate::base::time::Millis;
 
-/// A pair needs a row if it is in use this long after its first packet, ms. So a scan makes no rows.
+/// A pair needs a row if it is still in use this long after its first packet. This keeps scans from
+/// creating rows.
 const LASTING_MS: u64 = 5_000;
-/// A pair also needs a row after this many packet-ins: a meter's burst, and two seconds at its rate. Until it has its
-/// row, such a stream hides the slower streams on its meter.
+/// A pair also needs a row after this many packet-ins (the meter's burst plus two seconds at its
+/// rate). Until then, such a stream crowds out slower streams on the same meter.
 const MAX_PACKET_INS: u32 = 3 * METER_RATE;
-/// How long a pair's first use is remembered, ms.
+/// How long a pair's first use is remembered.
 const MEMORY_MS: u64 = 300_000;
-/// The most neighbours that are remembered for one follower.
+/// Maximum number of neighbours tracked per follower.
 const MAX_NEIGHBOURS: usize = 4_096;
 const SECOND_MS: u64 = 1_000;
 
@@ -28,7 +30,7 @@ struct Use {
     packet_ins: u32,
 }
 
-/// The neighbours that each follower has reached by the lookup.
+/// The neighbours that each follower has reached through the lookup.
 #[derive(Debug, Default)]
 pub(super) struct UsedPairs {
     neighbours: BTreeMap<PortKeys, BTreeMap<IpAddr, Use>>,
@@ -41,27 +43,28 @@ impl UsedPairs {
         if neighbours.len() >= MAX_NEIGHBOURS && !neighbours.contains_key(&ip) {
             neighbours.pop_first();
         }
-        let used = neighbours.entry(ip).or_insert(Use {
+        let usage = neighbours.entry(ip).or_insert(Use {
             first: now,
             packet_ins: 0,
         });
-        used.packet_ins = used.packet_ins.saturating_add(1);
-        if now.since(used.first) >= LASTING_MS || used.packet_ins >= MAX_PACKET_INS {
+        usage.packet_ins = usage.packet_ins.saturating_add(1);
+        if now.since(usage.first) >= LASTING_MS || usage.packet_ins >= MAX_PACKET_INS {
             self.lasting.insert((follower, ip));
         }
     }
 
-    /// The pairs whose packet-ins since the last call show that they need a row.
+    /// Returns the pairs that have qualified for a row since the last call.
     pub(super) fn take_lasting(&mut self, now: Millis) -> BTreeSet<(PortKeys, IpAddr)> {
         self.neighbours.retain(|_, neighbours| {
-            neighbours.retain(|_, used| now.since(used.first) < MEMORY_MS);
+            neighbours.retain(|_, usage| now.since(usage.first) < MEMORY_MS);
             !neighbours.is_empty()
         });
         std::mem::take(&mut self.lasting)
     }
 }
 
-/// Counts packet-ins by meter. A flow whose meter was deleted sends one for every packet.
+/// Counts packet-ins per meter to detect deleted meters. Without its meter, a flow sends a
+/// packet-in for every packet.
 #[derive(Debug, Default)]
 pub(super) struct MeterCounts {
     since: Millis,
@@ -77,7 +80,7 @@ impl MeterCounts {
         }
         let count = self.counts.entry(meter(follower)).or_default();
         *count += 1;
-        // A meter passes its burst and its rate in one second.
+        // In one second, a working meter allows at most its burst plus its rate.
         if *count > 2 * METER_RATE {
             *count = 0;
             self.is_exceeded = true;

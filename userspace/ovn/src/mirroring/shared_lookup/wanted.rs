@@ -1,4 +1,4 @@
-//! The routers that are to share a lookup, and whether they do.
+//! Describes which routers should share a lookup on each bridge, and the lookup's reported status.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -20,10 +20,12 @@ use crate::{
 /// The groups by external bridge.
 pub type Groups = BTreeMap<Arc<str>, Group>;
 
-/// The addresses for which followers get another MAC than the source's, or with `None` no MAC.
+/// Per-address overrides of the source's binding. Followers use the given MAC instead, or see a
+/// lookup miss if it is `None`.
 pub type Exceptions = BTreeMap<IpAddr, Option<Mac>>;
 
-/// The routers of one external bridge. A cookie is that of OVN's flows for a router's external port.
+/// The routers on one external bridge. Each is identified by the cookie on OVN's flows for its
+/// external port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The source's cookie.
@@ -31,13 +33,15 @@ pub struct Group {
     pub(super) followers: BTreeMap<Arc<str>, Cookie>,
     /// The addresses for which the source's binding is not used.
     pub exceptions: Exceptions,
-    /// The external ports of the followers that can get no row now, and so send no packet-ins.
+    /// External ports of followers that cannot currently receive rows and therefore do not send
+    /// packet-ins.
     pub muted: BTreeSet<Arc<str>>,
 }
 
 impl Group {
-    /// Prepares the group for a time without a mirror, in which no row is copied. Followers resolve the neighbours
-    /// with a kept MAC, because nothing would correct that MAC after a failover.
+    /// Prepares the group to run without a mirror, when rows are not copied. MAC overrides are
+    /// cleared so that followers resolve those neighbours themselves, since nothing would update an
+    /// override after a failover.
     pub fn end_mirroring(&mut self) {
         self.muted = self.followers.keys().cloned().collect();
         for mac in self.exceptions.values_mut() {
@@ -45,7 +49,8 @@ impl Group {
         }
     }
 
-    /// Whether the group's flows need a mirror: a follower sends packet-ins, or gets a kept MAC.
+    /// Returns whether the group's flows depend on a mirror, because they send packet-ins or
+    /// override a MAC.
     #[must_use]
     pub fn needs_mirror(&self) -> bool {
         self.exceptions.values().any(Option::is_some)
@@ -53,7 +58,7 @@ impl Group {
     }
 }
 
-/// The groups of these bridges, without the routers that have no `Port_Binding` row yet.
+/// Builds a group for each bridge, skipping routers that do not have a `Port_Binding` row yet.
 pub fn groups<'a>(bridges: impl Iterator<Item = &'a BridgeGroup>, rows: &Rows) -> Groups {
     let ports = rows.port_bindings.iter();
     let uuids: HashMap<_, _> = ports.map(|(uuid, row)| (&row.logical_port, uuid)).collect();
@@ -88,11 +93,11 @@ pub enum State {
     Starting,
     /// The flows cannot be installed, or do not work.
     Unavailable,
-    /// A setting turns the lookup off.
+    /// The lookup is disabled by configuration.
     Off,
 }
 
-/// The shared lookup of one bridge, as `status` shows it.
+/// The state of one bridge's shared lookup, as shown by `status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {

@@ -1,4 +1,5 @@
-//! Which nodes report which addresses.
+//! Collects the addresses and MACs that nodes report, and resolves them into desired bindings while
+//! detecting conflicts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,17 +12,19 @@ use serde::Serialize;
 use super::warning::Warning;
 use crate::ids::Mac;
 
-/// What the followers' static bindings for an address should be.
+/// The desired state of the followers' static bindings for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wanted {
-    /// A row with this MAC at every follower.
+    /// Every follower should have a row with this MAC.
     Binding(Mac),
-    /// A node has the address, but its MAC is unknown, unconfirmed or in conflict: rows stay as they are.
+    /// Leave existing rows unchanged. The address belongs to a node whose MAC is unknown,
+    /// unconfirmed or disputed.
     Keep,
 }
 
-/// For each address on one bridge's network, the nodes whose Node or `UplinkState` object lists it, and their MACs.
+/// Maps each address on a bridge's network to the nodes and MACs that claim it in a Node or
+/// `UplinkState` object.
 #[derive(Debug, Default)]
 pub(super) struct Claims(BTreeMap<IpAddr, Claim>);
 
@@ -40,26 +43,26 @@ impl Claims {
         claim.claimants.insert(Arc::clone(claimant));
     }
 
-    /// Records that this node, `claimant`, also reports `ip`, so that the static bindings for `ip` stay as they are. Does
-    /// nothing unless another node has reported `ip`.
+    /// Records that the local node, `claimant`, also reports `ip`, which freezes the static
+    /// bindings for it. Does nothing unless another node has reported `ip`.
     pub(super) fn contest(&mut self, ip: IpAddr, claimant: &Arc<str>) {
         if self.0.contains_key(&ip) {
             self.add(ip, None, claimant);
         }
     }
 
-    /// Turns the claims into bindings. An address with conflicting MACs gets a warning and keeps
-    /// its rows; nodes that agree on the MAC do not conflict.
+    /// Resolves the claims into bindings. Conflicting MACs produce a warning and leave the rows
+    /// unchanged. Nodes that agree on the MAC do not conflict.
     pub(super) fn settle(self, warnings: &mut BTreeSet<Warning>) -> BTreeMap<IpAddr, Wanted> {
-        let settled = self.0.into_iter().map(|(ip, claim)| {
+        let bindings = self.0.into_iter().map(|(ip, claim)| {
             if claim.macs.len() > 1 {
                 let nodes = claim.claimants.into_iter().collect();
                 warnings.insert(Warning::Conflict { ip, nodes });
                 return (ip, Wanted::Keep);
             }
-            let only = claim.macs.first().copied().flatten();
-            (ip, only.map_or(Wanted::Keep, Wanted::Binding))
+            let mac_if_known = claim.macs.first().copied().flatten();
+            (ip, mac_if_known.map_or(Wanted::Keep, Wanted::Binding))
         });
-        settled.collect()
+        bindings.collect()
     }
 }

@@ -1,8 +1,10 @@
-//! Whether other nodes are reached at the MACs of their Node objects.
+//! Confirms that other nodes are reachable at the MAC in their Node object before static bindings
+//! are written.
 //!
-//! Some fabrics answer every ARP request and NS with their own MAC, and carry only what is sent to it. A static binding with
-//! a node's MAC loses all packets there, and its router sends no request that would show that. So routers resolve a
-//! node themselves until the host or the source has confirmed a MAC. No frame is sent for this.
+//! Some fabrics answer every ARP request and NS with their own MAC and only forward traffic sent to
+//! that MAC. On such a fabric, a static binding to the node's real MAC drops all traffic, and the
+//! router never sends a request that would reveal the problem. Routers therefore resolve nodes
+//! themselves until the host or the source has confirmed a MAC. Confirmation is entirely passive.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,57 +17,58 @@ use crate::ids::Mac;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// Neither the host nor the source has resolved the address. It gets no new static bindings.
+    /// Neither the host nor the source has resolved the address. No new rows are written.
     #[default]
     Unknown,
-    /// The address has resolved to another MAC than its Node object has, and gets no rows.
+    /// The address resolved to a MAC that differs from its Node object. No new rows are written.
     Contradicted,
     /// A probe has found the address only at a MAC that also serves a next hop or another node. Its rows are deleted.
     Proxied,
-    /// The address gets rows because it has some, or because other nodes are confirmed.
+    /// Rows are written because some already exist, or because other nodes are confirmed.
     Presumed,
-    /// The address has resolved to the MAC of its Node object.
+    /// The address resolved to the MAC in its Node object.
     Confirmed,
 }
 
 impl State {
-    /// Whether the address gets no rows, but keeps those of an earlier run.
+    /// Returns whether new rows are withheld. Rows from an earlier run are kept.
     const fn awaits_rows(self) -> bool {
         matches!(self, Self::Unknown | Self::Contradicted)
     }
 }
 
-/// The addresses of one bridge's nodes, each with the MAC of its Node object and whether ARP or NDP has confirmed it.
+/// Maps each node address on a bridge to the MAC in its Node object and its confirmation state.
 type Addresses = BTreeMap<IpAddr, (Option<Mac>, State)>;
 
-/// Withholds static bindings until ARP or NDP confirms the MACs in the Node objects: some fabrics answer with their own
-/// MAC. Has one entry for each node address.
+/// Withholds static bindings until ARP or NDP confirms the MACs in the Node objects, since some
+/// fabrics answer with their own MAC. Holds one entry per node address.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Confirmations {
     bridges: BTreeMap<Arc<str>, Addresses>,
-    /// Whether [`inherit`](Self::inherit) has not run since the last plan.
+    /// Set by `plan` and cleared by [`inherit`](Self::inherit).
     is_unchecked: bool,
 }
 
 impl Confirmations {
-    /// Returns `wanted` with `Wanted::Keep` for unconfirmed addresses, and without those that a proxy answers for.
+    /// Returns a copy of `wanted` with unconfirmed addresses set to `Wanted::Keep` and proxied
+    /// addresses removed.
     ///
-    /// On a bridge for which `has_rows` is true, one confirmed node lets the unknown ones of its IP
-    /// family have rows too. That does not hold if any is contradicted: a fabric may answer only
-    /// for the nodes of other racks.
+    /// On bridges where `has_rows` is true, one confirmed node is enough to enable rows for all
+    /// unresolved nodes in its IP family. This is disabled if any node is contradicted, because a
+    /// fabric may only proxy for nodes in other racks.
     pub fn plan(
         &mut self,
         wanted: &WantedBindings,
         has_rows: impl Fn(&str) -> bool,
     ) -> WantedBindings {
         self.is_unchecked = true;
-        let mut former = std::mem::take(&mut self.bridges);
+        let mut previous = std::mem::take(&mut self.bridges);
         let mut planned = wanted.clone();
         for (bridge, bindings) in &mut planned.bridges {
-            let former = former.remove(bridge).unwrap_or_default();
+            let previous = previous.remove(bridge).unwrap_or_default();
             let families_with = |state| -> BTreeSet<bool> {
-                former
+                previous
                     .iter()
                     .filter(|(_, (_, known))| *known == state)
                     .map(|(ip, _)| ip.is_ipv4())
@@ -76,7 +79,10 @@ impl Confirmations {
 
             let addresses = self.bridges.entry(Arc::clone(bridge)).or_default();
             bindings.bindings.retain(|ip, wanted| {
-                let mut state = former.get(ip).map(|(_, state)| *state).unwrap_or_default();
+                let mut state = previous
+                    .get(ip)
+                    .map(|(_, state)| *state)
+                    .unwrap_or_default();
                 if state == State::Unknown && direct.contains(&ip.is_ipv4()) && has_rows(bridge) {
                     state = State::Presumed;
                 }
@@ -94,8 +100,8 @@ impl Confirmations {
         planned
     }
 
-    /// Presumes unconfirmed addresses to be right if they already have a static binding of ours. Call it once rows are
-    /// known. Returns whether to call `plan` again.
+    /// Trusts unconfirmed addresses that already have one of our static bindings. Call this once
+    /// the rows are loaded. Returns whether `plan` must be called again.
     pub fn inherit(&mut self, rows: &StaticBindings) -> bool {
         if !std::mem::take(&mut self.is_unchecked) {
             return false;
@@ -115,8 +121,9 @@ impl Confirmations {
     /// Checks the Node objects' MACs on a bridge against `resolved`, which returns the MACs that the host and the
     /// source have for an address. Returns whether to call `plan` again.
     ///
-    /// Any host can forge a reply, so an address loses its rows only after a probe: if it is among the `failovers`, and
-    /// the MAC that answers for it also serves a next hop or another node.
+    /// Any host can forge a reply, so rows are only removed after a probe. The address must be
+    /// listed in `failovers`, and the MAC that answers for it must also serve a next hop or another
+    /// node.
     pub fn observe(
         &mut self,
         bridge: &str,
@@ -130,13 +137,13 @@ impl Confirmations {
         let resolved = |ip| resolved(ip).into_iter().flatten();
         let next_hops: BTreeSet<Mac> = next_hops.flat_map(resolved).collect();
 
-        // For each MAC that answers in place of nodes, the MACs of these nodes.
-        let mut served: BTreeMap<Mac, BTreeSet<Mac>> = BTreeMap::new();
+        // Maps each potential proxy MAC to the node MACs it answers for.
+        let mut proxied_nodes: BTreeMap<Mac, BTreeSet<Mac>> = BTreeMap::new();
         let mut is_changed = false;
         for (ip, (node, state)) in &mut *addresses {
             let Some(node) = *node else { continue };
             for mac in resolved(*ip).filter(|mac| *mac != node) {
-                served.entry(mac).or_default().insert(node);
+                proxied_nodes.entry(mac).or_default().insert(node);
             }
             let has_other = resolved(*ip).any(|mac| mac != node);
             let next = match *state {
@@ -151,7 +158,7 @@ impl Confirmations {
             if *failover.bridge != *bridge {
                 continue;
             }
-            let mut others = served.get(&failover.wire).into_iter().flatten();
+            let mut others = proxied_nodes.get(&failover.wire).into_iter().flatten();
             let is_proxy =
                 next_hops.contains(&failover.wire) || others.any(|node| *node != failover.node);
             if is_proxy && let Some((_, state)) = addresses.get_mut(&failover.ip) {
@@ -161,7 +168,8 @@ impl Confirmations {
         is_changed
     }
 
-    /// A bridge's addresses whose static bindings wait for the first resolution.
+    /// Returns the addresses on `bridge` whose static bindings are withheld until they are first
+    /// resolved.
     pub fn unresolved(&self, bridge: &str) -> impl Iterator<Item = IpAddr> {
         self.bridges
             .get(bridge)
@@ -171,7 +179,7 @@ impl Confirmations {
             .map(|(ip, _)| *ip)
     }
 
-    /// How many addresses get no rows although their Node object has a MAC.
+    /// Counts the addresses whose rows are withheld even though their Node object has a MAC.
     #[must_use]
     pub fn unconfirmed(&self) -> usize {
         let addresses = self.bridges.values().flat_map(BTreeMap::values);
@@ -187,7 +195,7 @@ impl Confirmations {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirroring::statics::tests::{MAC_A, MAC_B, binding, known};
+    use crate::mirroring::statics::tests::{MAC_A, MAC_B, binding, wanted_bindings};
 
     const FABRIC: Mac = Mac([2, 0, 0, 0, 0, 0x66]);
     const NEXT_HOP: &str = "172.18.0.1";
@@ -195,15 +203,16 @@ mod tests {
     const B: &str = "172.18.0.5";
     const A6: &str = "fd00::4";
 
-    /// The addresses that get rows after these resolutions, and after the rows of `followed` have got the fabric's MAC.
-    fn bound(
+    /// Applies the given resolutions and an optional failover to the fabric's MAC, then returns the
+    /// addresses that receive rows.
+    fn bound_addresses(
         confirmations: &mut Confirmations,
         resolved: &[(&str, Mac)],
-        followed: Option<(&str, Mac)>,
+        failed_node: Option<(&str, Mac)>,
     ) -> Vec<String> {
-        let wanted = known([binding(A, MAC_A), binding(B, MAC_B), binding(A6, MAC_A)]);
+        let wanted = wanted_bindings([binding(A, MAC_A), binding(B, MAC_B), binding(A6, MAC_A)]);
         confirmations.plan(&wanted, |_| true);
-        let failovers: Vec<_> = followed
+        let failovers: Vec<_> = failed_node
             .map(|(ip, node)| Failover {
                 bridge: "breth0".into(),
                 ip: ip.parse().unwrap(),
@@ -227,35 +236,44 @@ mod tests {
     }
 
     #[test]
-    fn one_confirmed_node_gives_rows_to_all_of_its_family_for_good() {
+    fn one_confirmed_node_permanently_enables_its_ip_family() {
         let mut confirmations = Confirmations::default();
-        assert!(bound(&mut confirmations, &[], None).is_empty());
-        assert_eq!(bound(&mut confirmations, &[(A, MAC_A)], None), [A, B]);
-        assert_eq!(bound(&mut confirmations, &[], None), [A, B]);
+        assert!(bound_addresses(&mut confirmations, &[], None).is_empty());
+        assert_eq!(
+            bound_addresses(&mut confirmations, &[(A, MAC_A)], None),
+            [A, B]
+        );
+        assert_eq!(bound_addresses(&mut confirmations, &[], None), [A, B]);
         assert_eq!(confirmations.unconfirmed(), 1);
     }
 
     #[test]
-    fn a_node_that_resolves_to_another_mac_gets_no_rows_until_it_resolves_to_its_own() {
+    fn contradicted_node_is_not_bound_until_confirmed() {
         let mut confirmations = Confirmations::default();
         let mixed = [(A, MAC_A), (B, FABRIC)];
-        assert_eq!(bound(&mut confirmations, &mixed, None), [A]);
-        assert_eq!(bound(&mut confirmations, &[], None), [A]);
-        assert_eq!(bound(&mut confirmations, &[(B, MAC_B)], None), [A, B]);
+        assert_eq!(bound_addresses(&mut confirmations, &mixed, None), [A]);
+        assert_eq!(bound_addresses(&mut confirmations, &[], None), [A]);
+        assert_eq!(
+            bound_addresses(&mut confirmations, &[(B, MAC_B)], None),
+            [A, B]
+        );
     }
 
     #[test]
-    fn rows_go_only_after_a_probe_and_only_for_a_mac_that_serves_others_too() {
-        let followed = Some((B, MAC_B));
-        for (resolved, followed, left) in [
+    fn rows_are_removed_only_when_probe_finds_shared_mac() {
+        let failed_node = Some((B, MAC_B));
+        for (resolved, failed_node, expected) in [
             (&[(NEXT_HOP, FABRIC), (B, FABRIC)][..], None, &[A, B][..]),
-            (&[(B, FABRIC)], followed, &[A, B]),
-            (&[(NEXT_HOP, FABRIC), (B, FABRIC)], followed, &[A]),
-            (&[(A, FABRIC), (B, FABRIC)], followed, &[A]),
+            (&[(B, FABRIC)], failed_node, &[A, B]),
+            (&[(NEXT_HOP, FABRIC), (B, FABRIC)], failed_node, &[A]),
+            (&[(A, FABRIC), (B, FABRIC)], failed_node, &[A]),
         ] {
             let mut confirmations = Confirmations::default();
-            bound(&mut confirmations, &[(A, MAC_A)], None);
-            assert_eq!(bound(&mut confirmations, resolved, followed), left);
+            bound_addresses(&mut confirmations, &[(A, MAC_A)], None);
+            assert_eq!(
+                bound_addresses(&mut confirmations, resolved, failed_node),
+                expected
+            );
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// What the agent stores of a `Static_MAC_Binding` row: its UUID, its MAC and who wrote it.
+/// The parts of a `Static_MAC_Binding` row that the agent stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Known {
     pub(crate) uuid: Uuid,
@@ -45,20 +45,21 @@ impl From<&StaticRow> for Known {
     }
 }
 
-/// Whether an address's static bindings on a bridge get a MAC or stay as they are; `None` if they are to be deleted. If the
-/// bridge's nodes are not known, it is [`Wanted::Keep`].
+/// Returns the desired state for `ip` on a bridge, or `None` if its rows should be deleted. Returns
+/// [`Wanted::Keep`] if the bridge's nodes are unknown.
 pub(super) fn wanted_for(bridge: Option<&BridgeBindings>, ip: IpAddr) -> Option<Wanted> {
     bridge.map_or(Some(Wanted::Keep), |bridge| {
         bridge.bindings.get(&ip).copied()
     })
 }
 
-/// What to do with our rows of one port for one address. Masquerade addresses have no rule.
+/// The action to take on our rows for one port and address. Never applied to masquerade addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
     /// Leave the rows as they are.
     Leave,
-    /// Keep one row of ours with this MAC, and delete our others. If another program has a row, delete all of ours.
+    /// Keep one of our rows with this MAC and delete the rest. If another program has a row, delete
+    /// all of ours.
     Ensure {
         mac: Mac,
         /// Whether to insert a row if the port has none.
@@ -68,8 +69,8 @@ pub(super) enum Rule {
     Remove(Reason),
 }
 
-/// Whether to leave, write or delete a port's static bindings for one address. `node` is the result of `wanted_for`;
-/// `nodes_known` is false while no Node object has been read.
+/// Selects the rule for one port and address. `node` is the result of `wanted_for`, and
+/// `nodes_known` is false until a Node object has been read.
 pub(super) const fn rule(
     treatment: Treatment,
     mode: Mode,
@@ -91,7 +92,7 @@ pub(super) const fn rule(
     }
 }
 
-/// The writes that make a port's rows for one address follow a rule.
+/// Returns the writes needed to apply `rule` to the rows for one port and address.
 pub(super) fn decide<'a>(
     rule: Rule,
     rows: impl Iterator<Item = &'a Known> + Clone,
@@ -105,8 +106,7 @@ pub(super) fn decide<'a>(
         Rule::Ensure { mac, insert } => (mac, insert),
     };
 
-    // Another program has a row too. Of two rows for one address OVN may use either, so delete
-    // ours.
+    // Another program also has a row for this address. OVN could pick either one, so delete ours.
     if rows.clone().any(|row| row.owner == Owner::Foreign) {
         return delete_all(Reason::Double);
     }

@@ -1,11 +1,12 @@
-//! The ports that are known, by name and number.
+//! Tracks the router ports relevant to static bindings, with a numeric ID, row counts and backoff
+//! state for each.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{Owner, Target, Treatment};
 use crate::base::time::Millis;
 
-/// A number that stands for a router port. It is never reused for another port.
+/// A numeric ID for a router port. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct PortId(pub(super) u32);
 
@@ -20,23 +21,24 @@ pub(super) struct Key {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Port {
     pub(super) name: Arc<str>,
-    /// The port's bridge, and which writes are allowed there; `None` if the agent does not manage its static bindings.
+    /// The port's bridge and treatment, or `None` if the agent does not manage this port.
     pub(super) role: Option<Target>,
-    /// The number of the port's rows that neighsteer wrote.
+    /// Rows that neighsteer wrote for this port.
     pub(super) ours: usize,
-    /// The number of the port's rows of other programs, without those of masquerade addresses.
+    /// Rows that other programs wrote for this port, excluding masquerade addresses.
     pub(super) foreign: usize,
-    /// The number of all rows of the port.
+    /// Total number of rows for this port.
     pub(super) rows: usize,
-    /// No row is inserted before this time, because a transaction found the `Logical_Router_Port` row gone or renamed.
+    /// Inserts are suspended until this time because a transaction found the `Logical_Router_Port`
+    /// row deleted or renamed.
     pub(super) backoff_until: Option<Millis>,
     /// How many consecutive transactions found the `Logical_Router_Port` row gone or renamed.
     pub(super) guard_failures: u32,
 }
 
 impl Port {
-    /// The port's count of rows for `owner`: `ours`, also for an earlier release, or `foreign`. `None` without an
-    /// owner.
+    /// Returns the row counter for `owner`, if any. Rows from earlier releases are counted under
+    /// `ours`.
     pub(super) fn rows_of(&mut self, owner: Option<Owner>) -> Option<&mut usize> {
         Some(match owner? {
             Owner::Ours | Owner::Earlier => &mut self.ours,
@@ -53,7 +55,7 @@ impl Port {
     }
 }
 
-/// All ports, in order of their numbers.
+/// All known ports, indexed by ID and by name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ports {
     pub(super) by_id: BTreeMap<PortId, Port>,
@@ -62,7 +64,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// A port's number. An unknown port gets a new one.
+    /// Returns the ID for `name`, allocating one if needed.
     pub(super) fn intern(&mut self, name: &Arc<str>) -> PortId {
         if let Some(id) = self.by_name.get(name) {
             return *id;
@@ -78,7 +80,7 @@ impl Ports {
         id
     }
 
-    /// Forgets a port that is no target and has no rows.
+    /// Removes the port if it is unmanaged and empty.
     pub(super) fn tidy(&mut self, id: PortId) {
         let idle = |port: &Port| port.role.is_none() && port.rows == 0;
         if self.by_id.get(&id).is_some_and(idle)

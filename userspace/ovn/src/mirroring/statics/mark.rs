@@ -1,15 +1,17 @@
-//! The mark by which a row shows that neighsteer wrote it.
+//! Marks the static bindings that neighsteer writes, so that they can be distinguished from other
+//! programs' rows.
 //!
-//! `Static_MAC_Binding` has no `external_ids`, so the mark is in the row itself, and lasts as long as the row:
+//! `Static_MAC_Binding` lacks an `external_ids` column, so the mark is encoded in the row itself
+//! and lasts as long as the row does:
 //!
-//! * its UUID is `xxxxxxxx-xxxx-8e65-a967-<MAC>`. The first bytes are random, because OVN hashes a UUID by them.
-//!   Version 8 (RFC 9562) is one that ovsdb-server never generates;
-//! * its MAC is in upper case. OVN-Kubernetes updates a row in place and writes lower case, so a row that it
-//!   takes over loses the mark even if the MAC stays the same.
+//! * The UUID has the form `xxxxxxxx-xxxx-8e65-a967-<MAC>`. The leading bytes are random because
+//!   OVN uses them as the hash. ovsdb-server never generates version 8 UUIDs (RFC 9562).
+//! * The MAC is in upper case. OVN-Kubernetes updates rows in place using lower case, so a row that
+//!   it takes over loses the mark even if the MAC is unchanged.
 
 use crate::{ids::Mac, ovsdb::Uuid};
 
-/// Bytes 6 to 9 of the UUID of each static binding that neighsteer inserts. They mark the row as ours.
+/// The marker stored in bytes 6 to 9 of every UUID that we generate.
 const TAG: [u8; 4] = [0x8e, 0x65, 0xa9, 0x67];
 
 /// Who wrote a row.
@@ -33,7 +35,8 @@ pub fn marked_uuid(mac: Mac) -> Uuid {
     Uuid(uuid::Uuid::from_bytes(bytes))
 }
 
-/// The column `mac` as neighsteer wrote it to the row with this UUID; `None` if it did not insert that row.
+/// Recovers the `mac` value that neighsteer wrote from the row's UUID. Returns `None` if the UUID
+/// is unmarked.
 #[must_use]
 pub fn marked_mac(uuid: Uuid) -> Option<String> {
     let (head, mac) = uuid.0.as_bytes().split_last_chunk()?;
@@ -45,8 +48,7 @@ pub(super) fn spelling(mac: Mac) -> String {
     mac.to_string().to_ascii_uppercase()
 }
 
-/// The owner of a row with these values: ours only if its UUID has the mark and nobody has changed
-/// it.
+/// Determines a row's owner. It is only ours if its UUID is marked and its values are unmodified.
 pub(super) fn owner(uuid: Uuid, mac: Option<&str>, overrides: bool) -> Owner {
     match marked_mac(uuid) {
         Some(ours) if overrides && mac == Some(&ours) => Owner::Ours,
@@ -59,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_is_ours_only_with_our_uuid_and_the_values_that_we_wrote() {
+    fn ownership_requires_marked_uuid_and_unmodified_values() {
         let uuid = marked_uuid(Mac([2, 0x42, 0xac, 0x12, 0, 4]));
         assert!(uuid.to_string().ends_with("-8e65-a967-0242ac120004"));
         let ours = Some("02:42:AC:12:00:04");

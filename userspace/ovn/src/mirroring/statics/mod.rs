@@ -1,22 +1,24 @@
-//! Which `Static_MAC_Binding` rows node IPs need: node IPs, followers and rows in, row operations out
-//! (OKEP-6691, "Static MAC Bindings for Node IPs").
+//! Maintains `Static_MAC_Binding` rows for node IPs on the followers (OKEP-6691, "Static MAC
+//! Bindings for Node IPs").
 //!
 //! Only rows that neighsteer wrote are replaced or deleted: see [`Owner`].
 //!
-//! Pure: rows, objects and instants go in, transactions come out. The driver holds the connection:
+//! This module performs no I/O. The driver owns the connection, supplies rows, Kubernetes objects
+//! and the current time, and sends the resulting transactions:
 //!
-//! 1. [`targets()`] says which ports matter; the monitor of `Static_MAC_Binding` ([`COLUMNS`]) has to
-//!    cover them before [`StaticBindings::set_targets`] gets them, or rows that are there would be
-//!    inserted again. [`wanted()`] says what they should hold: [`StaticBindings::set_wanted`].
-//! 2. Rows by [`StaticBindings::upsert`] and [`StaticBindings::remove`], and [`StaticBindings::synced`] once
-//!    all are known.
-//! 3. After each event, [`StaticBindings::take_batch`] until there is none; once more at
+//! 1. Find the relevant ports with [`targets()`]. To avoid duplicate inserts, make sure that the
+//!    `Static_MAC_Binding` monitor ([`COLUMNS`]) covers them before calling
+//!    [`StaticBindings::set_targets`]. Pass the result of [`wanted()`] to
+//!    [`StaticBindings::set_wanted`].
+//! 2. Supply rows with [`StaticBindings::upsert`] and [`StaticBindings::remove`], and call
+//!    [`StaticBindings::synced`] once all are loaded.
+//! 3. Call [`StaticBindings::take_batch`] until it returns `None`. Repeat after every event and at
 //!    [`StaticBindings::next_deadline`].
-//! 4. Each batch is one transaction (see [`writer`](crate::mirroring::writer)). Its outcome goes to
-//!    [`StaticBindings::committed`] or [`StaticBindings::failed`], after the row changes that came
-//!    before it.
-//! 5. A lost connection is [`StaticBindings::disconnected`]; then again rows (what differs from before
-//!    is enough) and [`StaticBindings::synced`].
+//! 4. Send each batch as one transaction (see [`writer`](crate::mirroring::writer)). Apply any row
+//!    changes that precede the reply, then call [`StaticBindings::committed`] or
+//!    [`StaticBindings::failed`].
+//! 5. If the connection drops, call [`StaticBindings::disconnected`]. After reconnecting, supply
+//!    the rows that changed and call [`StaticBindings::synced`] again.
 
 mod address_claims;
 mod confirm;

@@ -1,7 +1,8 @@
-//! A node that has another MAC on the wire than in its Node object, as after a failover of its bond.
+//! Handles nodes whose MAC on the wire differs from their Node object, for example after a bond
+//! failover.
 //!
-//! A frame that claims a node's address for another MAC changes nothing by itself: any host can send one. It
-//! starts a [`Probe`], and the static bindings get the new MAC only if the present one does not answer.
+//! Any host can send a frame claiming a node's address, so a claim only triggers a [`Probe`]. The
+//! static bindings switch to the new MAC only if the current one does not answer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,37 +13,37 @@ use std::{
 use super::{Wanted, WantedBindings};
 use crate::{base::time::Millis, ids::Mac};
 
-/// The least time between a probe of an address and the probe for its next claim, ms.
+/// Minimum delay after a probe before a new claim for the same address is probed.
 const HOLD_OFF_MS: u64 = 2_000;
-/// The most probes that run at the same time.
+/// Maximum number of concurrent probes.
 const MAX_PROBES: usize = 16;
-/// About how long a probe without a result takes, ms.
+/// Approximate duration of an unanswered probe.
 const PROBE_MS: u64 = 600;
-/// The pauses before a probe without a result is repeated, ms. A bond may announce a MAC before it
-/// answers there.
+/// Delays between retries of an unanswered probe. A bond may announce a MAC before it starts
+/// answering on it.
 const RETRIES_MS: [u64; 5] = [500, 1_000, 2_000, 4_000, 8_000];
 
 /// A bridge, and a node's address on its network.
 type Key = (Arc<str>, IpAddr);
 
-/// A node address's MAC in its Node object, its MAC after a failover, and the schedule of its probes.
+/// Failover state and probe schedule for one node address.
 #[derive(Clone, Debug)]
 struct Address {
     /// The MAC in the Node object.
     node: Mac,
-    /// The MAC that the rows get instead of `node`; `None` if the address has not failed over.
+    /// The MAC to use instead of `node`, if the address has failed over.
     wire: Option<Mac>,
-    /// Whether `wire` was taken from the static bindings of an earlier run, and no probe has ended since.
+    /// Whether `wire` was inherited from an earlier run's static bindings and has yet to be probed.
     is_inherited: bool,
-    /// The last other MAC that has claimed the address, until a probe starts.
+    /// The latest competing MAC to claim the address. Cleared when its probe starts.
     claimant: Option<Mac>,
-    /// The time of the last recorded claim, or of the Node object's change. Earlier claims are ignored.
+    /// When the last claim was recorded or the Node object changed. Older claims are ignored.
     last_change: Option<Millis>,
     /// The earliest time at which a probe for a new claim may start.
     next_probe: Millis,
     /// When the claimant's probe starts.
     due: Option<Millis>,
-    /// How many of [`RETRIES_MS`] the last claim has used.
+    /// Retries used for the last claim, as an index into [`RETRIES_MS`].
     retries: usize,
 }
 
@@ -50,16 +51,18 @@ impl Address {
     /// Schedules a probe at time `at` for `mac`, which has claimed the address. An earlier scheduled time is kept.
     fn queue(&mut self, key: Key, mac: Mac, at: Millis, waiting: &mut BTreeSet<(Millis, Key)>) {
         let due = self.due.map_or(at, |due| due.min(at));
-        if let Some(former) = self.due.replace(due) {
-            waiting.remove(&(former, key.clone()));
+        if let Some(previous) = self.due.replace(due) {
+            waiting.remove(&(previous, key.clone()));
         }
         self.claimant = Some(mac);
         waiting.insert((due, key));
     }
 }
 
-/// The MACs to probe for one address, one after the other. The first that replies gets the address. So a claimant gets a
-/// request only once it may win: its reply would put a forged MAC into the source's row.
+/// A list of MACs to probe in order for one address. The first to reply wins.
+///
+/// The claimant is only probed once it could win, because its reply would put a possibly forged MAC
+/// into the source's row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     /// The bridge.
@@ -75,7 +78,7 @@ pub struct Probe {
     started: Millis,
 }
 
-/// A node's address that answers at another MAC than its Node object has.
+/// A node address that answers on a different MAC from the one in its Node object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failover {
     /// The bridge.
@@ -84,16 +87,16 @@ pub struct Failover {
     pub ip: IpAddr,
     /// The MAC in the Node object.
     pub node: Mac,
-    /// The MAC that answers, and that the static bindings have.
+    /// The MAC that answers and is used in the static bindings.
     pub wire: Mac,
 }
 
-/// Tracks at which MAC each node with static bindings really answers, and schedules the probes. Its
-/// size is bounded by the nodes' addresses.
+/// Tracks the MAC that each statically bound node actually answers on, and schedules probes. Memory
+/// use is bounded by the number of node addresses.
 #[derive(Clone, Debug, Default)]
 pub struct Failovers {
     addresses: BTreeMap<Key, Address>,
-    /// Addresses with a claimant, by when their probe may start.
+    /// Claimed addresses, ordered by when their probe may start.
     waiting: BTreeSet<(Millis, Key)>,
     probing: usize,
     /// New addresses whose existing rows [`inherit`](Self::inherit) has not checked yet.
@@ -101,16 +104,15 @@ pub struct Failovers {
 }
 
 impl Failovers {
-    /// Watches the addresses in `wanted`, on the bridges for which `has_rows` is true. Returns
-    /// `wanted` with the MAC that answers in place of the Node object's, for each address that has
-    /// failed over.
+    /// Watches the addresses in `wanted` on bridges where `has_rows` is true. Returns a copy of
+    /// `wanted` in which failed-over addresses use the MAC that actually answers.
     pub fn plan(
         &mut self,
         wanted: &WantedBindings,
         has_rows: impl Fn(&str) -> bool,
         now: Millis,
     ) -> WantedBindings {
-        let mut former = std::mem::take(&mut self.addresses);
+        let mut previous = std::mem::take(&mut self.addresses);
         let mut wanted = wanted.clone();
         for (bridge, bindings) in &mut wanted.bridges {
             if !has_rows(bridge) {
@@ -121,17 +123,17 @@ impl Failovers {
                     continue;
                 };
                 let key = (Arc::clone(bridge), *ip);
-                if !former.contains_key(&key) {
+                if !previous.contains_key(&key) {
                     self.unchecked.insert(key.clone());
                 }
-                let address = match former.remove(&key) {
+                let address = match previous.remove(&key) {
                     Some(address) if address.node == *mac => address,
                     known => Address {
                         node: *mac,
                         wire: None,
                         is_inherited: false,
                         claimant: None,
-                        // A Node object that changes is newer than all claims so far.
+                        // A change to the Node object supersedes all earlier claims.
                         last_change: known.map(|_| now),
                         next_probe: now,
                         due: None,
@@ -154,11 +156,12 @@ impl Failovers {
         wanted
     }
 
-    /// Checks the existing rows of new addresses; call it once rows are known, and before any is
-    /// written. `other_mac` returns the MAC of a row of ours that differs from the Node object's.
-    /// Returns whether to plan again.
+    /// Checks newly watched addresses against existing rows. Call this after loading the rows and
+    /// before writing any. `other_mac` looks for a MAC in our rows that differs from the Node
+    /// object. Returns whether `plan` must be called again.
     ///
-    /// An earlier run may have followed a failover, so such a MAC stays in the rows until a probe has ended.
+    /// Such a MAC may stem from a failover during an earlier run, so it is kept until a probe
+    /// completes.
     pub fn inherit(&mut self, other_mac: impl Fn(&str, IpAddr, Mac) -> Option<Mac>) -> bool {
         let mut is_changed = false;
         for key in std::mem::take(&mut self.unchecked) {
@@ -176,7 +179,7 @@ impl Failovers {
         is_changed
     }
 
-    /// The MAC that the static bindings of an address have, if it is watched.
+    /// Returns the MAC used in the static bindings for `ip`, if the address is watched.
     #[doc(hidden)]
     #[must_use]
     pub fn mac(&self, bridge: &Arc<str>, ip: IpAddr) -> Option<Mac> {
@@ -192,7 +195,8 @@ impl Failovers {
     /// Records that a frame, received at time `at`, has claimed `ip` for `mac`. Schedules a probe if the address is
     /// watched and its rows have another MAC.
     ///
-    /// Ignores a multicast or zero `mac`, and a frame from before the last recorded claim or change of the Node object's MAC.
+    /// Multicast and zero MACs are ignored, as are frames older than the last claim or the last MAC
+    /// change in the Node object.
     pub fn claim(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac, at: Millis) {
         let key = (Arc::clone(bridge), ip);
         let Some(address) = self.addresses.get_mut(&key) else {
@@ -206,7 +210,7 @@ impl Failovers {
         }
     }
 
-    /// When the next probe is due; `None` if none waits, or too many are running.
+    /// Returns when the next probe is due, or `None` if none is queued or too many are running.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
         if self.probing >= MAX_PROBES {
@@ -240,10 +244,10 @@ impl Failovers {
         })
     }
 
-    /// Records the result of a probe: the MAC that has won, if any. Returns whether the rows need
-    /// another MAC, so that the caller must plan again.
+    /// Records a probe's winning MAC, if any. Returns `true` if the MAC for the rows changed and
+    /// `plan` must be called again.
     ///
-    /// If no MAC has answered, the probe is repeated with a backoff, five times at most.
+    /// Unanswered probes are retried with backoff up to five times.
     pub fn settle(&mut self, probe: &Probe, winner: Option<Mac>) -> bool {
         self.probing = self.probing.saturating_sub(1);
         let key = (Arc::clone(&probe.bridge), probe.ip);
@@ -256,7 +260,7 @@ impl Failovers {
 
         let is_inherited = std::mem::take(&mut address.is_inherited);
         let Some(winner) = winner else {
-            // A newer claim has a probe of its own.
+            // Skip the retry if a newer claim has already queued a probe.
             if address.claimant.is_none()
                 && let Some(mac) = probe.claimant
                 && let Some(pause) = RETRIES_MS.get(address.retries)
@@ -270,7 +274,8 @@ impl Failovers {
             return is_inherited && address.wire.take().is_some();
         };
 
-        // The winner's reply may have counted as a claim, which needs no further probe.
+        // The winner's reply may itself have been recorded as a claim. There is no need to probe it
+        // again.
         if address.claimant.take_if(|mac| *mac == winner).is_some()
             && let Some(due) = address.due.take()
         {
@@ -284,7 +289,7 @@ impl Failovers {
         std::mem::replace(&mut address.wire, wire) != wire
     }
 
-    /// The addresses for which a probe has found another MAC than their Node object's.
+    /// Returns the failovers that a probe has confirmed.
     pub fn active(&self) -> impl Iterator<Item = Failover> {
         self.addresses.iter().filter_map(|((bridge, ip), address)| {
             if address.is_inherited {
@@ -303,24 +308,25 @@ impl Failovers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirroring::statics::tests::{MAC_A, MAC_B, binding, known};
+    use crate::mirroring::statics::tests::{MAC_A, MAC_B, binding, wanted_bindings};
 
     const IP: &str = "172.18.0.4";
     const FORGED: Mac = Mac([2, 0, 0, 0, 0, 0x66]);
 
-    /// The MAC that the rows get, with this one in the Node object.
-    fn planned(failovers: &mut Failovers, node: Mac, now: u64) -> Wanted {
-        let wanted = failovers.plan(&known([binding(IP, node)]), |_| true, Millis(now));
+    /// Returns the planned binding, given that the Node object reports the MAC `node`.
+    fn planned_binding(failovers: &mut Failovers, node: Mac, now: u64) -> Wanted {
+        let wanted = failovers.plan(&wanted_bindings([binding(IP, node)]), |_| true, Millis(now));
         wanted.bridges["breth0"].bindings[&IP.parse().unwrap()]
     }
 
-    /// Claims the address, and runs the probe that is due on a wire with these MACs. Returns the probed MACs.
+    /// Claims the address for `mac` and runs any probe that is due. Returns the probed MACs.
     fn claim(failovers: &mut Failovers, mac: Mac, now: u64, alive: &[Mac]) -> Vec<Mac> {
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), mac, Millis(now));
         run(failovers, now, alive)
     }
 
-    /// Runs the probe that is due, which the MACs in `alive` answer. Returns the probed MACs.
+    /// Runs any probe that is due, with only the MACs in `alive` answering. Returns the probed
+    /// MACs.
     fn run(failovers: &mut Failovers, now: u64, alive: &[Mac]) -> Vec<Mac> {
         let Some(probe) = failovers.take_probe(Millis(now)) else {
             return Vec::new();
@@ -332,12 +338,12 @@ mod tests {
 
     fn started() -> Failovers {
         let mut failovers = Failovers::default();
-        planned(&mut failovers, MAC_A, 0);
+        planned_binding(&mut failovers, MAC_A, 0);
         failovers
     }
 
     #[test]
-    fn the_winners_reply_starts_no_second_probe() {
+    fn winning_reply_does_not_trigger_second_probe() {
         let mut failovers = started();
         let bridge = "breth0".into();
         let ip = IP.parse().unwrap();
@@ -349,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_is_reported_after_the_probe_of_another_mac_gets_its_own_probe() {
+    fn late_reported_claim_is_still_probed() {
         let mut failovers = started();
         claim(&mut failovers, FORGED, 1, &[]);
         assert!(!run(&mut failovers, 1_101, &[MAC_B]).is_empty());
@@ -357,46 +363,49 @@ mod tests {
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(700));
         run(&mut failovers, 3_101, &[MAC_B]);
         assert_eq!(
-            planned(&mut failovers, MAC_A, 3_101),
+            planned_binding(&mut failovers, MAC_A, 3_101),
             Wanted::Binding(MAC_B)
         );
     }
 
     #[test]
-    fn a_forger_costs_a_live_node_one_request_in_two_seconds() {
+    fn forged_claims_trigger_one_probe_every_two_seconds() {
         let mut failovers = started();
         let sent = (1..10_000).flat_map(|now| claim(&mut failovers, FORGED, now, &[MAC_A, FORGED]));
         assert_eq!(sent.collect::<Vec<_>>(), [MAC_A; 5]);
         assert_eq!(
-            planned(&mut failovers, MAC_A, 10_000),
+            planned_binding(&mut failovers, MAC_A, 10_000),
             Wanted::Binding(MAC_A)
         );
         assert_eq!(failovers.active().count(), 0);
     }
 
     #[test]
-    fn rows_follow_a_mac_that_answers_in_place_of_a_silent_one_and_go_back() {
+    fn rows_follow_failover_and_failback() {
         let mut failovers = started();
         assert_eq!(claim(&mut failovers, MAC_B, 1, &[MAC_B]), [MAC_A, MAC_B]);
-        assert_eq!(planned(&mut failovers, MAC_A, 1), Wanted::Binding(MAC_B));
+        assert_eq!(
+            planned_binding(&mut failovers, MAC_A, 1),
+            Wanted::Binding(MAC_B)
+        );
         assert_eq!(failovers.active().count(), 1);
 
         let sent = claim(&mut failovers, FORGED, 3_000, &[MAC_B, FORGED]);
         assert!(!sent.contains(&FORGED), "{sent:?}");
         assert_eq!(
-            planned(&mut failovers, MAC_A, 3_000),
+            planned_binding(&mut failovers, MAC_A, 3_000),
             Wanted::Binding(MAC_B)
         );
 
         claim(&mut failovers, MAC_A, 6_000, &[MAC_A, MAC_B]);
         assert_eq!(
-            planned(&mut failovers, MAC_A, 6_000),
+            planned_binding(&mut failovers, MAC_A, 6_000),
             Wanted::Binding(MAC_A)
         );
     }
 
     #[test]
-    fn a_claimant_that_does_not_answer_gets_nothing_and_is_probed_five_more_times() {
+    fn silent_claimant_is_retried_five_times_and_never_bound() {
         let mut failovers = started();
         assert_eq!(claim(&mut failovers, MAC_B, 1, &[]).len(), 2);
         let retries = (2..60_000).filter(|now| !run(&mut failovers, *now, &[]).is_empty());
@@ -405,28 +414,28 @@ mod tests {
             [1_101, 2_701, 5_301, 9_901, 18_501]
         );
         assert_eq!(
-            planned(&mut failovers, MAC_A, 60_000),
+            planned_binding(&mut failovers, MAC_A, 60_000),
             Wanted::Binding(MAC_A)
         );
-        // The neighbour table shows the same frame at each reading.
+        // Every read of the neighbour table reports the same frame again.
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(1));
         assert_eq!(failovers.next_deadline(), None);
     }
 
     #[test]
-    fn rows_follow_a_mac_that_answers_only_some_time_after_its_announcement() {
+    fn retry_picks_up_mac_that_answers_late() {
         let mut failovers = started();
         claim(&mut failovers, MAC_B, 1, &[]);
         run(&mut failovers, 1_101, &[MAC_B]);
         assert_eq!(
-            planned(&mut failovers, MAC_A, 1_101),
+            planned_binding(&mut failovers, MAC_A, 1_101),
             Wanted::Binding(MAC_B)
         );
         assert_eq!(failovers.next_deadline(), None);
     }
 
     #[test]
-    fn a_new_claim_does_not_wait_for_the_backoff_of_an_earlier_one() {
+    fn new_claim_bypasses_earlier_backoff() {
         let mut failovers = started();
         claim(&mut failovers, FORGED, 1, &[]);
         for now in 2..12_000 {
@@ -434,54 +443,60 @@ mod tests {
         }
         claim(&mut failovers, MAC_B, 12_000, &[MAC_B]);
         assert_eq!(
-            planned(&mut failovers, MAC_A, 12_000),
+            planned_binding(&mut failovers, MAC_A, 12_000),
             Wanted::Binding(MAC_B)
         );
         assert_eq!(failovers.next_deadline(), None);
     }
 
     #[test]
-    fn inherited_rows_keep_their_mac_until_a_probe_has_decided() {
-        for (alive, mac, issues) in [
+    fn inherited_mac_is_kept_until_probed() {
+        for (alive, mac, active_failovers) in [
             (&[MAC_B][..], MAC_B, 1),
             (&[MAC_A, MAC_B], MAC_A, 0),
             (&[], MAC_A, 0),
         ] {
             let mut failovers = started();
             assert!(failovers.inherit(|_, _, _| Some(MAC_B)));
-            assert_eq!(planned(&mut failovers, MAC_A, 1), Wanted::Binding(MAC_B));
+            assert_eq!(
+                planned_binding(&mut failovers, MAC_A, 1),
+                Wanted::Binding(MAC_B)
+            );
             assert_eq!(failovers.active().count(), 0);
             run(&mut failovers, 1, alive);
-            assert_eq!(planned(&mut failovers, MAC_A, 2), Wanted::Binding(mac));
-            assert_eq!(failovers.active().count(), issues);
+            assert_eq!(
+                planned_binding(&mut failovers, MAC_A, 2),
+                Wanted::Binding(mac)
+            );
+            assert_eq!(failovers.active().count(), active_failovers);
             assert_eq!(failovers.next_deadline().is_some(), alive.is_empty());
         }
     }
 
     #[test]
-    fn rows_are_not_inherited_when_a_node_object_changes() {
+    fn rows_are_not_inherited_after_node_update() {
         let mut failovers = started();
         assert!(!failovers.inherit(|_, _, _| None));
-        planned(&mut failovers, MAC_B, 1);
+        planned_binding(&mut failovers, MAC_B, 1);
         assert!(!failovers.inherit(|_, _, _| Some(MAC_A)));
     }
 
     #[test]
-    fn a_node_object_that_changes_goes_before_all_earlier_claims() {
+    fn node_update_supersedes_earlier_claims() {
         let mut failovers = started();
         claim(&mut failovers, MAC_B, 1, &[MAC_B]);
         assert_eq!(
-            planned(&mut failovers, FORGED, 5_000),
+            planned_binding(&mut failovers, FORGED, 5_000),
             Wanted::Binding(FORGED)
         );
         assert_eq!(claim(&mut failovers, MAC_B, 5_000, &[MAC_B]), []);
     }
 
     #[test]
-    fn claims_to_many_addresses_start_few_probes_at_a_time() {
+    fn concurrent_probes_are_limited() {
         let bindings = (1..=200).map(|host| binding(&format!("172.18.1.{host}"), MAC_A));
         let mut failovers = Failovers::default();
-        failovers.plan(&known(bindings), |_| true, Millis(0));
+        failovers.plan(&wanted_bindings(bindings), |_| true, Millis(0));
         for (bridge, ip) in failovers.addresses().cloned().collect::<Vec<_>>() {
             failovers.claim(&bridge, ip, FORGED, Millis(1));
         }

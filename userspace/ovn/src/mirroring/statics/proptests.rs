@@ -1,4 +1,5 @@
-//! Any sequence of events, against a model of the server and a computation from scratch.
+//! Property tests that run random event sequences against a model server and compare the state
+//! machine with a full recomputation.
 
 use std::net::IpAddr;
 
@@ -6,7 +7,7 @@ use proptest::prelude::*;
 
 use super::{
     Mode, RowOperation, Settings, Treatment, Wanted,
-    tests::{Bench, MAC_A, MAC_B, known, target, uuid},
+    tests::{Harness, MAC_A, MAC_B, target, uuid, wanted_bindings},
 };
 use crate::{
     ids::Mac,
@@ -42,54 +43,54 @@ const TREATMENTS: [Treatment; 8] = [
 /// One event of a generated history.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A node's address gets a MAC, is kept as it is, or is no node's.
-    Node { text: usize, wanted: usize },
-    /// The nodes are not known, or known again.
+    /// A node address is assigned a MAC, marked as `Keep`, or removed.
+    Node { address: usize, wanted: usize },
+    /// The node inventory is lost or restored.
     Inventory,
-    /// Another client writes a row; MAC 0 is no MAC at all.
+    /// Another client writes a row. A `mac` of 0 means that the MAC is missing.
     ForeignWrite {
         port: usize,
-        text: usize,
+        address: usize,
         mac: u8,
         overrides: bool,
     },
     /// Another client deletes a row.
-    Delete { port: usize, text: usize },
-    /// A port gets another treatment, or is recreated.
+    Delete { port: usize, address: usize },
+    /// A port's treatment changes, or the port is recreated.
     Port { port: usize, treatment: usize },
-    /// A port is deleted, and the agent does not know yet.
-    Lose { port: usize },
-    /// How static bindings are treated.
+    /// A port is deleted without notifying the agent.
+    DeletePort { port: usize },
+    /// The mode changes.
     Mode { mode: usize },
     /// Time passes.
-    Pass { ms: u32 },
+    Advance { ms: u32 },
     /// The driver reads some of what the server sends.
     Read { messages: usize },
-    /// The outcome of a transaction overtakes the changes that it made.
+    /// A transaction's outcome is delivered ahead of its row changes.
     Overtake,
     /// The driver sends one transaction.
     Send,
-    /// The connection breaks, and a new snapshot comes.
+    /// The connection drops and a new snapshot is loaded.
     Reconnect { lose: usize },
     /// The next transaction is refused.
     Refuse { kind: usize },
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let text = 0..ADDRESSES.len();
+    let address = 0..ADDRESSES.len();
     let port = 0..PORTS.len();
     prop_oneof![
-        6 => (0..4_usize, 0..4_usize).prop_map(|(text, wanted)| Step::Node { text, wanted }),
+        6 => (0..4_usize, 0..4_usize).prop_map(|(address, wanted)| Step::Node { address, wanted }),
         1 => Just(Step::Inventory),
-        3 => (port.clone(), text.clone(), 0..3_u8, any::<bool>()).prop_map(
-            |(port, text, mac, overrides)| Step::ForeignWrite { port, text, mac, overrides }
+        3 => (port.clone(), address.clone(), 0..3_u8, any::<bool>()).prop_map(
+            |(port, address, mac, overrides)| Step::ForeignWrite { port, address, mac, overrides }
         ),
-        3 => (port, text).prop_map(|(port, text)| Step::Delete { port, text }),
+        3 => (port, address).prop_map(|(port, address)| Step::Delete { port, address }),
         3 => (0..3_usize, 0..TREATMENTS.len())
             .prop_map(|(port, treatment)| Step::Port { port, treatment }),
-        1 => (0..3_usize).prop_map(|port| Step::Lose { port }),
+        1 => (0..3_usize).prop_map(|port| Step::DeletePort { port }),
         1 => (0..6_usize).prop_map(|mode| Step::Mode { mode }),
-        4 => prop_oneof![0..300_u32, 0..20_000_u32].prop_map(|ms| Step::Pass { ms }),
+        4 => prop_oneof![0..300_u32, 0..20_000_u32].prop_map(|ms| Step::Advance { ms }),
         8 => (0..8_usize).prop_map(|messages| Step::Read { messages }),
         2 => Just(Step::Overtake),
         8 => Just(Step::Send),
@@ -99,9 +100,9 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 struct World {
-    bench: Bench,
+    harness: Harness,
     nodes: Vec<(IpAddr, Wanted)>,
-    inventory: bool,
+    has_inventory: bool,
     treatments: [Treatment; 3],
     /// Each port's generation, which gives a recreated port a new UUID.
     generation: [u128; 3],
@@ -109,27 +110,27 @@ struct World {
 
 impl World {
     fn new(reports_faulty_rows: bool, chunk_rows: usize) -> Self {
-        let mut bench = Bench::new(Settings {
+        let mut harness = Harness::new(Settings {
             chunk_rows,
             ..Settings::default()
         });
-        bench.server.reports_faulty_rows = reports_faulty_rows;
-        bench.machine.synced(bench.now);
+        harness.server.reports_faulty_rows = reports_faulty_rows;
+        harness.machine.synced(harness.now);
         let mut world = Self {
-            bench,
+            harness,
             nodes: Vec::new(),
-            inventory: true,
+            has_inventory: true,
             treatments: [Treatment::Follower; 3],
             generation: [0; 3],
         };
         world.retarget();
-        world.want();
+        world.set_wanted();
         world
     }
 
     /// The ports, as the driver would find them.
     fn targets(&self) -> Vec<Target> {
-        let remembered = self.bench.machine.remembered();
+        let remembered = self.harness.machine.remembered();
         let ports = self.treatments.iter().zip(PORTS).zip(self.generation);
         let targets = ports.map(|((treatment, port), generation)| {
             let mut target = target(port, *treatment);
@@ -146,14 +147,16 @@ impl World {
 
     fn retarget(&mut self) {
         // The driver reports targets once it has seen all of their rows.
-        while self.bench.read() {}
+        while self.harness.read() {}
         let targets = self.targets();
-        self.bench.retarget(targets);
+        self.harness.retarget(targets);
     }
 
-    fn want(&mut self) {
-        let wanted = self.inventory.then(|| known(self.nodes.clone()));
-        self.bench.want(wanted);
+    fn set_wanted(&mut self) {
+        let wanted = self
+            .has_inventory
+            .then(|| wanted_bindings(self.nodes.clone()));
+        self.harness.set_wanted(wanted);
     }
 
     fn step(&mut self, step: Step) {
@@ -162,8 +165,8 @@ impl World {
             _ => Some(Mac([2, 0, 0, 0, 0, 9 + number])),
         };
         match step {
-            Step::Node { text, wanted } => {
-                let ip: IpAddr = ADDRESSES[text].parse().unwrap();
+            Step::Node { address, wanted } => {
+                let ip: IpAddr = ADDRESSES[address].parse().unwrap();
                 self.nodes.retain(|(known, _)| *known != ip);
                 let choices = [
                     Some(Wanted::Binding(MAC_A)),
@@ -173,24 +176,24 @@ impl World {
                 ];
                 self.nodes
                     .extend(choices[wanted].map(|wanted| (ip, wanted)));
-                self.want();
+                self.set_wanted();
             }
             Step::Inventory => {
-                self.inventory = !self.inventory;
-                self.want();
+                self.has_inventory = !self.has_inventory;
+                self.set_wanted();
             }
             Step::ForeignWrite {
                 port,
-                text,
+                address,
                 mac: number,
                 overrides,
             } => {
-                let server = &mut self.bench.server;
-                server.put(PORTS[port], ADDRESSES[text], mac(number), overrides);
+                let server = &mut self.harness.server;
+                server.put(PORTS[port], ADDRESSES[address], mac(number), overrides);
             }
-            Step::Delete { port, text } => {
-                if let Some(uuid) = self.bench.server.find(PORTS[port], ADDRESSES[text]) {
-                    self.bench.server.delete(uuid);
+            Step::Delete { port, address } => {
+                if let Some(uuid) = self.harness.server.find(PORTS[port], ADDRESSES[address]) {
+                    self.harness.server.delete(uuid);
                 }
             }
             Step::Port { port, treatment } => {
@@ -201,26 +204,26 @@ impl World {
                 }
                 self.treatments[port] = treatment;
                 if gone(treatment) {
-                    self.bench.server.ports.remove(PORTS[port]);
+                    self.harness.server.ports.remove(PORTS[port]);
                 }
                 self.retarget();
             }
-            Step::Lose { port } => {
-                self.bench.server.ports.remove(PORTS[port]);
+            Step::DeletePort { port } => {
+                self.harness.server.ports.remove(PORTS[port]);
             }
             Step::Mode { mode } => {
                 let modes = [Mode::Write, Mode::Retain, Mode::Withdraw];
                 let mode = modes.get(mode).copied().unwrap_or(Mode::Write);
-                self.bench.set_mode(mode);
+                self.harness.set_mode(mode);
             }
-            Step::Pass { ms } => self.bench.now = self.bench.now.after(ms.into()),
+            Step::Advance { ms } => self.harness.now = self.harness.now.after(ms.into()),
             Step::Read { messages } => {
                 for _ in 0..messages {
-                    self.bench.read();
+                    self.harness.read();
                 }
             }
             Step::Overtake => {
-                let outbox = &mut self.bench.server.outbox;
+                let outbox = &mut self.harness.server.outbox;
                 let outcome =
                     |notification: &Notification| matches!(notification, Notification::Outcome(..));
                 let position = outbox.iter().position(outcome);
@@ -238,68 +241,68 @@ impl World {
                     FailureKind::Constraint,
                     FailureKind::GuardFailed,
                 ];
-                self.bench.server.refuse = Some(kinds[kind]);
+                self.harness.server.refuse = Some(kinds[kind]);
             }
         }
     }
 
-    /// The driver sends one transaction, which touches nothing but rows of ours.
+    /// Sends one transaction, asserting that it only touches our own rows.
     fn send(&mut self) -> bool {
-        let Some(batch) = self.bench.take() else {
+        let Some(batch) = self.harness.take() else {
             return false;
         };
         for operation in &batch.operations {
             assert!(
-                !self.bench.settings.masquerade.contains(operation.ip),
+                !self.harness.settings.masquerade.contains(operation.ip),
                 "{operation:?}"
             );
             assert!(operation.port.starts_with("rtoe-"), "{operation:?}");
             if let RowWrite::Delete { uuid } | RowWrite::Update { uuid, .. } = operation.write
-                && let Some((row, _)) = self.bench.server.rows.get(&uuid)
+                && let Some((row, _)) = self.harness.server.rows.get(&uuid)
             {
                 assert_eq!(row.port, operation.port);
             }
         }
-        self.bench.server.transact(&batch);
+        self.harness.server.transact(&batch);
         true
     }
 
-    /// The last `lose` messages are lost with the connection; a snapshot follows.
+    /// Reconnects, dropping the last `lose` messages, and then loads a new snapshot.
     fn reconnect(&mut self, lose: usize) {
-        let keep = self.bench.server.outbox.len().saturating_sub(lose);
+        let keep = self.harness.server.outbox.len().saturating_sub(lose);
         for _ in 0..keep {
-            self.bench.read();
+            self.harness.read();
         }
-        let lost = std::mem::take(&mut self.bench.server.outbox);
-        self.bench.machine.disconnected();
+        let lost = std::mem::take(&mut self.harness.server.outbox);
+        self.harness.machine.disconnected();
         let gone = lost.iter().filter_map(|notification| match notification {
             Notification::Gone(uuid) => Some(*uuid),
             _ => None,
         });
         for uuid in gone {
-            self.bench.machine.remove(uuid, self.bench.now);
+            self.harness.machine.remove(uuid, self.harness.now);
         }
-        for (row, _) in self.bench.server.rows.values() {
-            self.bench.machine.upsert(row, self.bench.now);
+        for (row, _) in self.harness.server.rows.values() {
+            self.harness.machine.upsert(row, self.harness.now);
         }
-        self.bench.machine.synced(self.bench.now);
+        self.harness.machine.synced(self.harness.now);
     }
 
     /// Reads notifications and sends transactions until none is left, and runs all timers.
     fn converge(&mut self) {
-        self.bench.server.refuse = None;
+        self.harness.server.refuse = None;
         for (port, treatment) in PORTS.iter().zip(self.treatments) {
-            if treatment != Treatment::Gone && !self.bench.server.ports.contains_key(*port) {
-                // The port was lost: it is recreated.
+            if treatment != Treatment::Gone && !self.harness.server.ports.contains_key(*port) {
+                // Recreate the deleted port.
                 let index = PORTS.iter().position(|name| name == port).unwrap();
                 self.generation[index] += 1;
             }
         }
         for _ in 0..60 {
             self.retarget();
-            while self.bench.read() || self.send() {}
-            match self.bench.machine.next_deadline() {
-                Some(next) => self.bench.now = self.bench.now.max(next),
+            while self.harness.read() || self.send() {}
+            match self.harness.machine.next_deadline() {
+                Some(next) => self.harness.now = self.harness.now.max(next),
                 None => break,
             }
         }
@@ -323,37 +326,37 @@ fn sorted(mut operations: Vec<RowOperation>) -> Vec<RowOperation> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// Whatever has happened, in the end every port's rows are what a computation from scratch wants
-    /// them to be, and then nothing more is written.
+    /// After any sequence of events, every port converges to the recomputed state and writing
+    /// stops.
     #[test]
-    fn any_history_converges_to_the_recomputed_state(
+    fn any_history_converges_to_recomputed_state(
         steps in prop::collection::vec(step(), 1..80),
         reports_faulty_rows: bool,
         chunk_rows in 1..6_usize,
     ) {
         let mut world = run(&steps, reports_faulty_rows, chunk_rows);
         world.converge();
-        prop_assert_eq!(world.bench.due(), []);
-        prop_assert!(world.bench.machine.is_idle());
-        prop_assert_eq!(world.bench.machine.next_deadline(), None);
-        let transactions = world.bench.server.transactions;
-        world.bench.run(600_000);
-        prop_assert_eq!(world.bench.server.transactions, transactions);
+        prop_assert_eq!(world.harness.due(), []);
+        prop_assert!(world.harness.machine.is_idle());
+        prop_assert_eq!(world.harness.machine.next_deadline(), None);
+        let transactions = world.harness.server.transactions;
+        world.harness.run(600_000);
+        prop_assert_eq!(world.harness.server.transactions, transactions);
     }
 
-    /// Once the gathering is over, what is written is the recomputed difference, apart from rows that
-    /// are held back.
+    /// Once the batching window closes, the planned writes match the recomputed ones, except for
+    /// rows that are held back.
     #[test]
-    fn the_incremental_plan_is_the_recomputed_one(steps in prop::collection::vec(step(), 1..60)) {
+    fn incremental_plan_matches_recomputation(steps in prop::collection::vec(step(), 1..60)) {
         let mut world = run(&steps, true, usize::MAX);
-        world.bench.machine.disconnected();
+        world.harness.machine.disconnected();
         world.reconnect(0);
-        while world.bench.read() {}
+        while world.harness.read() {}
         world.retarget();
-        let due = world.bench.due();
-        world.bench.now = world.bench.now.after(700_000);
+        let due = world.harness.due();
+        world.harness.now = world.harness.now.after(700_000);
         let mut planned = Vec::new();
-        while let Some(batch) = world.bench.take() {
+        while let Some(batch) = world.harness.take() {
             planned.extend(batch.operations);
         }
         prop_assert_eq!(sorted(planned), due);

@@ -1,4 +1,5 @@
-//! Computes the writes from nothing but the rows. This serves a dry run, and checks the state machine.
+//! Computes the required static binding writes from scratch. Used for dry runs and as a cross-check
+//! for the state machine.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -8,8 +9,7 @@ use super::{
 };
 use crate::{base::time::Millis, model::masquerade::Masquerade};
 
-/// The operations that would make the rows of all targets what they should be, in order of ports and
-/// addresses.
+/// Returns the operations that bring every target to its desired state, sorted by port and address.
 #[must_use]
 pub fn recompute<'a>(
     rows: impl IntoIterator<Item = &'a StaticRow>,
@@ -18,16 +18,20 @@ pub fn recompute<'a>(
     mode: Mode,
     masquerade: &Masquerade,
 ) -> Vec<RowOperation> {
-    let mut known: BTreeMap<&str, BTreeMap<IpAddr, Vec<Known>>> = BTreeMap::new();
+    let mut rows_by_port: BTreeMap<&str, BTreeMap<IpAddr, Vec<Known>>> = BTreeMap::new();
     for row in rows {
         if let Some(ip) = row.ip {
-            let rows = known.entry(&*row.port).or_default().entry(ip).or_default();
+            let rows = rows_by_port
+                .entry(&*row.port)
+                .or_default()
+                .entry(ip)
+                .or_default();
             rows.push(row.into());
         }
     }
     let mut operations = Vec::new();
     for target in targets {
-        let mut rows = known.remove(&*target.port).unwrap_or_default();
+        let mut rows = rows_by_port.remove(&*target.port).unwrap_or_default();
         let bridge = target.bridge.as_ref();
         let bindings = wanted
             .zip(bridge)
@@ -54,7 +58,7 @@ pub fn recompute<'a>(
     operations
 }
 
-/// The rows of other programs among these that would keep a follower from getting a node's MAC.
+/// Returns the foreign rows that would prevent a follower from using a node's MAC.
 #[must_use]
 pub fn in_the_way(
     rows: &[StaticRow],

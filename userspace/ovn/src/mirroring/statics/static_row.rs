@@ -1,4 +1,4 @@
-//! Rows of the northbound database's `Static_MAC_Binding` table (ovn-nb(5)).
+//! Parses rows from the northbound `Static_MAC_Binding` table (see ovn-nb(5)).
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -33,11 +33,11 @@ pub struct StaticRow {
 }
 
 impl StaticRow {
-    /// Reads a row. `(logical_port, ip)` is unique as text: the same address may be there in several
-    /// spellings.
+    /// Parses a row. The unique index on `(logical_port, ip)` compares strings, so the same address
+    /// may appear in several formats.
     ///
     /// # Errors
-    /// If the column `logical_port` is missing, empty or no string.
+    /// Fails if `logical_port` is missing, empty or not a string.
     pub fn parse(uuid: Uuid, row: &Row) -> Result<Self, RowSkip> {
         let mac = row.string("mac").ok();
         let overrides = row.boolean("override_dynamic_mac").unwrap_or(false);
@@ -51,7 +51,7 @@ impl StaticRow {
         })
     }
 
-    /// The `ovn-nbctl` command by which an operator can delete this row.
+    /// Returns an `ovn-nbctl` command that an operator can run to delete this row.
     #[must_use]
     pub fn removal_command(&self) -> String {
         removal_command(self.uuid)

@@ -1,20 +1,20 @@
-//! The settings and the mode of static bindings.
+//! Configures how static bindings are written: batching, retries and the operating mode.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{mirroring::writer::Retry, model::masquerade::Masquerade};
 
-/// The delays, the transaction size and the excluded addresses for writing static bindings. All times in ms.
+/// Settings for writing static bindings. All times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Changes are written once no further one has come for this long.
+    /// Changes are written after this long without further changes.
     pub gather_ms: u64,
-    /// The longest time from the first gathered change to the write.
+    /// Maximum time that a change may be delayed by batching.
     pub most_gather_ms: u64,
-    /// The most rows in one transaction.
+    /// Maximum number of rows per transaction.
     pub chunk_rows: usize,
-    /// How long to wait for the OVSDB monitor to show a commit before its rows are evaluated again. A little is added
-    /// for each row.
+    /// How long to wait for the OVSDB monitor to report a commit before re-evaluating its rows. A
+    /// small per-row allowance is added.
     pub unseen_ms: u64,
     /// The backoff after the server has refused a write.
     pub retry: Retry,
@@ -42,8 +42,8 @@ pub enum Mode {
     /// Rows are inserted, corrected and deleted.
     #[default]
     Write,
-    /// Existing rows are corrected and deleted, but missing ones are not added. The agent uses this until it knows the
-    /// nodes.
+    /// Existing rows are corrected and deleted, but missing ones are not added. Used until the
+    /// nodes have been loaded.
     Retain,
     /// All our rows are deleted, except at ports with `Treatment::Paused`.
     Withdraw,

@@ -1,4 +1,4 @@
-//! The state of static bindings, as `status` and the metrics show it.
+//! A serialisable snapshot of the static binding state, used by `status` and the metrics.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Treatment, static_settings::Mode, write_counters::Counters};
 
-/// The mode, the numbers of ports and static bindings, and the counters, for `neighsteer status` and the metrics.
+/// The current mode, port and row counts, and counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -17,26 +17,25 @@ pub struct Status {
     /// Whether the agent writes all needed static bindings, only maintains the existing ones, or deletes its rows.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub mode: Mode,
-    /// The number of router ports whose static bindings the agent manages, by `Treatment`, such as follower or paused.
+    /// The number of managed router ports for each `Treatment`, such as follower or paused.
     #[serde(deserialize_with = "crate::base::lenient::known_keys")]
     pub targets: BTreeMap<Treatment, usize>,
-    /// The number of monitored rows of any owner, without the `unreadable` ones.
+    /// All monitored rows regardless of owner, excluding `unreadable` ones.
     pub rows: usize,
-    /// The number of existing rows at target ports that neighsteer wrote.
+    /// Rows on target ports that neighsteer wrote.
     pub ours: usize,
-    /// Rows of our ports whose address cannot be read: they are left alone.
+    /// Rows on our ports with an unparseable address. These are never modified.
     pub unreadable: usize,
-    /// Rows of other programs that give a follower another MAC for a node: they stay.
+    /// Foreign rows that map a node to the wrong MAC on a follower. These are never modified.
     pub in_the_way: usize,
     /// Whether any changes are still being collected, or are queued for a transaction.
     pub waiting: bool,
-    /// Transactions under way.
+    /// The number of transactions in flight.
     pub in_flight: usize,
     /// Rows in backoff, because the server refused them or another client keeps changing them.
     pub held: usize,
-    /// Ports that get no new rows for a while, because they were gone when the last inserts were
-    /// sent.
+    /// Ports where inserts are suspended because the port was missing during the last attempt.
     pub barred_ports: usize,
-    /// The counters since the agent's start.
+    /// Cumulative counters since the agent started.
     pub counters: Counters,
 }

@@ -1,4 +1,4 @@
-//! Writes of static bindings, their reasons, and their OVSDB operations.
+//! Describes static binding writes and the reasons for them, and converts them to OVSDB operations.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -20,17 +20,18 @@ use crate::{
 pub enum Reason {
     /// The follower has no row for a node IP.
     Missing,
-    /// The row has another MAC than the node.
+    /// The row's MAC differs from the node's.
     WrongMac,
     /// The row has `override_dynamic_mac` false. No longer used: such a row is not ours.
     NoOverride,
-    /// Another row is for the same address, spelt differently.
+    /// Another row holds the same address in a different format.
     Double,
-    /// The address is to have no static binding: for example, no node has it, or a proxy answers for it.
+    /// The address should not be bound, for example because no node owns it or a proxy answers for
+    /// it.
     NoNode,
-    /// The port belongs to the default network's router, which learns by itself.
+    /// The port belongs to the default network's router, which learns neighbours dynamically.
     DefaultSource,
-    /// The router is no follower any more.
+    /// The router is no longer a follower.
     Leaving,
     /// The port is gone, or was recreated under the same name.
     Gone,
@@ -40,21 +41,21 @@ pub enum Reason {
     Unmarked,
 }
 
-/// A change of one row of `Static_MAC_Binding`.
+/// A change to one `Static_MAC_Binding` row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RowWrite {
     /// A new row, with `override_dynamic_mac` true.
     Insert {
-        /// The value for the column `mac`.
+        /// The value for the `mac` column.
         mac: Mac,
     },
-    /// Sets a row's `mac`, and `override_dynamic_mac` to true. No longer used: our mark holds the
-    /// MAC, so a row is deleted and inserted in one transaction.
+    /// Updates `mac` and sets `override_dynamic_mac`. No longer used: the UUID mark encodes the
+    /// MAC, so rows are deleted and reinserted in one transaction instead.
     Update {
         /// The row's UUID.
         uuid: Uuid,
-        /// The value for the column `mac`.
+        /// The value for the `mac` column.
         mac: Mac,
     },
     /// Deletes a row.
@@ -65,8 +66,8 @@ pub enum RowWrite {
 }
 
 impl RowWrite {
-    /// Whether this is the deletion in a replacement of a row. It and the following insert count as
-    /// one write.
+    /// Returns whether this is the delete half of a replacement. Both halves are counted as a
+    /// single write.
     #[must_use]
     pub const fn makes_room(self, reason: Reason) -> bool {
         matches!(
@@ -78,7 +79,8 @@ impl RowWrite {
 
 /// One static binding to insert or delete, with its port, its address and the reason.
 pub type RowOperation = writer::RowOperation<RowWrite, Reason>;
-/// The static bindings of one transaction, which commits only if each router port that gets a new row still exists.
+/// The writes in one transaction. It only commits if every port that receives a new row still
+/// exists.
 pub type Batch = writer::Batch<RowWrite, Reason>;
 
 impl RowChange for RowWrite {
@@ -99,7 +101,7 @@ impl RowChange for RowWrite {
             Self::Delete { uuid } => {
                 let delete = Operation::delete(TABLE).by_uuid(*uuid);
                 match marked_mac(*uuid) {
-                    // Another program may have taken the row over since the monitor showed it.
+                    // Another program may have taken over the row since the monitor reported it.
                     Some(mac) => delete.filter(Clause::equal("mac", &*mac)).into(),
                     None => delete.into(),
                 }
@@ -145,7 +147,7 @@ mod tests {
 
     /// The error text is from ovsdb-server 3.1.
     #[test]
-    fn the_row_that_was_there_already_is_named_by_its_values() {
+    fn duplicate_row_is_identified_by_its_values() {
         let details = "Transaction causes multiple rows in \"Static_MAC_Binding\" table to have \
             identical values (rtoe-GR_net1_node and \"fd00::1\") for index on columns \
             \"logical_port\" and \"ip\".  First row, with UUID \
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn details_that_name_no_row_blame_none() {
+    fn unrecognised_error_details_blame_no_rows() {
         for details in [
             "",
             "disk full",

@@ -1,4 +1,5 @@
-//! Decides whether followers get static bindings of node IPs, or resolve nodes themselves.
+//! Decides whether followers use static bindings for node IPs or resolve nodes on demand, based on
+//! the OVN version and the number of rows.
 
 use std::{fmt, sync::Arc};
 
@@ -26,18 +27,18 @@ impl fmt::Display for Strategy {
     }
 }
 
-/// The default limit of static bindings before OVN 25.03. With 10,000 rows, one loop of such a northd
-/// takes four seconds; with 50,000, a hundred.
+/// Default limit on static bindings before OVN 25.03. On those versions, a northd iteration takes 4
+/// s with 10,000 rows and 100 s with 50,000.
 pub const BOUND: usize = 5_000;
 
-/// Why followers get static bindings for node IPs, or resolve nodes themselves.
+/// The reason a [`Strategy`] was chosen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "why")]
 pub enum Why {
     /// `--node-bindings asked` is configured.
     #[error("--node-bindings is asked")]
     Configured,
-    /// This northd's time grows only linearly with the static bindings, so there is no limit.
+    /// This northd version scales linearly with the number of static bindings, so no limit applies.
     #[error("--node-bindings is static, and OVN {version} needs no limit of rows")]
     NewOvn {
         /// `northd_internal_version`.
@@ -48,10 +49,10 @@ pub enum Why {
     FewRows {
         /// How many rows are wanted.
         rows: usize,
-        /// The limit in effect: a fifth below the configured one if the strategy was `asked`.
+        /// The effective limit, which is 20% below the configured one if the strategy was `asked`.
         bound: usize,
     },
-    /// The static bindings exceed the limit, and this northd's time may grow with their square.
+    /// The static bindings exceed the limit, and this northd version may scale quadratically.
     #[error(
         "{rows} static bindings are beyond the bound of {bound}, and {} slows down with the square of their number (OVN 25.03 does not)",
         version_text(version.as_deref())
@@ -59,7 +60,7 @@ pub enum Why {
     ManyRows {
         /// How many rows are wanted.
         rows: usize,
-        /// The limit in effect: a fifth below the configured one if the strategy was `asked`.
+        /// The effective limit, which is 20% below the configured one if the strategy was `asked`.
         bound: usize,
         /// `northd_internal_version`, if it is known.
         version: Option<String>,
@@ -81,13 +82,15 @@ pub fn northd_version(rows: &Rows) -> Option<&Arc<str>> {
     roots.find_map(|root| root.options.get("northd_internal_version"))
 }
 
-/// Whether followers get static bindings for node IPs or resolve nodes themselves, and why.
+/// Chooses between static bindings and on-demand resolution, and returns the reason.
 ///
-/// `wanted` is the configured strategy, `rows` the number of static bindings that it needs, and `bound`
-/// their limit before OVN 25.03. A missing or unreadable `version` counts as old: routers can
-/// resolve nodes with any version, while many static bindings make an old northd useless. `current` is
-/// the strategy in force: static bindings come back only if they are a fifth below the limit, so that
-/// one node more or less does not rewrite everything.
+/// `wanted` is the configured strategy, `rows` is the number of static bindings needed, and `bound`
+/// is the limit before OVN 25.03. A missing or invalid `version` is treated as old, because
+/// on-demand resolution works everywhere, whereas too many static bindings make an old northd
+/// unusable.
+///
+/// `current` is the active strategy and provides hysteresis. Static bindings are only re-enabled at
+/// 20% below the limit, so that adding or removing one node does not rewrite everything.
 #[must_use]
 pub fn strategy(
     wanted: Strategy,
@@ -120,8 +123,8 @@ pub fn strategy(
     }
 }
 
-/// Whether northd's time grows only linearly with the static bindings. It does from OVN 25.03 on, which
-/// gives a static binding the same UUID in both databases.
+/// Returns whether northd scales linearly with the number of static bindings. This is the case
+/// since OVN 25.03, which uses the same UUID for a static binding in both databases.
 fn is_linear(version: &str) -> bool {
     let mut parts = version.trim().split(['.', '-']);
     let mut number = || parts.next()?.parse::<u32>().ok();
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn many_rows_are_static_only_if_northd_is_known_to_be_linear() {
+    fn row_limit_applies_unless_northd_scales_linearly() {
         for version in ["25.03.0-20.41.0-76.8", "25.09.1", "26.03.0-21.0.0-80.0"] {
             assert_eq!(choose(Some(version), 250_000, None), Strategy::Static);
         }
@@ -166,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_around_the_bound_does_not_change_the_strategy_back_and_forth() {
+    fn strategy_does_not_flap_around_limit() {
         let old = Some("23.03.1-20.27.4-70.6");
         let mut current = None;
         let mut seen = Vec::new();
@@ -180,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_is_a_sentence() {
+    fn reason_displays_as_sentence() {
         let reason = |version| {
             strategy(Strategy::Static, version, 9_000, 5_000, None)
                 .1

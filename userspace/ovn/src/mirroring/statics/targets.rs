@@ -1,4 +1,5 @@
-//! Which ports may hold static bindings of node IPs, and what may be done there.
+//! Finds the router ports that may hold static bindings for node IPs, and classifies which writes
+//! are allowed on each.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,38 +16,40 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// A router port's role, which decides whether our static bindings there are inserted, only maintained, left or deleted.
+/// A router port's role, which determines whether our static bindings are inserted, maintained,
+/// ignored or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Treatment {
-    /// A follower's port: every node IP is written there.
+    /// A follower. It receives a row for every node IP.
     Follower,
-    /// The port of an uplink's source: rows from its time as a follower are updated and deleted, and none is
-    /// inserted.
+    /// An uplink's source. Rows left over from its time as a follower are updated or deleted, but
+    /// none are inserted.
     UplinkSource,
-    /// The port of the default network's router, which learns by itself: our rows there are
-    /// deleted.
+    /// The default network's router. It learns neighbours dynamically, so our rows are deleted.
     DefaultSource,
-    /// A follower without a datapath yet, or a router that is in no group for an unknown or passing reason, such as a
-    /// restart of ovs-vswitchd: its rows are updated and deleted, and none is added.
+    /// A follower still waiting for its datapath, or a router that is ungrouped for an unknown or
+    /// transient reason such as an ovs-vswitchd restart. Rows are updated or deleted, but none are
+    /// inserted.
     Held,
-    /// The router's bridge is left alone, because it is paused or another program steers it: the rows stay as
-    /// they are. [`targets()`] never returns this. The driver sets it, so that the port is remembered in case
-    /// it goes.
+    /// The router's bridge is paused or steered by another program, so its rows are not touched.
+    /// [`targets()`] never returns this. The driver sets it so that the port is still tracked in
+    /// case it is deleted.
     Paused,
-    /// A router that the northbound database no longer makes a follower: our rows are deleted at
-    /// once.
+    /// The router is no longer a follower according to the northbound database. Our rows are
+    /// deleted immediately.
     Leaving,
-    /// The router was recreated under the same name, and northd has not seen that yet: our rows are
-    /// deleted at once, and none is inserted until it has.
+    /// The router was recreated under the same name and northd has not caught up yet. Our rows are
+    /// deleted immediately, and inserts wait for northd.
     Recreated,
-    /// The port or its router is gone, or on another chassis: our rows are deleted at once.
+    /// The port or its router was deleted or moved to another chassis. Our rows are deleted
+    /// immediately.
     Gone,
 }
 
 impl Treatment {
-    /// Whether all our rows must be deleted at once: on OVN 23.03, a row that is left for a deleted
-    /// port stops northd.
+    /// Returns whether our rows must be deleted immediately. On OVN 23.03, a leftover row for a
+    /// deleted port stops northd.
     #[must_use]
     pub const fn is_urgent(self) -> bool {
         matches!(self, Self::Leaving | Self::Recreated | Self::Gone)
@@ -56,14 +59,14 @@ impl Treatment {
 /// A gateway router's external port that has, or may get, static bindings from neighsteer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The router port's name, `logical_port` of its rows.
+    /// The router port's name, as used in the `logical_port` column.
     pub port: Arc<str>,
     /// The UUID of the port's `Logical_Router_Port` row; `None` if the port is gone.
     pub port_row: Option<Uuid>,
-    /// The bridge for whose nodes the port gets rows; `None` if no bridge mapping names one, or no gateway router of
-    /// this chassis has the port.
+    /// The bridge whose nodes are bound on this port. `None` if the bridge mapping is missing or
+    /// the port is not on a local gateway router.
     pub bridge: Option<Arc<str>>,
-    /// Whether our static bindings at the port are inserted, only maintained, left or deleted.
+    /// How our static bindings on this port are handled.
     pub treatment: Treatment,
 }
 
@@ -76,12 +79,12 @@ impl Target {
     }
 }
 
-/// The external ports of this chassis' gateway routers, and the `remembered` ports to which this
-/// agent has written before ([`StaticBindings::remembered`](super::StaticBindings::remembered)).
-/// Sorted by the port's name.
+/// Returns the external ports of all local gateway routers, plus the `remembered` ports that this
+/// agent has written to before ([`StaticBindings::remembered`](super::StaticBindings::remembered)),
+/// sorted by name.
 ///
-/// `local_routers` must come from `rows`. Ports of other chassis' gateway routers are no targets:
-/// the agent there owns them.
+/// `local_routers` must be derived from `rows`. Gateway routers on other chassis are excluded
+/// because their own agent manages them.
 #[must_use]
 pub fn targets(
     local_routers: &[LocalRouter],
@@ -107,17 +110,17 @@ pub fn targets(
     }
     for port in remembered {
         let entry = targets.entry(Arc::clone(port));
-        entry.or_insert_with(|| missing(port, rows, topology));
+        entry.or_insert_with(|| missing_port_target(port, rows, topology));
     }
     targets.into_values().collect()
 }
 
-/// The target for a port that may have our rows, but is on no gateway router of this chassis: `Gone`, or `Held` if
-/// unreadable rows or an unknown chassis leave that in doubt.
-fn missing(port: &Arc<str>, rows: &Rows, topology: &Topology) -> Target {
+/// Builds the target for a remembered port that is not on any local gateway router. It is `Gone`
+/// unless unreadable rows or an unknown chassis make that uncertain, in which case it is `Held`.
+fn missing_port_target(port: &Arc<str>, rows: &Rows, topology: &Topology) -> Target {
     let row = rows.router_ports.iter().find(|(_, row)| row.name == *port);
-    // A port does not count as gone if a router's row is merely unreadable, or if the agent does
-    // not know its own chassis.
+    // Do not assume that the port is gone just because a router row is unreadable or the local
+    // chassis is unknown.
     let unreadable = rows
         .unreadable
         .keys()
@@ -136,7 +139,8 @@ fn missing(port: &Arc<str>, rows: &Rows, topology: &Topology) -> Target {
 }
 
 fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReason>) -> Treatment {
-    // northd 23.03 would give a row that stays to the former router's port, and could not delete that.
+    // northd 23.03 would attach a leftover row to the old router's port and then be unable to
+    // delete it.
     if local.is_former_in_southbound {
         return Treatment::Recreated;
     }
@@ -162,8 +166,8 @@ fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReaso
         }
     }
     match reason {
-        // The northbound database says that the router is no follower (any more). A contradictory or
-        // incomplete answer does not count.
+        // Only leave if the northbound database clearly shows that the router is not a follower.
+        // Inconsistent or incomplete data is not enough.
         Some(SkipReason::NoFollower(_)) => Treatment::Leaving,
         _ => Treatment::Held,
     }

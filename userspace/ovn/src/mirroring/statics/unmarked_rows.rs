@@ -1,4 +1,5 @@
-//! Rows of releases that marked none. Their only record is the list of ports in `state.json`.
+//! Identifies rows written by older releases, which did not mark them. The only record of these
+//! rows is the port list in `state.json`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,16 +13,17 @@ use crate::{
     model::{masquerade::Masquerade, topology::LocalRouter},
 };
 
-/// Gives [`Owner::Earlier`] to the unmarked rows that an earlier release wrote. All of this must hold:
+/// Assigns [`Owner::Earlier`] to unmarked rows written by an older release. A row qualifies if all
+/// of the following hold:
 ///
-/// * the port is `recorded`. Such a release deleted other programs' rows there while it ran;
-/// * `is_gate_off` is true for the port's bridge: with its feature gate `disable-udn-arp-ndp-flood` on,
-///   OVN-Kubernetes writes similar rows;
-/// * the row has `override_dynamic_mac`, and its address is on the external network and no masquerade address;
-/// * most recorded ports of the bridge have the same row, since every follower got it.
+/// * Its port is in `recorded`. Older releases deleted foreign rows from those ports while running.
+/// * `is_gate_off` is true for the port's bridge. OVN-Kubernetes writes similar rows when its
+///   `disable-udn-arp-ndp-flood` feature gate is on.
+/// * It sets `override_dynamic_mac`, and has a non-masquerade address on the external network.
+/// * Most recorded ports on the bridge have the same row, since it was written to every follower.
 ///
-/// The caller must ensure that a recorded port which is not among `local_routers` belongs to no
-/// router. The bridge of such a port is unknown, and its rows are unused.
+/// The caller must ensure that recorded ports missing from `local_routers` do not belong to any
+/// router. Their bridge is unknown and their rows are unused.
 pub fn claim_earlier(
     rows: &mut [StaticRow],
     recorded: &BTreeSet<Arc<str>>,
@@ -69,7 +71,8 @@ pub fn claim_earlier(
         }
     };
 
-    // Marked rows count too: the agent may have stopped while it was replacing the unmarked ones.
+    // Include marked rows, since the agent may have stopped partway through replacing the unmarked
+    // ones.
     let mut copies = BTreeMap::<_, usize>::new();
     for binding in rows.iter().filter_map(binding) {
         *copies.entry(binding).or_default() += 1;
@@ -96,8 +99,8 @@ mod tests {
         ovsdb::Uuid,
     };
 
-    /// Which of these rows, by network and address, are claimed.
-    fn claimed(rows: &[(&str, &str)], is_gate_off: bool) -> Vec<bool> {
+    /// Returns whether each `(network, address)` row is claimed.
+    fn claim_rows(rows: &[(&str, &str)], is_gate_off: bool) -> Vec<bool> {
         let port = |network| Arc::from(format!("rtoe-GR_{network}_node-1"));
         let node = Node::new(&[
             Network::default_network(),
@@ -128,14 +131,14 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_the_recorded_ports_share_is_claimed_unless_ovn_kubernetes_may_steer() {
+    fn shared_row_is_claimed_unless_feature_gate_is_on() {
         let rows = ["blue", "green", "gone", "new"].map(|network| (network, "172.18.0.4"));
-        assert_eq!(claimed(&rows, true), [true, true, true, false]);
-        assert_eq!(claimed(&rows, false), [false, false, true, false]);
+        assert_eq!(claim_rows(&rows, true), [true, true, true, false]);
+        assert_eq!(claim_rows(&rows, false), [false, false, true, false]);
     }
 
     #[test]
-    fn a_known_row_is_adopted_only_with_the_mac_that_the_survey_read() {
+    fn row_is_adopted_only_if_mac_is_unchanged() {
         let row = StaticRow {
             uuid: Uuid::random(),
             port: "rtoe-GR_blue_node-1".into(),
@@ -155,11 +158,11 @@ mod tests {
     }
 
     #[test]
-    fn masquerade_rows_and_a_row_at_one_port_are_never_claimed() {
+    fn masquerade_and_single_port_rows_are_never_claimed() {
         for ip in ["169.254.0.4", "100.254.0.4", "172.18.128.4"] {
             let rows = ["blue", "green", "gone"].map(|network| (network, ip));
-            assert_eq!(claimed(&rows, true), [false; 3], "{ip}");
+            assert_eq!(claim_rows(&rows, true), [false; 3], "{ip}");
         }
-        assert_eq!(claimed(&[("blue", "172.18.0.4")], true), [false]);
+        assert_eq!(claim_rows(&[("blue", "172.18.0.4")], true), [false]);
     }
 }

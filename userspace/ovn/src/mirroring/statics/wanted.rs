@@ -1,4 +1,5 @@
-//! What the static bindings of each bridge's followers should be.
+//! Computes the desired static bindings for each bridge from the Node and UplinkState objects, and
+//! warns about addresses that cannot be bound.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,7 +47,7 @@ impl BridgeBindings {
         self.bound().count()
     }
 
-    /// The addresses that the mirror leaves alone: this node's own, and those that get static bindings.
+    /// Returns the addresses that the mirror must skip: local addresses and statically bound ones.
     #[must_use]
     pub fn not_mirrored(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
         let mut addresses = self.own.clone();
@@ -56,7 +57,7 @@ impl BridgeBindings {
         addresses
     }
 
-    /// The nodes' addresses that routers resolve themselves: none with [`Strategy::Static`].
+    /// Returns the node addresses that routers resolve on demand. Empty for [`Strategy::Static`].
     #[must_use]
     pub fn asked(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
         match strategy {
@@ -66,19 +67,18 @@ impl BridgeBindings {
     }
 }
 
-/// The static bindings that the followers of all bridges need.
+/// The desired static bindings for all bridges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WantedBindings {
-    /// The bindings by bridge name. The nodes of a bridge that is missing here are unknown, so its
-    /// followers' rows stay as they are.
+    /// Bindings by bridge name. If a bridge is absent, its nodes are unknown and its rows are left
+    /// unchanged.
     pub bridges: BTreeMap<Arc<str>, BridgeBindings>,
-    /// What is wrong with the Node and UplinkState objects.
+    /// Problems found in the Node and UplinkState objects.
     pub warnings: BTreeSet<Warning>,
 }
 
 impl WantedBindings {
-    /// Drops the IPv6 addresses, so that their rows are deleted. This is for a gateway that has
-    /// IPv4 only.
+    /// Drops the IPv6 addresses so that their rows are deleted. Used for IPv4-only gateways.
     #[must_use]
     pub fn without_ipv6(mut self) -> Self {
         for bridge in self.bridges.values_mut() {
@@ -97,8 +97,8 @@ pub struct OwnNode<'a> {
     pub masquerade: &'a Masquerade,
 }
 
-/// The static bindings that the followers of each bridge need. `None` if the nodes are not known;
-/// an inventory without any node counts as not read yet.
+/// Computes the desired static bindings for each bridge. Returns `None` if the nodes are unknown.
+/// An empty inventory is treated as not yet loaded.
 #[must_use]
 pub fn wanted(
     inventory: Option<&Inventory>,
@@ -130,8 +130,8 @@ pub fn wanted(
     }
 
     let own_node = own_name.and_then(|name| inventory.nodes.get(name));
-    let annotated = own_node.into_iter().flat_map(|node| &node.masquerade);
-    let masquerade = own.masquerade.with(annotated.copied());
+    let annotated_subnets = own_node.into_iter().flat_map(|node| &node.masquerade);
+    let masquerade = own.masquerade.with(annotated_subnets.copied());
     let mut planner = Planner {
         inventory,
         own_name,
@@ -173,8 +173,8 @@ fn is_on_this_chassis(node: &Node, topology: &Topology) -> bool {
     topology.chassis.is_some() && node.chassis == topology.chassis
 }
 
-/// The name of this node: the Node with this chassis, else the one called `name`. If several have
-/// this chassis, `name` chooses among them.
+/// Finds the local node by chassis, falling back to `name`. If several nodes report this chassis,
+/// `name` breaks the tie.
 #[must_use]
 pub fn own_node<'a>(
     inventory: &'a Inventory,
@@ -182,16 +182,16 @@ pub fn own_node<'a>(
     name: Option<&str>,
 ) -> Option<&'a Arc<str>> {
     let on_chassis = |node: &Node| is_on_this_chassis(node, topology);
-    let mut same = inventory.nodes.iter().filter(|(_, node)| on_chassis(node));
+    let mut candidates = inventory.nodes.iter().filter(|(_, node)| on_chassis(node));
     let configured = name.and_then(|name| inventory.nodes.get_key_value(name));
     match configured {
         Some((name, node)) if on_chassis(node) => Some(name),
-        _ => same.next().or(configured).map(|(name, _)| name),
+        _ => candidates.next().or(configured).map(|(name, _)| name),
     }
 }
 
-/// The next hops in this node's Node and `UplinkState` objects. If several nodes claim to be this one, the next hops of
-/// all of them count: a false claim removes none.
+/// Returns the next hops from the local Node and `UplinkState` objects. If several nodes claim to
+/// be the local one, their next hops are combined so that a false claim cannot hide any.
 fn next_hops(inventory: &Inventory, own_names: &BTreeSet<&Arc<str>>) -> BTreeSet<IpAddr> {
     let nodes = own_names
         .iter()
@@ -221,7 +221,8 @@ impl ExternalNetwork {
         let routers = || local_routers.iter().filter(is_on_bridge);
         let is_default = routers().any(|local| local.network.is_none());
         if !is_default && !routers().any(|local| local.has_uplink) {
-            // The default network's router is gone: which addresses count here is not known.
+            // Without the default network's router, we cannot determine which addresses belong
+            // here.
             return None;
         }
 
@@ -265,7 +266,7 @@ struct Planner<'a> {
 /// A node's addresses and MAC on a bridge, as its Node or UplinkState object reports them.
 struct Claimant<'a> {
     node: &'a Arc<str>,
-    /// The name for warnings: the node's, and its UplinkState's if the data comes from there.
+    /// The name used in warnings. Includes the UplinkState name if the data came from one.
     name: Arc<str>,
     ips: Vec<IpAddr>,
     mac: Result<Mac, &'a Problem>,
@@ -289,7 +290,7 @@ impl<'a> Planner<'a> {
     /// The nodes on a bridge's uplink, from their UplinkState objects.
     ///
     /// # Errors
-    /// If this node's UplinkStates do not say which uplink that is.
+    /// Fails unless the local UplinkStates identify exactly one uplink for the bridge.
     fn states(&self, bridge: &Arc<str>) -> Result<Vec<Claimant<'a>>, Warning> {
         let states = self.inventory.uplinks.iter();
         let is_on_bridge = |state: &UplinkState| {
@@ -333,7 +334,8 @@ impl<'a> Planner<'a> {
                     problem,
                 }));
             match claimant.mac {
-                // A node without a gateway has no MAC for others: it is mirrored as any neighbour.
+                // A node without a gateway does not publish a MAC, so it is mirrored like any other
+                // neighbour.
                 Err(Problem::GatewayDisabled) => continue,
                 _ if Some(claimant.node) == self.own_name => {
                     own.push(claimant);
@@ -362,8 +364,8 @@ impl<'a> Planner<'a> {
             }
         }
 
-        // This node's real addresses are those of its routers. Any other that it reports may be
-        // another node's.
+        // Only the addresses on our routers are certainly local. Anything else that this node
+        // reports may belong to another node.
         for claimant in own {
             for ip in claimant.ips {
                 claims.contest(ip, claimant.node);
@@ -375,7 +377,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The reason why an address that another node reports gets no static binding; `None` if it gets one.
+    /// Returns a warning if an address reported by another node must not be bound.
     fn refuse(
         &self,
         ip: IpAddr,
@@ -399,8 +401,9 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// How many static bindings are wanted. [`Treatment::Held`] routers count too: they are followers again
-/// once ovs-vswitchd has their ports, and its restarts should not change the strategy.
+/// Counts the desired static bindings. [`Treatment::Held`] routers are included because they become
+/// followers again once ovs-vswitchd has their ports, and restarting it should not change the
+/// strategy.
 #[must_use]
 pub fn rows_wanted(targets: &[Target], wanted: &WantedBindings) -> usize {
     let followers = targets

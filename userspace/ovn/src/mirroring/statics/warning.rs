@@ -1,4 +1,5 @@
-//! What is wrong with Node and UplinkState objects.
+//! Warnings about invalid or conflicting Node and UplinkState objects, raised while computing
+//! static bindings.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -10,15 +11,15 @@ pub enum Warning {
     /// A node's MAC is not known.
     #[error("node {node}: {problem}; existing bindings are unchanged")]
     NodeUntold {
-        /// The node, and its UplinkState if that has the MAC.
+        /// The node's name, plus the UplinkState name if the MAC is read from one.
         node: Arc<str>,
         /// Why the MAC is not known.
         problem: Problem,
     },
-    /// A part of a node's object is ignored.
+    /// Part of a node's object was ignored.
     #[error("node {node}: {problem}; this part is ignored")]
     NodeProblem {
-        /// The node, and its UplinkState if the part is there.
+        /// The node's name, plus the UplinkState name if the problem is in one.
         node: Arc<str>,
         /// What is wrong with that part.
         problem: Problem,
@@ -44,8 +45,7 @@ pub enum Warning {
         /// The node.
         node: Arc<str>,
     },
-    /// A node has this node's address, a reserved address of the subnet, or the MAC of this node's
-    /// bridge.
+    /// A node reports a local address, a reserved subnet address, or the local bridge's MAC.
     #[error(
         "node {node} gets no binding for {ip}: that is this node's address or a reserved one, or {node} has the MAC of this node's bridge"
     )]
@@ -55,7 +55,7 @@ pub enum Warning {
         /// The node.
         node: Arc<str>,
     },
-    /// A node has the address of one of this node's next hops.
+    /// A node reports an address that is a local next hop.
     #[error(
         "node {node} has {ip}, which is a next hop of this node: it gets no binding, and is mirrored like any neighbour"
     )]
@@ -73,24 +73,24 @@ pub enum Warning {
     SameChassis {
         /// The nodes.
         nodes: Vec<Arc<str>>,
-        /// The node that is taken to be this one.
+        /// The node that was selected as the local node.
         chosen: Arc<str>,
     },
-    /// This node is not among the nodes.
+    /// The local node was not found in the inventory.
     #[error("no node has this chassis in k8s.ovn.org/node-chassis-id, and --node-name names none")]
     OwnNodeUnknown,
-    /// This node's UplinkState objects name no uplink for a bridge, or several.
+    /// The local UplinkState objects do not identify exactly one uplink for a bridge.
     #[error("{count} uplinks of this node name bridge {bridge}: the nodes behind it are not known")]
     UplinkUnknown {
         /// The bridge.
         bridge: Arc<str>,
-        /// How many uplinks name the bridge.
+        /// The number of uplinks that refer to the bridge.
         count: usize,
     },
 }
 
 impl Warning {
-    /// A short name for the kind of warning, for the log.
+    /// Returns a short identifier for use in logs.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {

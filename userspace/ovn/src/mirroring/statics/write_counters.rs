@@ -1,11 +1,11 @@
-//! Counters of static bindings and their transactions.
+//! Counters for static binding writes, transactions and errors.
 
 use serde::{Deserialize, Serialize};
 
 use super::static_write::{Reason, RowWrite};
 use crate::mirroring::writer::Errors;
 
-/// The numbers of committed writes of static bindings, by kind.
+/// Committed static binding writes, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Writes {
@@ -13,9 +13,11 @@ pub struct Writes {
     pub inserted: u64,
     /// Rows replaced, because of a wrong MAC or a missing mark.
     pub updated: u64,
-    /// Rows deleted because no node has the address, as duplicates, or at the default network's router.
+    /// Rows deleted because they were duplicates, were on the default network's router, or did not
+    /// belong to any node.
     pub deleted: u64,
-    /// Rows deleted at once, because their router was no follower any more or their port was gone.
+    /// Rows deleted immediately because their router stopped being a follower or their port was
+    /// removed.
     pub deleted_urgently: u64,
     /// Rows deleted because static bindings are no longer used.
     pub withdrawn: u64,
@@ -36,22 +38,22 @@ impl Writes {
         *counter += 1;
     }
 
-    /// The sum of all kinds of writes.
+    /// Returns the total number of writes.
     #[must_use]
     pub const fn total(&self) -> u64 {
         self.inserted + self.updated + self.deleted + self.deleted_urgently + self.withdrawn
     }
 }
 
-/// The counters of static bindings since the agent's start.
+/// Cumulative static binding counters since the agent started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counters {
     /// Transactions committed.
     pub transactions: u64,
-    /// Those of `transactions` that deleted the rows of ports that left, were gone or were recreated.
+    /// The subset of `transactions` that cleaned up leaving, deleted or recreated ports.
     pub urgent_transactions: u64,
-    /// How often the delay for collecting changes (`Settings::gather_ms`) has ended, whether or not a write followed.
+    /// Batching windows (`Settings::gather_ms`) that have closed, whether or not a write followed.
     pub windows: u64,
     /// Rows written.
     pub writes: Writes,

@@ -1,5 +1,5 @@
-//! Decides what one follower's row needs, given the source's row. The
-//! incremental machine and the computation from scratch share it.
+//! Decides whether a follower's row must be inserted, corrected or refreshed to match the source.
+//! Shared by the incremental state machine and the full recomputation.
 
 #[cfg(test)]
 mod tests;
@@ -13,16 +13,16 @@ use super::{
 };
 use crate::{base::time::Now, ovsdb::Uuid};
 
-/// A timestamp further ahead of the node's clock than this is treated as invalid, ms.
+/// Timestamps more than this far ahead of the node's clock are treated as invalid.
 const MAX_AHEAD_MS: i64 = 2 * 3_600_000;
 
-/// The age thresholds of the source and of one follower for one neighbour, in ms; `None` if that
-/// router's row does not age.
+/// The source and follower age thresholds for one neighbour, in ms. `None` means that the row never
+/// expires.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ages {
     pub(super) source: Option<u64>,
     pub(super) follower: Option<u64>,
-    /// The minimum age of a correct row for a refresh, in ms.
+    /// How old a correct row must be before it is refreshed, in ms.
     pub(super) cooldown: u64,
 }
 
@@ -35,13 +35,14 @@ pub(super) enum Need {
     Correct(Uuid),
     /// The row would expire before the source's.
     Refresh(Uuid),
-    /// No write, for the given reason. A refresh may be due from the given time on (ms since the
-    /// epoch).
+    /// No write is needed. Holds the reason and, optionally, when a refresh may become due (ms
+    /// since the epoch).
     Nothing(Skip, Option<i64>),
 }
 
-/// Decides whether to insert, correct, refresh or leave a follower's row. `datapath` is that of the follower's router.
-/// A row of another datapath belongs to a former router, and is left alone even if its MAC is wrong.
+/// Decides whether to insert, correct, refresh or skip a follower's row. `datapath` is the
+/// follower's current datapath. A row with a different datapath belongs to a previous router and is
+/// skipped even if its MAC is wrong.
 pub(super) fn decide(
     source_binding: &SourceBinding,
     row: Option<&StoredRow>,
@@ -89,12 +90,13 @@ pub(super) fn decide(
 
 /// Whether the source's row has reached its age threshold `age`, in ms.
 pub(super) fn is_expired(source_binding: &SourceBinding, age: Option<u64>, now: Now) -> bool {
-    let stamped = plausible_timestamp(source_binding.timestamp, now);
-    stamped > 0 && age.is_some_and(|age| stamped.saturating_add_unsigned(age) <= now.wall_ms)
+    let updated_at = plausible_timestamp(source_binding.timestamp, now);
+    updated_at > 0 && age.is_some_and(|age| updated_at.saturating_add_unsigned(age) <= now.wall_ms)
 }
 
-/// The timestamp for a follower's row. A copy is no evidence that the neighbour is alive, so it
-/// expires with the source's row. Only `--mirror all` writes the current time, as OKEP-6691 does.
+/// Returns the timestamp to write to a follower's row. Copying a row does not prove that the
+/// neighbour is alive, so the copy expires together with the source's row. Only `--mirror all`
+/// writes the current time, following OKEP-6691.
 pub(super) fn timestamp(
     source_binding: &SourceBinding,
     ip: IpAddr,
@@ -113,7 +115,7 @@ pub(super) fn timestamp(
     }
 }
 
-/// The timestamp, or 0 for none if it is negative or more than `MAX_AHEAD_MS` ahead of the node's clock.
+/// Returns `timestamp`, or 0 (unset) if it is negative or more than `MAX_AHEAD_MS` in the future.
 pub(crate) fn plausible_timestamp(timestamp: i64, now: Now) -> i64 {
     if timestamp > 0 && timestamp <= now.wall_ms.saturating_add(MAX_AHEAD_MS) {
         timestamp

@@ -1,20 +1,21 @@
-//! Every combination of the source's row and the follower's row.
+//! Table-driven tests for `decide`, covering the combinations of source row, follower row and age
+//! thresholds.
 
 use super::*;
 use crate::{base::time::Millis, ids::Mac};
 
 const MAX_AGE_MS: u64 = 300_000;
 const NOW: i64 = 1_700_000_000_000;
-const RIGHT: Mac = Mac([2, 0, 0, 0, 0, 1]);
-const WRONG: Mac = Mac([2, 0, 0, 0, 0, 2]);
+const CORRECT_MAC: Mac = Mac([2, 0, 0, 0, 0, 1]);
+const WRONG_MAC: Mac = Mac([2, 0, 0, 0, 0, 2]);
 const ROW: Uuid = Uuid(uuid::Uuid::from_u128(7));
 const DATAPATH: Uuid = Uuid(uuid::Uuid::from_u128(8));
 
-/// Calls `decide` for a source's and a follower's row of the given ages, in ms.
+/// Calls `decide` with a source row and a follower row of the given ages, in ms.
 fn need(source_age: i64, row: Option<(Option<Mac>, i64)>, ages: Ages) -> Need {
     let source_binding = SourceBinding {
         row: ROW,
-        mac: RIGHT,
+        mac: CORRECT_MAC,
         timestamp: NOW - source_age,
         text: "192.0.2.1".into(),
     };
@@ -34,7 +35,7 @@ fn now() -> Now {
     }
 }
 
-const EQUAL: Ages = Ages {
+const SAME_AGES: Ages = Ages {
     source: Some(MAX_AGE_MS),
     follower: Some(MAX_AGE_MS),
     cooldown: MAX_AGE_MS / 2,
@@ -46,46 +47,47 @@ const NEITHER_AGES: Ages = Ages {
 };
 const ONLY_FOLLOWER_AGES: Ages = Ages {
     source: None,
-    ..EQUAL
+    ..SAME_AGES
 };
 const ONLY_SOURCE_AGES: Ages = Ages {
     follower: None,
-    ..EQUAL
+    ..SAME_AGES
 };
 
 #[test]
-fn what_a_row_needs_follows_from_the_two_rows_and_their_ages() {
-    let right = |age| Some((Some(RIGHT), age));
-    let wrong = |age| Some((Some(WRONG), age));
+fn decision_depends_on_both_rows_and_their_ages() {
+    let right = |age| Some((Some(CORRECT_MAC), age));
+    let wrong = |age| Some((Some(WRONG_MAC), age));
     let skipped = |skip| Need::Nothing(skip, None);
     let due = |age| Need::Nothing(Skip::Cooldown, Some(NOW - age + 150_000));
     for (source_age, row, ages, expected) in [
-        // Missing: inserted, unless the source's row has expired.
-        (0, None, EQUAL, Need::Insert),
-        (299_999, None, EQUAL, Need::Insert),
-        (300_000, None, EQUAL, skipped(Skip::SourceExpiring)),
+        // A missing row is inserted unless the source's row has expired.
+        (0, None, SAME_AGES, Need::Insert),
+        (299_999, None, SAME_AGES, Need::Insert),
+        (300_000, None, SAME_AGES, skipped(Skip::SourceExpiring)),
         (300_000, None, NEITHER_AGES, Need::Insert),
-        // No timestamp at all: no age either.
-        (NOW, None, EQUAL, Need::Insert),
-        (NOW, right(200_000), EQUAL, skipped(Skip::Fresh)),
-        // Wrong or unreadable: corrected, unless the source's row has expired.
-        (0, wrong(0), EQUAL, Need::Correct(ROW)),
-        (300_000, wrong(0), EQUAL, skipped(Skip::SourceExpiring)),
+        // A source row without a timestamp is not treated as expired.
+        (NOW, None, SAME_AGES, Need::Insert),
+        (NOW, right(200_000), SAME_AGES, skipped(Skip::Fresh)),
+        // A wrong or invalid MAC is corrected unless the source's row has expired.
+        (0, wrong(0), SAME_AGES, Need::Correct(ROW)),
+        (300_000, wrong(0), SAME_AGES, skipped(Skip::SourceExpiring)),
         (0, Some((None, 0)), NEITHER_AGES, Need::Correct(ROW)),
-        // Right: refreshed if it would expire first, and is old enough.
-        (0, right(0), EQUAL, skipped(Skip::Fresh)),
-        (50_000, right(49_000), EQUAL, skipped(Skip::Fresh)),
-        (0, right(1), EQUAL, due(1)),
-        (0, right(149_999), EQUAL, due(149_999)),
-        (0, right(150_000), EQUAL, Need::Refresh(ROW)),
-        (200_000, right(250_000), EQUAL, Need::Refresh(ROW)),
+        // A correct row is refreshed if it would expire first and its cooldown has passed.
+        (0, right(0), SAME_AGES, skipped(Skip::Fresh)),
+        (50_000, right(49_000), SAME_AGES, skipped(Skip::Fresh)),
+        (0, right(1), SAME_AGES, due(1)),
+        (0, right(149_999), SAME_AGES, due(149_999)),
+        (0, right(150_000), SAME_AGES, Need::Refresh(ROW)),
+        (200_000, right(250_000), SAME_AGES, Need::Refresh(ROW)),
         (
             300_000,
             right(350_000),
-            EQUAL,
+            SAME_AGES,
             skipped(Skip::SourceExpiring),
         ),
-        // Rows that do not age need no refresh; those that do need it as long as the source lives.
+        // Only rows that expire need refreshing, and they need it for as long as the source's row
+        // exists.
         (0, right(999_000), NEITHER_AGES, skipped(Skip::Fresh)),
         (0, right(999_000), ONLY_SOURCE_AGES, skipped(Skip::Fresh)),
         (900_000, right(1_000), ONLY_FOLLOWER_AGES, due(1_000)),
@@ -96,7 +98,7 @@ fn what_a_row_needs_follows_from_the_two_rows_and_their_ages() {
             Need::Refresh(ROW),
         ),
         // A timestamp in the future is not overwritten.
-        (0, right(-5_000), EQUAL, skipped(Skip::Fresh)),
+        (0, right(-5_000), SAME_AGES, skipped(Skip::Fresh)),
     ] {
         assert_eq!(
             need(source_age, row, ages),
@@ -107,21 +109,21 @@ fn what_a_row_needs_follows_from_the_two_rows_and_their_ages() {
 }
 
 #[test]
-fn a_row_of_another_datapath_is_left_alone() {
+fn row_from_other_datapath_is_skipped() {
     let source_binding = SourceBinding {
         row: ROW,
-        mac: RIGHT,
+        mac: CORRECT_MAC,
         timestamp: NOW,
         text: "192.0.2.1".into(),
     };
     let row = StoredRow {
         uuid: ROW,
         timestamp: 0,
-        mac: Some(WRONG),
+        mac: Some(WRONG_MAC),
         datapath: Uuid(uuid::Uuid::from_u128(9)),
     };
     assert_eq!(
-        decide(&source_binding, Some(&row), DATAPATH, EQUAL, now()),
+        decide(&source_binding, Some(&row), DATAPATH, SAME_AGES, now()),
         Need::Nothing(Skip::OtherDatapath, None)
     );
 }

@@ -1,4 +1,5 @@
-//! Chooses the neighbours to mirror, and reports next hops that get another MAC.
+//! Applies the neighbour limit to the source's bindings, and records MAC changes so that moved next
+//! hops can be reported.
 
 use std::{cmp::Reverse, net::IpAddr};
 
@@ -14,30 +15,31 @@ use crate::{
     },
 };
 
-/// How long a neighbour still counts against the mirror's limit after the source lost its row, if rows never age, in
-/// ms.
+/// How long a neighbour keeps counting towards the limit after its source row is deleted, when
+/// ageing is disabled.
 const LIFE_WITHOUT_AGING_MS: u64 = 300_000;
-/// The most neighbours that [`Mirror::moving`] returns.
+/// Maximum number of neighbours returned by [`Mirror::moving`].
 const MAX_LISTED_MOVERS: usize = 10;
-/// The most moves that are kept for [`Mirror::take_next_hop_moves`].
+/// Maximum number of moves buffered for [`Mirror::take_next_hop_moves`].
 const MAX_NEXT_HOP_MOVES: usize = 64;
 
 impl Mirror {
-    /// The first 64 MAC changes of next hops since the last call, without those of a next hop whose MAC keeps changing.
+    /// Returns the first 64 next-hop MAC changes since the last call, excluding flapping next hops.
     pub fn take_next_hop_moves(&mut self) -> Vec<NextHopMoved> {
         std::mem::take(&mut self.next_hop_moves)
     }
 
     /// Admits a neighbour for mirroring if the neighbour limit allows.
     ///
-    /// Returns `false` only if it is never mirrored. One over the limit gives `true`: its rows are still corrected.
+    /// Returns `false` only if the neighbour must never be mirrored. Exceeding the limit still
+    /// returns `true`, because existing rows are corrected regardless.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
-        let refused = self.group.members.refuse(ip, mac);
-        let skip = match refused {
+        let refusal = self.group.members.refuse(ip, mac);
+        let skip = match refusal {
             Some(_) => {
                 self.dismiss(ip, now);
-                refused
+                refusal
             }
             None if self.admission.admit(ip, mac, is_next_hop) => None,
             None if self.group.members.is_for_all(ip) => Some(Skip::NoPlace),
@@ -48,18 +50,18 @@ impl Mirror {
             let rows = u64::try_from(rows).unwrap_or(u64::MAX);
             self.counters.skips.count(skip, rows);
         }
-        refused.is_none()
+        refusal.is_none()
     }
 
-    /// Lets a neighbour stop counting against the mirror's limit after one age threshold, because the source has lost
-    /// its row or it is no longer mirrored.
+    /// Frees a neighbour's share of the limit after one age threshold. Called when its source row
+    /// is deleted or it is no longer mirrored.
     pub(super) fn dismiss(&mut self, ip: IpAddr, now: Now) {
         let until = now.at.after(self.row_lifetime_ms(ip));
         self.admission.forget(ip, until);
     }
 
-    /// Updates the admission of all neighbours from the source's rows. Those for which the most
-    /// followers already have rows come first.
+    /// Re-runs admission for all of the source's rows, starting with the neighbours that already
+    /// have the most follower rows.
     pub(super) fn admit_all(&mut self, now: Now) {
         let admitted: Vec<IpAddr> = self.admission.ips().collect();
         for ip in admitted {
@@ -87,8 +89,8 @@ impl Mirror {
         }
     }
 
-    /// Records a neighbour's change from `macs[0]` to `macs[1]`. That of a next hop is queued for
-    /// `take_next_hop_moves`, unless its MAC keeps changing.
+    /// Records a MAC change, given as `[old, new]`. If the neighbour is a next hop and is not
+    /// flapping, the change is also queued for `take_next_hop_moves`.
     pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], now: Now) {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
         let is_held_back = self

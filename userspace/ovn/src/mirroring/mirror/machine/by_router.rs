@@ -1,4 +1,4 @@
-//! The bindings and the pending requests of each router.
+//! Read-only queries for each router's bindings and pending requests.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -29,11 +29,12 @@ impl Mirror {
         )
     }
 
-    /// The MACs in the members' `MAC_Binding` rows for a neighbour. `is_static` is always false: the caller sets it.
+    /// Returns the MACs that the group's routers have for `ip`. `is_static` is left `false` for the
+    /// caller to fill in.
     #[must_use]
     pub fn bindings(&self, ip: IpAddr) -> Bindings {
         let source = self.table.source_binding(ip).map(|binding| binding.mac);
-        // Nearly every row has the source's MAC, and needs no lookup.
+        // Compare MACs first: nearly every row matches the source, which saves the follower lookup.
         let others = self
             .table
             .rows_for(ip)
@@ -51,7 +52,7 @@ impl Mirror {
         self.table.ips()
     }
 
-    /// The MAC that each router has for a neighbour, by its external port.
+    /// Returns each router's external port and its MAC for `ip`.
     pub fn macs_by_router(&self, ip: IpAddr) -> impl Iterator<Item = (&Arc<str>, Mac)> {
         self.table
             .rows_for(ip)
@@ -66,7 +67,7 @@ impl Mirror {
             .map(|source_binding| source_binding.timestamp)
     }
 
-    /// Why the mirror does not correct the followers' rows for a neighbour; `None` if it does.
+    /// Returns the reason that follower rows for `ip` are not being corrected, if any.
     #[must_use]
     pub fn refuses(&self, ip: IpAddr, now: Now) -> Option<Skip> {
         match self.view(ip, now) {
@@ -76,17 +77,19 @@ impl Mirror {
         }
     }
 
-    /// The neighbours that routers wait for, with each router's external port and how long it has waited, ms.
+    /// Returns the pending requests as `(neighbour, external port, wait time in ms)`.
     #[must_use]
     pub fn unanswered(&self, now: Now) -> Vec<(IpAddr, Arc<str>, u64)> {
         self.requests
             .waiting(now.at)
-            .filter_map(|(key, waited)| Some((key.ip, Arc::clone(self.member(key.slot)?), waited)))
+            .filter_map(|(key, wait_ms)| {
+                Some((key.ip, Arc::clone(self.member(key.slot)?), wait_ms))
+            })
             .collect()
     }
 
-    /// By external port, the number of a router's ARP requests and NS that the mirror did not track, because the router
-    /// requested too many new addresses.
+    /// Counts the ARP requests and NS that went untracked because a router requested too many new
+    /// addresses, keyed by external port.
     #[must_use]
     pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
         let excess = self.requests.excess();
@@ -95,7 +98,8 @@ impl Mirror {
             .collect()
     }
 
-    /// The number of neighbours not copied because of `Settings::neighbours` (only in mode `all`), and that limit.
+    /// Returns how many neighbours `Settings::neighbours` excludes, followed by the limit itself.
+    /// The count is only non-zero in `all` mode.
     #[must_use]
     pub fn left_out(&self) -> (usize, usize) {
         let waiting = match self.group.members.recipients {

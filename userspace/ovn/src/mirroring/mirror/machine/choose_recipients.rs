@@ -1,4 +1,5 @@
-//! Applies `--mirror`: which followers get rows, and for how many neighbours.
+//! Applies the `--mirror` setting, which determines the followers that receive copies, and updates
+//! the neighbour limit.
 
 use super::Mirror;
 use crate::mirroring::mirror::{
@@ -9,7 +10,7 @@ use crate::mirroring::mirror::{
 };
 
 impl Mirror {
-    /// From now on, `mode` decides which followers get rows. The mirror then ignores
+    /// Sets the mode that determines which followers receive rows. It overrides
     /// [`GroupMembers::recipients`](crate::mirroring::mirror::GroupMembers::recipients).
     pub fn set_mode(&mut self, mode: Mode) {
         self.mode = Some(mode);

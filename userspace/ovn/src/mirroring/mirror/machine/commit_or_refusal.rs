@@ -1,4 +1,5 @@
-//! The outcomes of the mirror's transactions.
+//! Handles transaction results: updates counters and latency after a commit, and schedules retries
+//! after a failure.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -15,13 +16,14 @@ use crate::{
     },
 };
 
-/// How long to wait for the OVSDB monitor to report a committed row before it may be written again, ms. Transactions
-/// have their own connection, so their replies can arrive first.
+/// How long to wait for the OVSDB monitor to report a committed row before writing it again.
+/// Transactions use a separate connection, so their replies can arrive first.
 const UNSEEN_MS: u64 = 2_000;
 
 impl Mirror {
-    /// Records a commit, and evaluates again the rows that the OVSDB monitor has already reported. `missed` holds the
-    /// positions of the updates that matched no row; those rows count as deleted.
+    /// Records a commit and re-evaluates the rows that the OVSDB monitor has already reported.
+    /// `missed` lists the indices of updates that matched no row. Those rows are treated as
+    /// deleted.
     pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Now) {
         for row in self.writer.missed(id, missed) {
             self.counters.errors.rows_missed += 1;
@@ -60,8 +62,9 @@ impl Mirror {
         }
     }
 
-    /// Schedules a retry of a refused transaction's rows, with a backoff for those at fault. If the cause is a row that
-    /// the mirror does not know yet, the OVSDB monitor will deliver it.
+    /// Schedules a retry for the rows in a failed transaction, with backoff for the offending rows.
+    /// If it conflicted with a row that the mirror has not seen yet, the OVSDB monitor will deliver
+    /// that row.
     pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Now) {
         let retry = self.settings.retry;
         let errors = &mut self.counters.errors;
@@ -82,7 +85,8 @@ impl Mirror {
         }
     }
 
-    /// Whether some copies of a neighbour wait until OVN has made the requested rows.
+    /// Returns whether any copies for `ip` are being held back until OVN creates the requested
+    /// rows.
     pub(super) fn has_delayed_copies(&self, ip: IpAddr, now: Now) -> bool {
         if !self.is_for_all(ip) || self.requests.delay(ip, now.at).is_none() {
             return false;

@@ -1,4 +1,5 @@
-//! Evaluates what a follower's row needs now, and why it may have to wait.
+//! Decides whether a follower's row should be written now, taking into account in-flight writes,
+//! backoffs and rows that OVN is creating.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -15,19 +16,21 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// The source's binding for one neighbour, its age threshold and the time: what each follower's row is compared with.
+/// A snapshot that follower rows are compared against: the source's binding for one neighbour, its
+/// age threshold and the current time.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     pub(super) source_binding: SourceBinding,
     /// Whether the source has a row. If not, the MAC is from an ARP or NDP frame: rows are corrected, but not inserted.
     pub(super) has_source_row: bool,
     pub(super) source_age: Option<u64>,
-    /// Until when no row is inserted, because OVN is making rows for the neighbour.
+    /// Inserts are delayed until this time because OVN is creating rows for the neighbour.
     inserts_delayed_until: Option<Millis>,
     pub(super) now: Now,
 }
 
-/// The write that a row needs now, or why it gets none and when to evaluate it again.
+/// Either a write to perform now, or a reason to skip the row and an optional time to re-evaluate
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     Write(Need),
@@ -35,11 +38,11 @@ pub(super) enum Decision {
 }
 
 impl Mirror {
-    /// Collects what a neighbour's rows are compared with, or returns why it is not mirrored.
+    /// Builds the [`View`] for a neighbour, or returns the reason it is not mirrored.
     pub(super) fn view(&self, ip: IpAddr, now: Now) -> Result<View, Skip> {
         let binding = self.binding(ip);
         let has_source_row = binding.is_some();
-        let claimed = || {
+        let binding_from_claim = || {
             Some(SourceBinding {
                 mac: self.macs.follower_mac(ip)?,
                 row: Uuid::default(),
@@ -47,7 +50,9 @@ impl Mirror {
                 text: Arc::default(),
             })
         };
-        let mut source_binding = binding.or_else(claimed).ok_or(Skip::SourceGone)?;
+        let mut source_binding = binding
+            .or_else(binding_from_claim)
+            .ok_or(Skip::SourceGone)?;
         if let Some(decided) = self.macs.decided(ip) {
             source_binding.timestamp = source_binding.timestamp.max(now.wall_ms_of(decided));
         }
@@ -120,7 +125,7 @@ impl Mirror {
             _ => None,
         };
         let held_until = match (self.requests.learns_until(key, at), need) {
-            // A packet waits for this row, so the hold after a deletion does not apply.
+            // A packet is waiting for this row, so skip the delay that normally follows a deletion.
             (Some(until), Need::Insert) => Some(until).filter(|until| at < *until),
             _ => self.holds.until(key, need, self.settings.correction_ms, at),
         };
@@ -145,8 +150,8 @@ impl Mirror {
         self.queue.push(key.ip, cause, key.slot);
     }
 
-    /// The write that a row needs now. If there is none, counts the reason, and arranges the next
-    /// evaluation if one is needed.
+    /// Returns the write that is due for a row. Otherwise records the skip reason and schedules a
+    /// re-evaluation if needed.
     pub(super) fn due_write(&mut self, key: Key, view: &View) -> Option<Need> {
         match self.decide_row(key, view) {
             Decision::Skip(skip, wake) => {

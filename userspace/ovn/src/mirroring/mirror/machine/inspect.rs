@@ -13,12 +13,13 @@ impl Mirror {
         self.settings.in_flight = in_flight;
     }
 
-    /// Whether a neighbour is not admitted: it is beyond the limit, never mirrored, or unknown.
+    /// Returns `true` if the neighbour is not admitted because it is over the limit, never
+    /// mirrored, or unknown.
     pub(in crate::mirroring::mirror) fn is_left_out(&self, ip: IpAddr) -> bool {
         !self.admission.has(ip)
     }
 
-    /// The followers' rows whose write is delayed or under way, each as its port and neighbour.
+    /// Returns the port and address of each follower row whose write is delayed or in flight.
     pub(in crate::mirroring::mirror) fn held_back(&self, now: Now) -> BTreeSet<(Arc<str>, IpAddr)> {
         let followers = self.group.followers.iter();
         let ips = || self.admission.ips();

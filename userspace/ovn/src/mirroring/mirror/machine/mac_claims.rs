@@ -1,4 +1,5 @@
-//! Passes frames and timeouts to `NeighbourMacs`, and queues the rows whose MAC has changed by that.
+//! Feeds ARP/NDP frames, probe results and timeouts into `NeighbourMacs`, and queues row updates
+//! when a neighbour's MAC changes as a result.
 
 use std::net::IpAddr;
 
@@ -17,8 +18,8 @@ use crate::{
 };
 
 impl Mirror {
-    /// Applies a frame of the sender `ip`, or a timeout. Existing rows are corrected, and no row is
-    /// inserted.
+    /// Handles a frame from `ip`, or a timeout. This may correct existing rows but never inserts
+    /// any.
     pub(crate) fn mac_event(&mut self, ip: IpAddr, mut event: MacEvent, now: Now) {
         let sender_mac = event.sender();
         let is_refused = |mac| self.group.members.refuse(ip, mac).is_some();
@@ -40,7 +41,7 @@ impl Mirror {
         if let MacEvent::Stray(mac, _) | MacEvent::Reply(mac) = event
             && (old.is_some_and(is_refused) || self.table.rows_for(ip).next().is_none())
         {
-            // No router has a MAC that is worth a probe.
+            // None of the routers has an old MAC worth probing.
             event = MacEvent::Claim(mac);
         }
         if !self.macs.apply(ip, event, old, now.at) {
@@ -60,7 +61,8 @@ impl Mirror {
         }
     }
 
-    /// The old MACs to probe, each with its address. Pass the results to [`Self::probe_result`].
+    /// Returns the addresses and old MACs that need probing. Pass the results to
+    /// [`Self::probe_result`].
     #[doc(hidden)]
     pub fn take_probes(&mut self, now: Now) -> Vec<(IpAddr, Mac)> {
         let mut probes = Vec::new();
@@ -73,14 +75,14 @@ impl Mirror {
         probes
     }
 
-    /// Whether rows wait for the result of a probe of this MAC.
+    /// Returns whether the mirror is waiting for a probe result for this MAC.
     #[doc(hidden)]
     #[must_use]
     pub fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool {
         self.macs.probed(ip) == Some(mac)
     }
 
-    /// Applies the result of a probe, if rows wait for it.
+    /// Applies a probe result if the mirror is still waiting for it.
     #[doc(hidden)]
     pub fn probe_result(&mut self, ip: IpAddr, mac: Mac, is_reachable: bool, now: Now) {
         if self.awaits_probe(ip, mac) {
@@ -93,8 +95,8 @@ impl Mirror {
         }
     }
 
-    /// Notes the agent's own request for a neighbour. Its replies must not move rows like replies that routers get without
-    /// the agent.
+    /// Records a request sent by the agent itself. Routers would not see the replies without the
+    /// agent, so they must not update rows the way ordinary replies do.
     #[doc(hidden)]
     pub fn note_own_request(&mut self, ip: IpAddr, is_unicast: bool, now: Now) {
         let is_split = self.macs.is_disputed(ip) && self.macs.probed(ip).is_none();
@@ -103,10 +105,11 @@ impl Mirror {
         }
     }
 
-    /// Gives all rows of a neighbour the MAC that healing has found.
+    /// Updates all rows for `ip` to the MAC that healing discovered.
     ///
-    /// If `is_old_mac_dead`, the path would not work without the agent, so a further reply need not wait for a probe: it may
-    /// be a second move. Healing undoes a proxy's reply.
+    /// If `is_old_mac_dead` is set, the path would be broken without the agent. Later replies are
+    /// then applied without a probe, since they may indicate a second move. If one turns out to be
+    /// from a proxy, healing reverts it.
     #[doc(hidden)]
     pub fn heal(&mut self, ip: IpAddr, mac: Mac, is_old_mac_dead: bool, now: Now) {
         if is_old_mac_dead {
@@ -115,7 +118,8 @@ impl Mirror {
         self.mac_event(ip, MacEvent::Claim(mac), now);
     }
 
-    /// Whether a probe keeps the sender's MAC out of the rows. Such a frame must start no redirect.
+    /// Returns whether probing is keeping the sender's MAC out of the rows. Such frames must not
+    /// trigger a redirect.
     #[doc(hidden)]
     #[must_use]
     pub fn rejects(&self, frame: &Announcement) -> bool {
@@ -123,18 +127,19 @@ impl Mirror {
         self.macs.rejects(ip, mac)
     }
 
-    /// Makes claims from the eBPF program's counts, in place of announcements that the agent has
-    /// missed. This covers the claimed IPv4 addresses, and addresses that only followers have rows
-    /// for. `counted` returns the MACs that the program has seen for an address, each with its last
-    /// time.
+    /// Recovers missed announcements by deriving claims from the eBPF program's counters.
+    ///
+    /// This covers claimed IPv4 addresses and addresses that only followers have rows for.
+    /// `observed_macs` returns the MACs seen for an address and when each was last seen.
     #[doc(hidden)]
     pub fn claim_counted<I: Iterator<Item = (Mac, Millis)>>(
         &mut self,
-        counted: impl Fn(IpAddr) -> I,
+        observed_macs: impl Fn(IpAddr) -> I,
         now: Now,
     ) {
-        // After a claim from a localnet port, the program reports no change if the former owner takes the address back. An NA
-        // has a packet-in then, and a gratuitous ARP request has none.
+        // After a claim from a localnet port, the program does not report the previous owner taking
+        // the address back. An NA still triggers a packet-in, but a gratuitous ARP request does
+        // not.
         let claimed = self
             .macs
             .claimed()
@@ -142,8 +147,8 @@ impl Mirror {
             .map(|(ip, at)| (ip, now.wall_ms_of(at)));
         let candidates: Vec<_> = self.unknown_to_source().chain(claimed).collect();
         for (ip, timestamp) in candidates {
-            // A newer row or claim may come from a frame on a port that no program counts.
-            if let Some((mac, at)) = counted(ip).max_by_key(|(_, at)| *at)
+            // A newer row or claim may stem from a frame on a port that eBPF does not observe.
+            if let Some((mac, at)) = observed_macs(ip).max_by_key(|(_, at)| *at)
                 && now.wall_ms_of(at) > timestamp
                 && self.macs.decided(ip).is_none_or(|decided| decided <= at)
                 && !self.macs.rejects(ip, mac)
@@ -160,8 +165,8 @@ impl Mirror {
         Some(binding)
     }
 
-    /// The router of `key`, if the mirror may write a MAC into its row: any follower, but the source only while
-    /// an ARP or NDP frame decides its MAC.
+    /// Returns the router for `key` if the mirror may set the MAC in its row. Followers are always
+    /// writable. The source is only writable while an ARP or NDP frame overrides its MAC.
     pub(super) fn writable(&self, key: Key) -> Option<&Member> {
         if self.group.source == Some(key.slot) {
             let source = self.group.members.source.as_ref();

@@ -1,4 +1,5 @@
-//! The mirrors of all bridges, which share one monitor of `MAC_Binding`. Each row is stored once.
+//! Dispatches rows from a single `MAC_Binding` monitor to the per-bridge mirrors, so that each row
+//! is stored only once.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -23,15 +24,15 @@ pub struct MirrorSet {
     /// The mirrors, by bridge name.
     pub mirrors: BTreeMap<Arc<str>, Mirror>,
     settings: Settings,
-    /// The bridge whose mirror gets a port's rows, by port name.
+    /// Maps each port to the bridge whose mirror stores its rows.
     bridges: HashMap<Arc<str>, Arc<str>>,
-    /// The rows of ports that are in no group, while the OVSDB monitor shows them. If such a port joins a group, the
-    /// monitor does not send its rows again.
+    /// Monitored rows whose port does not belong to any group. They are retained because the
+    /// monitor will not resend them if the port joins one later.
     unassigned: Table,
 }
 
 impl MirrorSet {
-    /// A set without mirrors. Each later one gets these settings.
+    /// Creates an empty set. Mirrors added later use `settings`.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
@@ -40,8 +41,9 @@ impl MirrorSet {
         }
     }
 
-    /// Announces the groups that [`set_groups`](Self::set_groups) will get once the rows of their ports have arrived.
-    /// New bridges get a mirror, which collects these rows. A router that is to move keeps its mirror until then.
+    /// Prepares for the groups that will be passed to [`set_groups`](Self::set_groups) once their
+    /// rows have arrived. A mirror is created for each new bridge to collect those rows. Routers
+    /// that are changing bridge stay with their current mirror until then.
     pub fn announce_groups(&mut self, groups: &Groups) {
         for (bridge, members) in groups {
             if !self.mirrors.contains_key(bridge) {
@@ -55,20 +57,21 @@ impl MirrorSet {
         }
     }
 
-    /// Gives each mirror its group and the rows of that group's ports. Drops the mirrors of other bridges.
+    /// Assigns each mirror its group and moves rows accordingly. Mirrors for bridges not in
+    /// `groups` are dropped.
     pub fn set_groups(&mut self, groups: &Groups, now: Now) {
         self.bridges.clear();
         self.announce_groups(groups);
-        let mut moving = self
+        let mut moved_rows = self
             .unassigned
             .take_rows(|port| self.bridges.contains_key(port));
         for (bridge, mirror) in &mut self.mirrors {
             let is_leaving = |port: &str| self.bridges.get(port) != Some(bridge);
-            moving.extend(mirror.table.take_rows(is_leaving));
+            moved_rows.extend(mirror.table.take_rows(is_leaving));
         }
         self.mirrors.retain(|bridge, _| groups.contains_key(bridge));
-        // A mirror must have a new member's rows before it gets that member, or it would insert them again.
-        for row in &moving {
+        // Transfer the rows before updating the members, or the mirror would insert duplicates.
+        for row in &moved_rows {
             self.upsert(row, now);
         }
         for (bridge, mirror) in &mut self.mirrors {
@@ -78,7 +81,7 @@ impl MirrorSet {
         }
     }
 
-    /// Passes a new or changed row to the mirror of its port's bridge.
+    /// Forwards a new or changed row to the mirror responsible for its port.
     pub fn upsert(&mut self, row: &BindingRow, now: Now) {
         let owner = self.bridges.get(&row.port);
         match owner {
@@ -95,7 +98,7 @@ impl MirrorSet {
         }
     }
 
-    /// Removes a deleted `MAC_Binding` row from the mirror that stores it, or from the rows of ports without a group.
+    /// Removes a deleted `MAC_Binding` row, whether it is stored in a mirror or unassigned.
     pub fn remove(&mut self, uuid: Uuid, now: Now) {
         self.unassigned.remove(uuid);
         for mirror in self.mirrors.values_mut() {

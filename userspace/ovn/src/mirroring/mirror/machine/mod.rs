@@ -1,4 +1,5 @@
-//! The mirror's state machine: rows and group members in, transactions out.
+//! The mirror's state machine. It consumes row updates and group membership changes, and produces
+//! OVSDB transactions.
 
 #[cfg(test)]
 mod tests;
@@ -59,10 +60,13 @@ use crate::{
 ///             └────────────────────────┘disconnected└────────┘
 /// ```
 ///
-/// No method reads the clock or blocks: call [`take_batch`](Self::take_batch) until it returns
-/// `None` after each event, and again at [`next_deadline`](Self::next_deadline). The outcome of a
-/// transaction is best reported after the row changes that it made, which is the order in which an OVSDB
-/// server sends them; if it overtakes them, the rows are left alone for a moment.
+/// The mirror never blocks or reads the clock. After each event, and again at
+/// [`next_deadline`](Self::next_deadline), call [`take_batch`](Self::take_batch) until it returns
+/// `None`.
+///
+/// Ideally, report a transaction's outcome after the row changes it caused, which is the order an
+/// OVSDB server sends them in. If the outcome arrives first, writes to those rows are briefly
+/// paused.
 #[derive(Clone, Debug, Default)]
 pub struct Mirror {
     settings: Settings,
@@ -70,7 +74,8 @@ pub struct Mirror {
     table: Table,
     clock: ClockState,
     admission: Admission,
-    /// The rows that followers need because they keep using the shared lookup; `None` without it.
+    /// Rows that followers need because they keep using the shared lookup. `None` if the lookup is
+    /// disabled.
     used_pairs: Option<BTreeSet<Key>>,
     full_followers: BTreeSet<Arc<str>>,
     macs: NeighbourMacs,
@@ -79,17 +84,17 @@ pub struct Mirror {
     /// The input for choosing the recipients. If `None`, `GroupMembers::recipients` is used as
     /// given.
     mode: Option<Mode>,
-    /// Neighbours that the source has just learnt and that followers wait for.
+    /// Neighbours that the source has just learnt and that followers are waiting for.
     resolved: BTreeMap<IpAddr, Mac>,
     queue: Queue,
-    /// Rows whose write the server has refused, and that wait for a retry in a separate transaction.
+    /// Rows that the server rejected, awaiting a retry in a separate transaction.
     suspects: BTreeMap<Key, Cause>,
     holds: Holds,
     wakes: Wakes<IpAddr>,
-    /// New timestamps for the source's rows of neighbours that followers still use.
+    /// Pending timestamp updates for source rows whose neighbour is still used by a follower.
     source_refreshes: BTreeMap<IpAddr, i64>,
-    /// The new and changed source rows that some follower may not have yet: when each was seen, and
-    /// whether any row of a follower was written since.
+    /// New or changed source rows that may not have reached every follower yet. The value holds
+    /// when the change was seen and whether any copy has been written since.
     pending_copies: BTreeMap<IpAddr, (Millis, bool)>,
     writer: Writer<Key, RowWrite, Reason>,
     synced: bool,
@@ -102,7 +107,7 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// A mirror that knows nothing yet.
+    /// Creates an empty mirror.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
@@ -111,8 +116,7 @@ impl Mirror {
         }
     }
 
-    /// A new mirror for another bridge, with this one's settings and rows, but no
-    /// group yet.
+    /// Creates a mirror for another bridge, with the same settings and rows but without a group.
     #[must_use]
     pub fn beside(&self) -> Self {
         Self {
@@ -121,8 +125,8 @@ impl Mirror {
         }
     }
 
-    /// When [`take_batch`](Self::take_batch) is to be called again, if nothing happens before. An
-    /// instant that has passed means at once; `None`, that only an event can change anything.
+    /// Returns when to call [`take_batch`](Self::take_batch) next if no event arrives first. A time
+    /// in the past means immediately. `None` means there is nothing to do until the next event.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
         if !self.synced {
@@ -142,7 +146,8 @@ impl Mirror {
         timers.into_iter().flatten().chain([self.compare_at]).min()
     }
 
-    /// Whether the mirror is synced, with nothing queued and no transaction under way. Delayed writes do not count.
+    /// Returns whether the mirror is synced and has nothing queued or in flight. Delayed writes are
+    /// ignored.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.synced && self.writer.in_flight().next().is_none() && !self.has_queued_work()
@@ -163,7 +168,7 @@ impl Mirror {
     #[must_use]
     pub fn status(&self, now: Now) -> Status {
         let source = self.group.members.source.as_ref();
-        // A delayed copy may have become needless before its timer.
+        // A delayed copy may become unnecessary before its timer fires.
         let is_idle = self.is_idle();
         let pending_copies = self
             .pending_copies

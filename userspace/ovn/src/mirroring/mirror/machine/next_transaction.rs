@@ -1,4 +1,4 @@
-//! Makes the mirror's transactions.
+//! Builds the mirror's next transaction from queued neighbours, retried rows and source refreshes.
 
 use std::net::IpAddr;
 
@@ -13,14 +13,15 @@ use crate::{
     },
 };
 
-/// The most rows that are evaluated for one transaction before other events get their turn. They
-/// take a few ms.
+/// Maximum number of rows evaluated per transaction before yielding to other events. Evaluating
+/// this many takes a few milliseconds.
 const MAX_EVALUATED_ROWS: usize = 16_384;
 
-/// From this many urgent rows on, the newest neighbours get half of each transaction.
-const MANY_ROWS: usize = 2_000;
+/// Once this many urgent rows are queued, half of each transaction is reserved for the newest
+/// neighbours.
+const FLOOD_THRESHOLD: usize = 2_000;
 
-/// The most rows in a transaction of rows that were refused before.
+/// Maximum size of a transaction that retries rejected rows.
 const MAX_SUSPECT_ROWS: usize = 40;
 
 /// The rows collected for a transaction.
@@ -33,7 +34,8 @@ struct Draft {
 }
 
 impl Mirror {
-    /// The next transaction. `None` if none can be sent now, even if rows are still queued: see `next_deadline`.
+    /// Returns the next transaction, or `None` if nothing can be sent right now. Rows may still be
+    /// queued in that case; see `next_deadline`.
     pub fn take_batch(&mut self, now: Now) -> Option<Batch> {
         if !self.synced {
             return None;
@@ -54,8 +56,8 @@ impl Mirror {
             .send(draft.urgent, Vec::new(), draft.rows, now.at)
     }
 
-    /// Queues for another evaluation: addresses whose timer is due, committed rows that the OVSDB monitor has not
-    /// reported in time, and, every `compare_ms`, all addresses.
+    /// Requeues addresses whose timer has fired and committed rows that the OVSDB monitor did not
+    /// report in time. Every `compare_ms`, requeues all addresses.
     fn advance(&mut self, now: Now) {
         while let Some(ip) = self.wakes.pop(now.at) {
             let cause = if self.requests.is_awaited(ip, now.at) {
@@ -85,8 +87,9 @@ impl Mirror {
         }
     }
 
-    /// Forgets what has timed out, and the work for addresses without rows. Call this instead of
-    /// [`take_batch`](Self::take_batch) while the connection or the lock is missing: requests and rows still arrive then.
+    /// Drops expired state and any work queued for addresses without rows. Call this instead of
+    /// [`take_batch`](Self::take_batch) while the connection or lock is unavailable, since requests
+    /// and rows keep arriving.
     #[doc(hidden)]
     pub fn purge_while_blocked(&mut self, now: Now) {
         if now.at < self.purge_at {
@@ -107,11 +110,11 @@ impl Mirror {
         self.requests.purge(now.at);
     }
 
-    /// Adds the rows whose turn it is to `draft`. Returns whether there were any to evaluate.
+    /// Adds the next scheduled rows to `draft`. Returns `false` if there was nothing to evaluate.
     fn take_next(&mut self, now: Now, draft: &mut Draft) -> bool {
         if let Some(half) = self.writer.next_half() {
             for (key, reason) in half {
-                self.take_again(key, reason.into(), now, draft);
+                self.retry_row(key, reason.into(), now, draft);
             }
             return true;
         }
@@ -129,7 +132,8 @@ impl Mirror {
             return false;
         }
 
-        // Suspects take turns with the lanes, and go on if those are empty.
+        // Alternate between rejected rows and the lanes. If the lanes are empty, continue with
+        // rejected rows.
         self.last_was_suspect = has_suspects && !self.last_was_suspect;
         if !self.last_was_suspect {
             let mut lanes = self.turns.next_order().into_iter();
@@ -139,10 +143,10 @@ impl Mirror {
             }
         }
 
-        // Rows that were refused before get a transaction of their own.
+        // Previously rejected rows are retried in a separate transaction.
         for _ in 0..MAX_SUSPECT_ROWS {
             if let Some((key, cause)) = self.suspects.pop_first() {
-                self.take_again(key, cause, now, draft);
+                self.retry_row(key, cause, now, draft);
             }
         }
         has_suspects
@@ -153,9 +157,10 @@ impl Mirror {
     fn take_lane(&mut self, lane: Lane, now: Now, draft: &mut Draft) {
         let max = self.settings.rows.max(1);
         let followers = self.group.followers.len();
-        // Behind a flood of bindings, a new one would wait for all of them. So half of each
-        // transaction goes to the newest neighbours, and half to the oldest.
-        if lane == Lane::Urgent && self.queue.len(lane).saturating_mul(followers) >= MANY_ROWS {
+        // Split the transaction between the newest and oldest neighbours, so that a new binding is
+        // not stuck behind an entire flood.
+        if lane == Lane::Urgent && self.queue.len(lane).saturating_mul(followers) >= FLOOD_THRESHOLD
+        {
             while draft.has_room(max / 2)
                 && let Some(ip) = self.queue.last(lane)
             {
@@ -169,8 +174,8 @@ impl Mirror {
         }
     }
 
-    /// Adds a neighbour's rows to `draft`, up to `max` rows in all. The neighbour stays queued for
-    /// those that do not fit.
+    /// Adds a neighbour's rows until `draft` holds `max` rows. The neighbour stays queued if some
+    /// do not fit.
     fn take_neighbour(&mut self, ip: IpAddr, max: usize, now: Now, draft: &mut Draft) {
         let Some(waiting) = self.queue.get(ip) else {
             return;
@@ -218,9 +223,9 @@ impl Mirror {
             .min()
     }
 
-    /// Evaluates a row of a refused transaction again, and adds it to `draft` if it still needs a
-    /// write.
-    fn take_again(&mut self, key: Key, cause: Cause, now: Now, draft: &mut Draft) {
+    /// Re-evaluates a row from a failed transaction and adds it to `draft` if it still needs
+    /// writing.
+    fn retry_row(&mut self, key: Key, cause: Cause, now: Now, draft: &mut Draft) {
         draft.evaluated += 1;
         if let Ok(view) = self.view(key.ip, now)
             && let Some(need) = self.due_write(key, &view)

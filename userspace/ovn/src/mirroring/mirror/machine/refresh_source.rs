@@ -16,11 +16,13 @@ use crate::{
 const AGE_DIVISOR: u64 = 10;
 
 impl Mirror {
-    /// Schedules a refresh of the source's row after OVN has made or refreshed a follower's `row`, if `row` has the
-    /// same MAC and is newer by more than a tenth of the age threshold. The source's row must live as long as the
-    /// follower's: without a row, the source ignores the announcement of a new MAC, and the follower's row stays wrong.
+    /// Schedules a refresh of the source's row after OVN creates or refreshes a follower's `row`.
+    /// The MACs must match, and `row` must be newer by more than a tenth of the age threshold.
     ///
-    /// Rows that the mirror has written do not count, or the two would keep each other alive.
+    /// If the source's row expired first, the source would ignore announcements of a new MAC and
+    /// the follower's row would stay stale.
+    ///
+    /// Rows written by the mirror are excluded, or source and follower would keep each other alive.
     pub(super) fn schedule_source_refresh(&mut self, row: &BindingRow, view: &View) {
         let source_binding = &view.source_binding;
         let now = view.now;
@@ -39,9 +41,9 @@ impl Mirror {
         }
     }
 
-    /// Takes the pending refreshes of the source's rows, as many as fit into a transaction. One
-    /// whose row is being written or was refused is dropped; a follower's next use schedules it
-    /// again.
+    /// Takes as many pending source refreshes as fit in one transaction. A refresh is dropped if
+    /// its row is in flight or was rejected. It is rescheduled the next time a follower uses the
+    /// neighbour.
     pub(super) fn refresh_source(&mut self, now: Now) -> Vec<(Key, RowOperation)> {
         let source = self.group.source.zip(self.group.members.source.as_ref());
         let mut rows = Vec::new();

@@ -1,4 +1,5 @@
-//! The mirror's events: rows, group members, connections.
+//! Updates the mirror when rows change, group members change, or the southbound connection is lost
+//! or restored.
 
 use std::net::IpAddr;
 
@@ -19,12 +20,12 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// The most neighbours that are kept for [`Mirror::take_resolved`].
+/// Maximum number of neighbours buffered for [`Mirror::take_resolved`].
 const MAX_RESOLVED: usize = 64;
 
 impl Mirror {
-    /// Replaces the group's members. The mirror must know all rows of their ports by then, or it
-    /// would insert rows that already exist.
+    /// Replaces the group's members. All of their rows must already be loaded, or the mirror will
+    /// insert duplicates.
     pub fn set_group(&mut self, mut members: GroupMembers, now: Now) {
         if self.mode.is_some() {
             members.recipients = self.group.members.recipients;
@@ -60,7 +61,8 @@ impl Mirror {
             self.push_all(Cause::Settle, *first);
         }
         for ip in change.nodes {
-            // The holds date from before the address became or ceased to be a node's.
+            // Existing holds are obsolete now that the address has been added to or removed from
+            // the node addresses.
             self.holds.release(ip);
             if let Some(source_binding) = self.table.source_binding(ip) {
                 self.admit(ip, source_binding.mac, now);
@@ -71,13 +73,14 @@ impl Mirror {
 
     /// Queues every mirrored neighbour, for follower `from` and all later ones.
     pub(super) fn push_all(&mut self, cause: Cause, from: Slot) {
-        for ip in self.mirrored() {
+        for ip in self.mirrored_ips() {
             self.queue.push(ip, cause, from);
         }
     }
 
-    /// The source's neighbours for which followers have rows, or are to get them. Next hops are first.
-    fn mirrored(&self) -> Vec<IpAddr> {
+    /// Returns the source's neighbours that followers have or should have rows for, with next hops
+    /// first.
+    fn mirrored_ips(&self) -> Vec<IpAddr> {
         let mut ips: Vec<IpAddr> = self
             .admission
             .ips()
@@ -91,13 +94,13 @@ impl Mirror {
         self.is_for_all(ip) || self.table.others(ip).next().is_some()
     }
 
-    /// Stores a new or changed `MAC_Binding` row of any port. For a router of the group, also queues the writes that
-    /// the change requires.
+    /// Stores a new or changed `MAC_Binding` row. If its port belongs to the group, also queues any
+    /// resulting writes.
     pub fn upsert(&mut self, row: &BindingRow, now: Now) {
         let slot = self.table.slot(&row.port);
         let is_source = self.group.source == Some(slot);
         let before = self.binding(row.ip);
-        let former = self.table.source_binding(row.ip);
+        let old_row = self.table.source_binding(row.ip);
         self.table.put(slot, row);
         let key = Key { ip: row.ip, slot };
         let origin = self
@@ -106,9 +109,9 @@ impl Mirror {
 
         if is_source {
             self.counters.bad_rows.bad_mac += u64::from(row.mac.is_none());
-            let has_new_timestamp = former
+            let has_new_timestamp = old_row
                 .as_ref()
-                .is_none_or(|former| former.timestamp != row.timestamp);
+                .is_none_or(|old_row| old_row.timestamp != row.timestamp);
             if self.synced
                 && has_new_timestamp
                 && row.timestamp > 0
@@ -116,7 +119,7 @@ impl Mirror {
             {
                 self.clock = ClockState::of_age(now.wall_ms.saturating_sub(row.timestamp));
             }
-            if former.map(|former| former.mac) != row.mac && origin != writer::Origin::Ours {
+            if old_row.map(|old_row| old_row.mac) != row.mac && origin != writer::Origin::Ours {
                 self.macs
                     .apply(row.ip, MacEvent::SourceRow(row.mac), None, now.at);
             }
@@ -159,14 +162,14 @@ impl Mirror {
         if self.group.source == Some(slot) {
             self.macs
                 .apply(ip, MacEvent::SourceRowDeleted, None, now.at);
-            // Followers keep their rows: those have traffic and timestamps of their own.
+            // Follower rows are kept, since they have their own traffic and timestamps.
             self.source_changed(ip, before, now);
         } else {
             self.follower_row_gone(Key { ip, slot }, now);
         }
     }
 
-    /// Marks the snapshot as complete: the mirror knows all rows, and starts or resumes writing.
+    /// Marks the snapshot as complete, which lets the mirror start or resume writing.
     pub fn synced(&mut self, now: Now) {
         if self.synced {
             return;
@@ -177,7 +180,7 @@ impl Mirror {
         self.compare_at = now.at.after(self.settings.compare_ms);
         self.writer.connected(now.at);
         self.admit_all(now);
-        for ip in self.mirrored() {
+        for ip in self.mirrored_ips() {
             let mac = self.binding(ip).map(|binding| binding.mac);
             let cause = if self.mode.is_some() && self.table.others(ip).any(|other| other != mac) {
                 // A failover during the outage must not wait for other rows.
@@ -191,16 +194,16 @@ impl Mirror {
         }
     }
 
-    /// Stops writing until `synced`, because the southbound connection is lost. Keeps the known rows, and queues those
-    /// of unfinished transactions again.
+    /// Handles the loss of the southbound connection. Writing stops until `synced` is called.
+    /// Stored rows are kept and in-flight writes are requeued.
     pub fn disconnected(&mut self) {
         self.synced = false;
         let rows = self.writer.disconnected(&mut self.counters.errors);
         self.requeue(rows);
     }
 
-    /// Schedules the evaluation of the followers' rows if the source's binding for `ip` differs from `before`, by its
-    /// row or by a frame's claim. If the binding is gone, stops copying it.
+    /// Schedules the follower rows for evaluation if a row update or claim has changed the source's
+    /// binding for `ip` from `before`. Stops copying the binding if it is gone.
     pub(super) fn source_changed(&mut self, ip: IpAddr, before: Option<SourceBinding>, now: Now) {
         if !self.ever_synced {
             return;
@@ -210,7 +213,7 @@ impl Mirror {
                 self.wakes.cancel(ip);
                 self.pending_copies.remove(&ip);
             }
-            // Without the source's row, no deleted row is inserted again, so the holds can go.
+            // Nothing is reinserted without a source row, so the holds are no longer needed.
             self.holds.release(ip);
             self.dismiss(ip, now);
             return;
@@ -247,7 +250,8 @@ impl Mirror {
                 }
                 Cause::MacChange
             }
-            // The source had forgotten a neighbour that moved. Routers with a row send no request.
+            // The neighbour moved while the source had no row for it. Followers that still have one
+            // will not resolve it again on their own.
             None if self.queue.requests_go_first && self.table.others(ip).any(is_other_mac) => {
                 Cause::MacChange
             }
@@ -261,8 +265,8 @@ impl Mirror {
         self.queue.push(ip, cause, Slot::FIRST);
     }
 
-    /// Schedules the delayed reinsertion of a follower's deleted row, if all followers get this neighbour and the
-    /// source still has a row for it.
+    /// Schedules a deleted follower row for reinsertion, provided that the neighbour is mirrored to
+    /// all followers and still has a source row.
     pub(super) fn follower_row_gone(&mut self, key: Key, now: Now) {
         let Some(follower) = self.group.followers.get(&key.slot) else {
             return;

@@ -1,4 +1,5 @@
-//! The copies for neighbours that followers keep reaching by the shared lookup.
+//! Copies a binding to a follower that keeps reaching the neighbour through the shared lookup,
+//! subject to a per-follower row limit.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -19,8 +20,8 @@ use crate::{
 };
 
 impl Mirror {
-    /// Sets the pairs of a follower's external port and a neighbour that need a row; `None` if the
-    /// lookup is not in use. A follower at its cap gets no copy, and keeps using the lookup.
+    /// Sets the `(external port, neighbour)` pairs that need a row. Pass `None` if the lookup is
+    /// not in use. Followers at their row limit are skipped and continue to use the lookup.
     #[doc(hidden)]
     pub fn set_shared_lookup(&mut self, used: Option<&[(Arc<str>, IpAddr)]>, now: Now) {
         self.used_pairs = used.map(|used| self.admit_pairs(used, now));
@@ -55,15 +56,16 @@ impl Mirror {
         admitted
     }
 
-    /// The external ports of the followers that got no copy because of their cap, and still had no room at the last
-    /// [`set_shared_lookup`](Self::set_shared_lookup).
+    /// Returns the external ports of followers that hit their row limit and were still full at the
+    /// last [`set_shared_lookup`](Self::set_shared_lookup) call.
     #[doc(hidden)]
     #[must_use]
     pub const fn full_followers(&self) -> &BTreeSet<Arc<str>> {
         &self.full_followers
     }
 
-    /// Whether a pair has no row, can get one, and does not get one anyway.
+    /// Returns whether the row is missing, can be copied from the source, and is not already
+    /// mirrored to all followers.
     fn lacks_copy(&self, key: Key, now: Now) -> bool {
         let is_valid = |view: View| {
             view.has_source_row && !is_expired(&view.source_binding, view.source_age, now)
@@ -110,7 +112,8 @@ impl Mirror {
         if is_shared { Some(mac) } else { None }
     }
 
-    /// The MACs that the lookup must give followers, because the source may have a rejected one.
+    /// Returns the MACs that the lookup must use as overrides, because the source's row may hold a
+    /// rejected MAC.
     #[doc(hidden)]
     pub fn kept_macs(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
         let has_row = |ip| {

@@ -1,4 +1,5 @@
-//! Neighbours whose MAC changes again and again: each change is a write on every follower.
+//! Detects and throttles neighbours with a flapping MAC, since every change costs a write on every
+//! follower.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -6,18 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::{base::time::Millis, ids::Mac, mirroring::writer::Retry};
 
-/// A neighbour whose MAC has not changed for this long counts as steady again, ms.
+/// A neighbour is considered steady again once its MAC has been unchanged for this long.
 const STEADY_MS: u64 = 60_000;
-/// A neighbour with more MAC changes than this in a minute is listed as moving. This many allow for
-/// a failover and its way back.
+/// MAC changes allowed per minute before a neighbour is listed as moving. This leaves room for a
+/// failover and a failback.
 const FREE_MOVES: u32 = 3;
-/// How many rapid MAC changes of a neighbour are mirrored without delay. Beyond that, during a back-off, a MAC other
-/// than `Mover::preferred_mac` must last for [`SETTLED_MS`] first.
+/// Number of rapid MAC changes that are mirrored immediately. After that, during a backoff, any MAC
+/// except `Mover::preferred_mac` must first be stable for [`SETTLED_MS`].
 const BURST: u64 = 10;
-/// A dispute is over if the MAC has not changed for this long, ms. Followers then get the last MAC.
+/// Flapping is considered over once the MAC has been stable for this long. Followers then receive
+/// the latest MAC.
 const SETTLED_MS: u64 = 500;
-/// The most MACs of one neighbour for which the mirror adds up how long the source had them. A forger may use any
-/// number.
+/// Maximum number of entries in `Mover::time_by_mac`. An attacker could use any number of MACs.
 const MAX_MACS: usize = 4;
 
 #[derive(Clone, Debug)]
@@ -25,7 +26,7 @@ struct Mover {
     macs: [Mac; 2],
     /// The number of MAC changes since the neighbour was last steady.
     moves: u32,
-    /// The start of the minute whose MAC changes `moves_this_minute` counts.
+    /// Start of the window for `moves_this_minute`.
     minute_start: Millis,
     moves_this_minute: u32,
     last: Millis,
@@ -36,11 +37,12 @@ struct Mover {
     backoffs: u32,
     /// The end of the latest back-off for this neighbour's MAC changes.
     until: Millis,
-    /// The MAC that followers get without delay during a back-off: the one that the source had longest.
+    /// The MAC that the source has held longest. It is mirrored immediately even during a backoff.
     ///
-    /// A forged frame that the neighbour corrects at once must not decide the followers' MAC for a minute.
+    /// Otherwise a forged frame could leave followers with the wrong MAC for a minute, even if the
+    /// neighbour corrects it straight away.
     preferred_mac: Mac,
-    /// For how long the source had each MAC, ms. The sums are halved each minute.
+    /// Total time in ms that the source has held each MAC. Halved every minute.
     time_by_mac: Vec<(Mac, u64)>,
 }
 
@@ -62,8 +64,8 @@ pub(in crate::mirroring::mirror) struct Moves {
 }
 
 impl Moves {
-    /// Records a neighbour's change from `macs[0]` to `macs[1]`. Returns whether a new back-off begins, whose length
-    /// `wait` gives. A back-off delays mirroring only for the changes beyond `BURST`.
+    /// Records a MAC change, given as `[old, new]`. Returns `true` if this starts a new backoff,
+    /// with a duration taken from `wait`. A backoff only delays changes in excess of `BURST`.
     pub(in crate::mirroring::mirror) fn moved(
         &mut self,
         ip: IpAddr,
@@ -71,7 +73,7 @@ impl Moves {
         wait: Retry,
         now: Millis,
     ) -> bool {
-        let [former, last] = macs;
+        let [old_mac, last] = macs;
         let new = || Mover {
             macs,
             moves: 0,
@@ -95,7 +97,7 @@ impl Moves {
             }
         }
 
-        mover.add_time(former, now.since(mover.last));
+        mover.add_time(old_mac, now.since(mover.last));
         mover.macs = macs;
         mover.last = now;
         let used = mover.rate_used_until.since(now).min(BURST * SETTLED_MS);
@@ -112,13 +114,13 @@ impl Moves {
         true
     }
 
-    /// The end of the back-off for a neighbour whose MAC keeps changing; `None` if it is not in one.
+    /// Returns when the neighbour's current backoff ends, if it has one.
     pub(in crate::mirroring::mirror) fn until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
         let until = self.movers.get(&ip)?.until;
         if now < until { Some(until) } else { None }
     }
 
-    /// Until when followers must not get this MAC for a neighbour; `None` if they may get it now.
+    /// Returns when `mac` may be copied to followers, or `None` if it may be copied now.
     pub(in crate::mirroring::mirror) fn holds_back(
         &self,
         ip: IpAddr,
@@ -135,7 +137,8 @@ impl Moves {
         }
     }
 
-    /// The neighbours that have had more than `FREE_MOVES` MAC changes in a minute, and that `purge` would still keep.
+    /// Returns the neighbours that exceeded `FREE_MOVES` changes in a minute and are not yet steady
+    /// again.
     pub(in crate::mirroring::mirror) fn moving(&self, now: Millis) -> impl Iterator<Item = Moving> {
         let moving = self
             .movers
@@ -155,7 +158,7 @@ impl Moves {
 }
 
 impl Mover {
-    /// Adds `ms` to the time for which the source had a MAC.
+    /// Adds `ms` to the total time that the source has held `mac`.
     fn add_time(&mut self, mac: Mac, ms: u64) {
         if let Some((_, sum)) = self.time_by_mac.iter_mut().find(|(known, _)| *known == mac) {
             *sum = sum.saturating_add(ms);
@@ -212,20 +215,20 @@ mod tests {
     }
 
     #[test]
-    fn followers_wait_ever_longer_for_a_neighbour_that_does_not_stop_moving() {
+    fn backoff_grows_while_mac_keeps_flapping() {
         let starts = backoffs(100);
         assert_eq!(starts[..5], [0, 10, 30, 70, 130]);
         assert_eq!(starts.len(), 12);
     }
 
     #[test]
-    fn a_neighbour_that_moves_now_and_then_is_never_waited_for() {
+    fn occasional_moves_do_not_trigger_backoff() {
         assert_eq!(backoffs(20_000), [0; 0]);
         assert_eq!(backoffs(61_000), [0; 0]);
     }
 
     #[test]
-    fn a_neighbour_that_was_steady_for_a_minute_is_as_new() {
+    fn state_resets_after_one_steady_minute() {
         let mut moves = Moves::default();
         for at in 0..10 {
             moves.moved(IP, MACS, Settings::default().moving, Millis(at));

@@ -1,7 +1,8 @@
-//! Decides which MAC each neighbour has, and when the rows may get it.
+//! Determines each neighbour's current MAC and when it may be written to the routers' rows.
 //!
-//! The source's row is not enough. OVN's meter drops announcements, the source ignores them if it
-//! has no row, and it learns from frames that no follower would see without steering.
+//! The source's row is not reliable enough for this. OVN's meter can drop announcements, and the
+//! source ignores them unless it already has a row. The source also learns from frames that
+//! followers would never see without steering.
 
 mod flaps;
 mod states;
@@ -17,21 +18,22 @@ use self::{
 };
 use crate::{base::time::Millis, ids::Mac, mirroring::writer::Wakes};
 
-/// For how long a busy ovn-controller may still write a rejected MAC into the source's row, ms.
+/// How long a busy ovn-controller may take to write a rejected MAC to the source's row.
 const KEPT_MS: u64 = 30_000;
-/// The interval of probes while the followers keep another MAC than the source, ms.
+/// Probe interval while the followers and the source use different MACs.
 const SPLIT_MS: u64 = 150_000;
-/// The interval at which a probe without a result is requested again, ms.
+/// How often a probe is requested again while its result is outstanding.
 const REQUEST_MS: u64 = 1_000;
-/// The most addresses that keep their old MAC. Further addresses follow a stray frame at once.
+/// Maximum number of addresses pinned to their old MAC. Beyond this, stray frames take effect
+/// immediately.
 const MAX_KEPT: usize = 4_096;
 
-/// The MACs of one bridge's neighbours.
+/// MAC state for all neighbours on one bridge.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NeighbourMacs {
-    /// Each state other than `Following`, with its start.
+    /// Each neighbour's state and when it was entered. `Following` is not stored.
     states: BTreeMap<IpAddr, (State, Millis)>,
-    /// The followers' MAC for each address whose source may have a rejected one.
+    /// The MAC that followers use for addresses where the source's row may hold a rejected MAC.
     pub(super) kept: BTreeMap<IpAddr, Mac>,
     pub(super) timers: Wakes<IpAddr>,
     /// When a follower last resolved a known neighbour on demand.
@@ -46,12 +48,13 @@ impl NeighbourMacs {
             .map_or(State::Following, |(state, _)| *state)
     }
 
-    /// Applies an event to a neighbour whose rows have `in_rows`. Returns whether its state changed.
+    /// Applies an event to a neighbour whose rows currently hold `row_mac`. Returns whether its
+    /// state changed.
     pub(super) fn apply(
         &mut self,
         ip: IpAddr,
         event: MacEvent,
-        in_rows: Option<Mac>,
+        row_mac: Option<Mac>,
         now: Millis,
     ) -> bool {
         let (state, since) = self
@@ -70,7 +73,7 @@ impl NeighbourMacs {
             event => event,
         };
 
-        let current = state.follower_mac().or(in_rows);
+        let current = state.follower_mac().or(row_mac);
         let Some(next) = current.and_then(|mac| state.next(event, mac, now.since(since))) else {
             return false;
         };
@@ -105,17 +108,17 @@ impl NeighbourMacs {
         Some(mac)
     }
 
-    /// Records a request that is sent only because of the agent.
+    /// Records a request that would not have been sent without the agent.
     pub(super) fn expect_replies(&mut self, ip: IpAddr, now: Millis) {
         self.requested.insert(ip, now);
     }
 
-    /// Lets further replies move the rows at once again.
+    /// Clears the recorded request, so that later replies update the rows immediately.
     pub(super) fn forget_request(&mut self, ip: IpAddr) {
         self.requested.remove(&ip);
     }
 
-    /// The followers' MAC, unless the source's row decides.
+    /// Returns the MAC that followers should use, or `None` to follow the source's row.
     pub(super) fn follower_mac(&self, ip: IpAddr) -> Option<Mac> {
         self.state(ip).follower_mac()
     }
@@ -125,13 +128,13 @@ impl NeighbourMacs {
         self.state(ip).source_mac()
     }
 
-    /// When a frame decided the followers' MAC.
+    /// Returns when the followers' MAC was set by a frame.
     pub(super) fn decided(&self, ip: IpAddr) -> Option<Millis> {
         let (state, since) = self.states.get(&ip)?;
         state.source_mac().map(|_| *since)
     }
 
-    /// The MAC whose probe has no result yet.
+    /// Returns the MAC currently being probed.
     pub(super) fn probed(&self, ip: IpAddr) -> Option<Mac> {
         match self.state(ip) {
             State::Probing { old, .. } => Some(old),
@@ -144,12 +147,12 @@ impl NeighbourMacs {
         matches!(self.state(ip), State::Probing { .. } | State::Split { .. })
     }
 
-    /// Whether some router is kept from this MAC.
+    /// Returns whether `mac` is being withheld from any router.
     pub(super) fn rejects(&self, ip: IpAddr, mac: Mac) -> bool {
         self.is_disputed(ip) || matches!(self.state(ip), State::Kept { new, .. } if new == mac)
     }
 
-    /// Until when no row may change to `mac`: during a probe, or while the MAC keeps changing.
+    /// Returns when rows may change to `mac`, if a probe or flapping is delaying that.
     pub(super) fn delay(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
         match self.state(ip) {
             State::Probing { .. } => Some(now.after(REQUEST_MS)),
@@ -162,16 +165,17 @@ impl NeighbourMacs {
         self.states.iter().map(|(ip, (_, since))| (*ip, *since))
     }
 
-    /// Lets the source's row decide again if all rows have their MAC and no late write is expected.
+    /// Returns neighbours to `Following` once all their rows are up to date and no late write is
+    /// expected.
     pub(super) fn purge(&mut self, all_rows_have: impl Fn(IpAddr, Mac) -> bool, now: Millis) {
         self.states.retain(|ip, (state, since)| {
-            let (mac, lasts_ms) = match *state {
+            let (mac, lifetime_ms) = match *state {
                 State::Following | State::Probing { .. } => return true,
                 State::Claimed { mac, .. } => (mac, LATE_WRITE_MS),
                 State::Moved { new, .. } => (new, REPLY_MS),
                 State::Kept { old, .. } | State::Split { old, .. } => (old, KEPT_MS),
             };
-            now.since(*since) < lasts_ms || !all_rows_have(*ip, mac)
+            now.since(*since) < lifetime_ms || !all_rows_have(*ip, mac)
         });
         self.kept.retain(|ip, _| self.states.contains_key(ip));
         self.requested.retain(|_, at| now.since(*at) < REPLY_MS);

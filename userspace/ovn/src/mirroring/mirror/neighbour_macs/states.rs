@@ -1,6 +1,7 @@
-//! The states of a neighbour's MAC, and their transitions.
+//! The per-neighbour state machine that decides which MAC the source and the followers use when
+//! frames disagree with the stored rows.
 //!
-//! | state | followers get | the source gets |
+//! | state | follower MAC | source MAC |
 //! | --- | --- | --- |
 //! | following | the MAC of the source's row | what OVN writes |
 //! | claimed | the frame's MAC | the frame's MAC |
@@ -11,42 +12,44 @@
 //!
 //! | state | event | next state |
 //! | --- | --- | --- |
-//! | any | an announcement or a reply names another MAC | claimed |
-//! | any | a stray frame names another MAC | probing |
-//! | any but probing | OVN writes another MAC into the source's row, a second or more later | following |
+//! | any | an announcement or a reply carries another MAC | claimed |
+//! | any | a stray frame carries another MAC | probing |
+//! | any except probing | OVN writes another MAC into the source's row, a second or more later | following |
 //! | probing | the old MAC answers | kept; split if the source learns the frame without steering |
-//! | probing | an announcement names another MAC | kept, with that MAC |
+//! | probing | an announcement carries another MAC | kept, with that MAC |
 //! | probing | the old MAC is unreachable | moved |
 //! | moved | the old MAC answers late | kept |
 //! | kept | OVN writes the rejected MAC, a second or more later | probing |
-//! | split | an announcement or a later reply names either MAC | claimed |
+//! | split | an announcement or a later reply carries either MAC | claimed |
 //! | split | 150 s pass | probing |
 //! | split | the source's row is deleted | following |
 
 use crate::ids::Mac;
 
-/// For how long the eBPF program and a packet-in may report the same stray frame, ms.
+/// Window in which the eBPF program and a packet-in may both report the same stray frame.
 const SAME_FRAME_MS: u64 = 80;
-/// For how long after a request a reply counts as its answer, ms. Linux delays a proxy's reply by
-/// up to 800 ms.
+/// Window in which a reply is attributed to a preceding request. Linux delays proxy replies by up
+/// to 800 ms.
 pub(super) const REPLY_MS: u64 = 2_000;
-/// For how long OVN may still write the MAC of an earlier frame into the source's row, ms.
+/// How long OVN may take to write an earlier frame's MAC to the source's row.
 pub(super) const LATE_WRITE_MS: u64 = 1_000;
-/// For how long after the first answer to our probes further ones may be reported, ms.
+/// Window in which duplicate answers to our probes may follow the first one.
 const DUPLICATE_MS: u64 = 500;
 
-/// A frame that would change no follower's row without steering.
+/// A frame that would not affect any follower's row without steering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stray {
     /// A reply to a request that a follower sends only because of steering.
     Reply,
-    /// Such a reply after the old MAC was probed again. The request is past, so a further reply counts.
+    /// Like `Reply`, but the old MAC has since been probed again. The original request has expired,
+    /// so the next reply takes effect.
     EarlierReply,
-    /// A unicast NS, which would reach the host alone.
+    /// A unicast NS, which would only reach the host.
     UnicastNs,
     /// A multicast NS for another host. The source learns from it in some releases of OVN.
     NsForOtherHost,
-    /// A frame that the source learns from without steering too, such as a request for the node.
+    /// A frame that the source would learn from even without steering, such as a request for the
+    /// node's address.
     ForSource,
 }
 
@@ -58,10 +61,10 @@ pub(crate) enum MacEvent {
     /// A unicast reply.
     Reply(Mac),
     Stray(Mac, Stray),
-    /// A multicast NS that reaches all routers without steering. OVN's release decides whether
-    /// they learn from it.
+    /// A multicast NS that reaches all routers without steering. Whether they learn from it depends
+    /// on the OVN version.
     Solicitation(Mac),
-    /// The source's row has got this MAC; `None` if the MAC is unreadable.
+    /// The source's row changed to this MAC, or to an invalid one (`None`).
     SourceRow(Option<Mac>),
     SourceRowDeleted,
     /// The probed MAC has not answered.
@@ -70,7 +73,7 @@ pub(crate) enum MacEvent {
 }
 
 impl MacEvent {
-    /// The MAC that a frame names for its sender.
+    /// Returns the sender's MAC if the event is a frame.
     pub(crate) const fn sender(self) -> Option<Mac> {
         match self {
             Self::Claim(mac) | Self::Reply(mac) | Self::Stray(mac, _) | Self::Solicitation(mac) => {
@@ -110,7 +113,7 @@ pub(super) enum State {
 }
 
 impl State {
-    /// The followers' MAC, unless the source's row decides.
+    /// Returns the MAC that followers should use, or `None` to follow the source's row.
     pub(super) const fn follower_mac(self) -> Option<Mac> {
         match self {
             Self::Following => None,
@@ -131,8 +134,8 @@ impl State {
         }
     }
 
-    /// The next state; `None` if the event changes nothing. The followers have `current`, and this
-    /// state is `age` ms old.
+    /// Returns the next state, or `None` if the event is ignored. `current` is the followers' MAC,
+    /// and `age` is the time spent in this state, in ms.
     #[rustfmt::skip]
     pub(super) fn next(self, event: MacEvent, current: Mac, age: u64) -> Option<Self> {
         use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout, Unreachable};

@@ -1,4 +1,5 @@
-//! Any sequence of events, against a model of the server and a computation from scratch.
+//! Property tests that run random event sequences against a model server and compare the mirror
+//! with a full recomputation.
 
 mod server;
 mod world;
@@ -9,24 +10,24 @@ use self::world::{Step, World};
 use super::{MirrorTo, RowOperation};
 
 fn step() -> impl Strategy<Value = Step> {
-    let text = 0..5_usize;
+    let address = 0..5_usize;
     let router = 0..4_usize;
     prop_oneof![
-        6 => (text.clone(), 0..3_u8).prop_map(|(text, mac)| Step::Learn { text, mac }),
-        4 => text.clone().prop_map(|text| Step::Touch { text }),
-        2 => text.clone().prop_map(|text| Step::Unlearn { text }),
-        3 => (router.clone(), text.clone(), 0..3_u8, 0..400_000_u32).prop_map(
-            |(router, text, mac, age_ms)| Step::ForeignWrite { router, text, mac, age_ms }
+        6 => (address.clone(), 0..3_u8).prop_map(|(address, mac)| Step::Learn { address, mac }),
+        4 => address.clone().prop_map(|address| Step::Touch { address }),
+        2 => address.clone().prop_map(|address| Step::Unlearn { address }),
+        3 => (router.clone(), address.clone(), 0..3_u8, 0..400_000_u32).prop_map(
+            |(router, address, mac, age_ms)| Step::ForeignWrite { router, address, mac, age_ms }
         ),
-        3 => (router.clone(), text.clone())
-            .prop_map(|(router, text)| Step::Delete { router, text }),
+        3 => (router.clone(), address.clone())
+            .prop_map(|(router, address)| Step::Delete { router, address }),
         2 => router.clone().prop_map(|router| Step::Router { router }),
         1 => router.prop_map(|router| Step::Designate { router }),
-        1 => text.prop_map(|text| Step::NodeIp { text }),
+        1 => address.prop_map(|address| Step::NodeIp { address }),
         1 => (prop_oneof![Just(MirrorTo::Auto), Just(MirrorTo::All), Just(MirrorTo::Asked)], any::<bool>())
             .prop_map(|(setting, has_packet_ins)| Step::SetMode { setting, has_packet_ins }),
-        4 => (0..4_usize, 0..5_usize).prop_map(|(router, text)| Step::Use { router, text }),
-        4 => prop_oneof![0..300_u32, 0..200_000_u32].prop_map(|ms| Step::Pass { ms }),
+        4 => (0..4_usize, 0..5_usize).prop_map(|(router, address)| Step::Use { router, address }),
+        4 => prop_oneof![0..300_u32, 0..200_000_u32].prop_map(|ms| Step::Advance { ms }),
         8 => (0..8_usize).prop_map(|messages| Step::Read { messages }),
         2 => Just(Step::Overtake),
         8 => Just(Step::Send),
@@ -39,7 +40,7 @@ fn step() -> impl Strategy<Value = Step> {
 fn step_or_request() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => step(),
-        2 => (0..4_usize, 0..5_usize).prop_map(|(router, text)| Step::Request { router, text }),
+        2 => (0..4_usize, 0..5_usize).prop_map(|(router, address)| Step::Request { router, address }),
     ]
 }
 
@@ -70,10 +71,10 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// Whatever happened, in the end the followers have what a computation from scratch wants them
-    /// to have, and then nothing more is written.
+    /// After any sequence of events, the followers converge to the recomputed state and the mirror
+    /// stops writing.
     #[test]
-    fn any_history_converges_to_the_recomputed_state(
+    fn any_history_converges_to_recomputed_state(
         steps in prop::collection::vec(step_or_request(), 1..80),
         reports_faulty_rows: bool,
     ) {
@@ -87,7 +88,7 @@ proptest! {
             let deadline = world.mirror.next_deadline();
             prop_assert!(deadline.is_some());
             let wait = deadline.map_or(1, |at| at.since(world.now.at).max(1));
-            world.pass(wait);
+            world.advance(wait);
         }
         prop_assert_eq!(writes(world.recomputed()), Vec::<String>::new());
         let written = world.server.written;
@@ -99,14 +100,14 @@ proptest! {
         prop_assert_eq!(world.mirror.status(world.now).lag_ms, None);
     }
 
-    /// With a low limit, the admitted neighbours are mirrored as ever, and nothing is written for
-    /// the others.
+    /// With a low limit, admitted neighbours are mirrored normally and nothing is written for the
+    /// rest.
     #[test]
-    fn admitted_neighbours_are_mirrored_and_no_others(
+    fn only_admitted_neighbours_are_mirrored(
         steps in prop::collection::vec(step(), 1..80),
-        admission in 1..3_usize,
+        limit in 1..3_usize,
     ) {
-        let mut world = run_in(World::with_max_neighbours(Some(admission), true), &steps);
+        let mut world = run_in(World::with_max_neighbours(Some(limit), true), &steps);
         for _ in 0..40 {
             world.exchange();
             if world.admitted().is_empty() && world.mirror.is_idle() {
@@ -115,22 +116,22 @@ proptest! {
             let deadline = world.mirror.next_deadline();
             prop_assert!(deadline.is_some());
             let wait = deadline.map_or(1, |at| at.since(world.now.at).max(1));
-            world.pass(wait);
+            world.advance(wait);
         }
         prop_assert_eq!(writes(world.admitted()), Vec::<String>::new());
         prop_assert!(world.mirror.is_idle());
     }
 
-    /// Once the short pauses are over, the incremental plan is the recomputed one, apart from rows
-    /// that are held back.
+    /// Once short delays have elapsed, the incremental plan matches the recomputed plan, except for
+    /// rows that are held back.
     #[test]
-    fn the_incremental_plan_is_the_recomputed_one(
+    fn incremental_plan_matches_recomputation(
         steps in prop::collection::vec(step(), 1..60),
         reports_faulty_rows: bool,
     ) {
         let mut world = run(&steps, reports_faulty_rows);
         while world.read() {}
-        world.pass(6_000);
+        world.advance(6_000);
         world.report_uses();
         let held = world.mirror.held_back(world.now);
         let mut planned = Vec::new();
@@ -138,7 +139,8 @@ proptest! {
         while let Some(batch) = world.mirror.take_batch(world.now) {
             planned.extend(batch.operations);
         }
-        // Ignore refreshes of the source: the rows alone do not show which neighbours are in use.
+        // Ignore source refreshes, since recomputation cannot determine which neighbours are in
+        // use.
         let source = world.members().source.map(|source| source.port);
         planned.retain(|operation| Some(&operation.port) != source.as_ref());
         let mut recomputed = world.recomputed();
@@ -147,21 +149,21 @@ proptest! {
         prop_assert!(world.mirror.take_batch(world.now).is_none());
     }
 
-    /// With a driver that keeps its deadlines and a server that ages rows, a follower has its row as
-    /// long as the source has its own.
+    /// Provided that the driver meets its deadlines, the server never ages out a follower's row
+    /// before the source's.
     #[test]
-    fn no_follower_row_expires_before_its_source(
+    fn follower_rows_never_expire_before_source(
         touches in prop::collection::vec(1..290_000_u64, 1..30),
     ) {
         let mut world = World::new(true);
-        world.step(Step::Learn { text: 0, mac: 1 });
+        world.step(Step::Learn { address: 0, mac: 1 });
         world.exchange();
         for touch in touches {
             let end = world.now.at.after(touch);
             while world.now.at < end {
                 let deadline = world.mirror.next_deadline().unwrap_or(end);
                 let wait = deadline.min(end).since(world.now.at).max(1);
-                world.pass(wait);
+                world.advance(wait);
                 world.sweep();
                 world.exchange();
                 prop_assert_eq!(world.server.rows.len(), 3);

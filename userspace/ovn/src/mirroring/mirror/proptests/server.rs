@@ -1,4 +1,5 @@
-//! A southbound database in memory, as the mirror sees it.
+//! An in-memory model of the southbound database. It applies the mirror's transactions, enforces
+//! constraints and queues monitor notifications.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -14,7 +15,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// What the server sends, in this order.
+/// A message from the server. Row changes are sent before the transaction's outcome.
 #[derive(Clone, Debug)]
 pub(super) enum Notification {
     Row(BindingRow),
@@ -28,9 +29,9 @@ pub(super) struct Server {
     pub(super) rows: BTreeMap<Uuid, BindingRow>,
     pub(super) datapaths: BTreeSet<Uuid>,
     pub(super) outbox: VecDeque<Notification>,
-    /// The error with which the next transaction fails, whatever its contents.
+    /// If set, the next transaction fails with this error regardless of its contents.
     pub(super) refuse: Option<FailureKind>,
-    /// Whether errors name the rows at fault.
+    /// Whether errors identify the offending rows.
     pub(super) reports_faulty_rows: bool,
     /// Rows written by transactions.
     pub(super) written: usize,
@@ -38,22 +39,22 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn find(&self, port: &str, text: &str) -> Option<Uuid> {
+    pub(super) fn find(&self, port: &str, address: &str) -> Option<Uuid> {
         let mut rows = self.rows.values();
-        rows.find(|row| &*row.port == port && &*row.ip_text == text)
+        rows.find(|row| &*row.port == port && &*row.ip_text == address)
             .map(|row| row.uuid)
     }
 
-    /// Another client inserts or changes a row.
+    /// Inserts or updates a row and queues the notification.
     pub(super) fn put(
         &mut self,
         port: &str,
         datapath: Uuid,
-        text: &str,
+        address: &str,
         mac: Option<Mac>,
         timestamp: i64,
     ) {
-        let uuid = self.find(port, text).unwrap_or_else(|| {
+        let uuid = self.find(port, address).unwrap_or_else(|| {
             self.next += 1;
             Uuid(uuid::Uuid::from_u128(self.next))
         });
@@ -61,8 +62,8 @@ impl Server {
             uuid,
             port: port.into(),
             datapath,
-            ip: text.parse().unwrap(),
-            ip_text: text.into(),
+            ip: address.parse().unwrap(),
+            ip_text: address.into(),
             mac,
             timestamp,
         };
@@ -90,7 +91,7 @@ impl Server {
         }
     }
 
-    /// Applies a transaction atomically. A timestamp ahead of `clock` would be the mirror's fault.
+    /// Applies a transaction atomically. Panics if the mirror wrote a timestamp later than `clock`.
     pub(super) fn transact(&mut self, batch: &Batch, clock: i64) {
         let mut rows: BTreeSet<(Arc<str>, std::net::IpAddr)> = BTreeSet::new();
         for operation in &batch.operations {
@@ -164,7 +165,10 @@ impl Server {
                         row.mac = mac.or(row.mac);
                         row.timestamp = *timestamp;
                         let row = row.clone();
-                        assert_eq!(row.port, operation.port, "an update met a foreign row");
+                        assert_eq!(
+                            row.port, operation.port,
+                            "update matched a row on another port"
+                        );
                         self.outbox.push_back(Notification::Row(row));
                         self.written += 1;
                     }

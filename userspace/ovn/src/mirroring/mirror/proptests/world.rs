@@ -1,4 +1,4 @@
-//! The mirror, its driver, the server and the other clients that write to it, in virtual time.
+//! Simulates the mirror, its driver, the server and other database clients in virtual time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,51 +23,52 @@ use crate::{
 
 pub(super) const AGE_MS: i64 = 300_000;
 const WALL: i64 = 1_700_000_000_000;
-/// The first is the next hop, and one address is spelt in two ways.
+/// The addresses that steps index into. The first is the next hop, and `fd00::1` appears in two
+/// formats.
 const ADDRESSES: [&str; 5] = ["192.0.2.1", "192.0.2.2", "fd00::1", "FD00:0::1", "fe80::1"];
 
 /// One event of a generated history.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     /// The source learns a neighbour, or a neighbour's new MAC.
-    Learn { text: usize, mac: u8 },
+    Learn { address: usize, mac: u8 },
     /// The source's row is refreshed.
-    Touch { text: usize },
+    Touch { address: usize },
     /// The source's row is deleted.
-    Unlearn { text: usize },
-    /// Another client writes a follower's row; MAC 0 is no MAC at all.
+    Unlearn { address: usize },
+    /// Another client writes a follower's row. A `mac` of 0 means that the MAC is missing.
     ForeignWrite {
         router: usize,
-        text: usize,
+        address: usize,
         mac: u8,
         age_ms: u32,
     },
     /// Another client deletes a follower's row.
-    Delete { router: usize, text: usize },
+    Delete { router: usize, address: usize },
     /// A router is added, or removed unless it is the source.
     Router { router: usize },
     /// Another router becomes the source.
     Designate { router: usize },
-    /// An address becomes a node's, or no node's.
-    NodeIp { text: usize },
+    /// An address is added to or removed from the node addresses.
+    NodeIp { address: usize },
     /// `--mirror` changes. A history begins with the default.
     SetMode {
         setting: MirrorTo,
         has_packet_ins: bool,
     },
     /// A router starts or stops using a neighbour.
-    Use { router: usize, text: usize },
+    Use { router: usize, address: usize },
     /// A follower sends a request for a neighbour.
-    Request { router: usize, text: usize },
+    Request { router: usize, address: usize },
     /// Time passes.
-    Pass { ms: u32 },
+    Advance { ms: u32 },
     /// The driver reads some of what the server sends.
     Read { messages: usize },
-    /// The outcome of a transaction overtakes the changes that it made.
+    /// A transaction's outcome is delivered ahead of its row changes.
     Overtake,
     /// The driver sends one transaction.
     Send,
-    /// The connection breaks, and a new snapshot comes.
+    /// The connection drops and a new snapshot is loaded.
     Reconnect { lose: usize },
     /// The next transaction is refused.
     Refuse { kind: usize },
@@ -83,7 +84,7 @@ pub(super) struct World {
     node_ips: BTreeSet<usize>,
     mode: Mode,
     uses: BTreeSet<(Arc<str>, IpAddr)>,
-    /// What the driver's cache holds: what the mirror was given.
+    /// The driver's cache of the rows it has passed to the mirror.
     cache: BTreeMap<Uuid, BindingRow>,
 }
 
@@ -103,11 +104,11 @@ fn mac(number: u8) -> Option<Mac> {
     }
 }
 
-fn with_next_hops(texts: &[&str]) -> Arc<OnLink> {
-    let networks = ["0.0.0.0/0", "::/0"].map(|text| text.parse().unwrap());
+fn with_next_hops(addresses: &[&str]) -> Arc<OnLink> {
+    let networks = ["0.0.0.0/0", "::/0"].map(|address| address.parse().unwrap());
     Arc::new(OnLink::new(
         networks,
-        texts.iter().map(|text| text.parse().unwrap()),
+        addresses.iter().map(|address| address.parse().unwrap()),
     ))
 }
 
@@ -170,7 +171,7 @@ impl World {
             on_link: with_next_hops(&ADDRESSES[..1]),
             node_ips: Arc::new(
                 node_ips
-                    .map(|text| ADDRESSES[*text].parse().unwrap())
+                    .map(|address| ADDRESSES[*address].parse().unwrap())
                     .collect(),
             ),
             recipients: self.mode.setting.recipients(self.mode.has_packet_ins),
@@ -184,7 +185,7 @@ impl World {
         self.mirror.set_group(members, self.now);
     }
 
-    /// The shared lookup reports the pairs in use.
+    /// Reports the pairs in use, as the shared lookup would.
     pub(super) fn report_uses(&mut self) {
         let uses: Vec<_> = self.uses.iter().cloned().collect();
         let has_lookup = self.mode.setting == MirrorTo::Auto;
@@ -196,7 +197,7 @@ impl World {
         self.mirror.set_shared_lookup(used, self.now);
     }
 
-    pub(super) fn pass(&mut self, ms: u64) {
+    pub(super) fn advance(&mut self, ms: u64) {
         self.now.at = self.now.at.after(ms);
         self.now.wall_ms += i64::try_from(ms).unwrap();
     }
@@ -205,22 +206,30 @@ impl World {
         let source = port(self.source);
         let wall = self.now.wall_ms;
         match step {
-            Step::Learn { text, mac: number } => {
+            Step::Learn {
+                address,
+                mac: number,
+            } => {
                 if self.routers[self.source] {
                     let mac = mac(number);
-                    self.server
-                        .put(&source, datapath(self.source), ADDRESSES[text], mac, wall);
+                    self.server.put(
+                        &source,
+                        datapath(self.source),
+                        ADDRESSES[address],
+                        mac,
+                        wall,
+                    );
                 }
             }
-            Step::Touch { text } => self.touch(text),
-            Step::Unlearn { text } => {
-                if let Some(uuid) = self.server.find(&source, ADDRESSES[text]) {
+            Step::Touch { address } => self.touch(address),
+            Step::Unlearn { address } => {
+                if let Some(uuid) = self.server.find(&source, ADDRESSES[address]) {
                     self.server.delete(uuid);
                 }
             }
             Step::ForeignWrite {
                 router,
-                text,
+                address,
                 mac: number,
                 age_ms,
             } => {
@@ -229,15 +238,15 @@ impl World {
                     self.server.put(
                         &port(router),
                         datapath(router),
-                        ADDRESSES[text],
+                        ADDRESSES[address],
                         mac(number),
                         timestamp,
                     );
                 }
             }
-            Step::Delete { router, text } => {
+            Step::Delete { router, address } => {
                 if router != self.source
-                    && let Some(uuid) = self.server.find(&port(router), ADDRESSES[text])
+                    && let Some(uuid) = self.server.find(&port(router), ADDRESSES[address])
                 {
                     self.server.delete(uuid);
                 }
@@ -249,14 +258,14 @@ impl World {
                     self.regroup();
                 }
             }
-            Step::NodeIp { text } => {
-                if !self.node_ips.remove(&text) {
-                    self.node_ips.insert(text);
+            Step::NodeIp { address } => {
+                if !self.node_ips.remove(&address) {
+                    self.node_ips.insert(address);
                 }
                 self.regroup();
             }
-            Step::Use { router, text } => {
-                let pair = (port(router).into(), ADDRESSES[text].parse().unwrap());
+            Step::Use { router, address } => {
+                let pair = (port(router).into(), ADDRESSES[address].parse().unwrap());
                 if !self.uses.remove(&pair) {
                     self.uses.insert(pair);
                 }
@@ -270,11 +279,11 @@ impl World {
                 self.mode.has_packet_ins = has_packet_ins;
                 self.regroup();
             }
-            Step::Request { router, text } => {
-                let ip = ADDRESSES[text].parse().unwrap();
+            Step::Request { router, address } => {
+                let ip = ADDRESSES[address].parse().unwrap();
                 self.mirror.request(&port(router), ip, false, self.now);
             }
-            Step::Pass { ms } => self.pass(ms.into()),
+            Step::Advance { ms } => self.advance(ms.into()),
             Step::Read { messages } => {
                 for _ in 0..messages {
                     self.read();
@@ -299,17 +308,17 @@ impl World {
         }
     }
 
-    /// The source's row is refreshed, as by ovn-controller: by traffic.
-    pub(super) fn touch(&mut self, text: usize) {
+    /// Refreshes the source's row, as ovn-controller does when it sees traffic.
+    pub(super) fn touch(&mut self, address: usize) {
         let source = port(self.source);
-        let Some(uuid) = self.server.find(&source, ADDRESSES[text]) else {
+        let Some(uuid) = self.server.find(&source, ADDRESSES[address]) else {
             return;
         };
         let row = self.server.rows[&uuid].clone();
         self.server.put(
             &source,
             row.datapath,
-            ADDRESSES[text],
+            ADDRESSES[address],
             row.mac,
             self.now.wall_ms,
         );
@@ -322,7 +331,7 @@ impl World {
         self.routers[router] = !self.routers[router];
         if self.routers[router] {
             self.server.datapaths.insert(datapath(router));
-            // The driver groups a router once it has seen all of its rows.
+            // The driver only adds a router to the group after seeing all of its rows.
             while self.read() {}
         } else {
             self.server.delete_router(&port(router), datapath(router));
@@ -330,7 +339,7 @@ impl World {
         self.regroup();
     }
 
-    /// The driver reads one message.
+    /// Delivers one message to the mirror. Returns `false` if there was none.
     pub(super) fn read(&mut self) -> bool {
         let Some(notification) = self.server.outbox.pop_front() else {
             return false;
@@ -361,7 +370,7 @@ impl World {
         true
     }
 
-    /// The last `lose` messages are lost with the connection; a snapshot follows.
+    /// Reconnects, dropping the last `lose` messages, and then loads a new snapshot.
     fn reconnect(&mut self, lose: usize) {
         let keep = self.server.outbox.len().saturating_sub(lose);
         for _ in 0..keep {
@@ -395,7 +404,8 @@ impl World {
         while self.read() || self.send() {}
     }
 
-    /// Returns the rows that a computation from scratch would write. A used pair gets its row as a next hop would.
+    /// Returns the writes that a full recomputation would produce. Pairs in use are treated like
+    /// next hops.
     pub(super) fn recomputed(&self) -> Vec<RowOperation> {
         let recompute_for = |members| {
             recompute(
@@ -440,7 +450,7 @@ impl World {
         operations
     }
 
-    /// OVN removes rows that have reached their age.
+    /// Deletes expired rows, as OVN would.
     pub(super) fn sweep(&mut self) {
         let is_expired = |row: &&BindingRow| row.timestamp + AGE_MS <= self.now.wall_ms;
         let rows: Vec<Uuid> = self

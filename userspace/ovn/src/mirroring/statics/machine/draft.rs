@@ -1,4 +1,5 @@
-//! Makes the next transaction.
+//! Builds the next static binding transaction from the pending addresses and ports, with urgent
+//! deletions first.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +20,7 @@ use crate::{
     },
 };
 
-/// A transaction that is being put together.
+/// A transaction under construction.
 #[derive(Default)]
 struct Draft {
     limit: usize,
@@ -47,8 +48,10 @@ impl Draft {
 }
 
 impl StaticBindings {
-    /// The next transaction, urgent deletions first. `None` if nothing is due, during the pause after a refusal, or
-    /// until the OVSDB monitor has reported the previous transaction of the same urgency.
+    /// Returns the next transaction, with urgent deletions first.
+    ///
+    /// Returns `None` if nothing is due, if writing is paused after a failure, or if the OVSDB
+    /// monitor has not yet reported the previous transaction of the same urgency.
     pub fn take_batch(&mut self, now: Millis) -> Option<Batch> {
         if !self.synced || !self.targets_known {
             return None;
@@ -79,8 +82,9 @@ impl StaticBindings {
         self.send(draft, false)
     }
 
-    /// The next urgent transaction, which deletes the rows of ports that leave, are gone or were recreated. It waits
-    /// only for the previous urgent one, and for the pause after a refusal.
+    /// Returns the next urgent transaction, which deletes the rows on leaving, deleted or recreated
+    /// ports. It is only blocked by the previous urgent transaction or by the pause after a
+    /// failure.
     pub fn take_urgent_batch(&mut self, now: Millis) -> Option<Batch> {
         if !self.synced || !self.targets_known {
             return None;
@@ -95,14 +99,14 @@ impl StaticBindings {
             if draft.is_full() {
                 break;
             }
-            // Rows that are still busy are evaluated again when their write has been shown.
+            // Rows with a pending write are re-evaluated once the monitor reports it.
             self.urgent.remove(&port);
         }
         self.send(draft, true)
     }
 
-    /// Queues the rows whose wait is over: for the OVSDB monitor to report a commit, for a row's or port's backoff, or
-    /// for further changes to write with them.
+    /// Processes expired timers and queues the affected rows. This covers commits that the OVSDB
+    /// monitor never reported, row and port backoffs, and the batching window.
     fn advance(&mut self, now: Millis) {
         for key in self.writer.expire(&mut self.counters.errors, now) {
             self.requeue(key);
@@ -137,7 +141,7 @@ impl StaticBindings {
         refused.max(self.contests.until(&key, now))
     }
 
-    /// Adds the writes for an address at all ports to the draft, until it is full.
+    /// Adds the writes for `ip` on every port, stopping when the draft is full.
     fn draft_ip(&self, ip: IpAddr, draft: &mut Draft) {
         if !self.may_bind(ip) {
             return;
@@ -166,7 +170,7 @@ impl StaticBindings {
         }
     }
 
-    /// Adds the writes for all rows of a port to the draft, until it is full.
+    /// Adds the writes for every row on `port`, stopping when the draft is full.
     fn draft_port(&self, port: PortId, draft: &mut Draft) {
         for ip in self.table.ips() {
             if draft.is_full() {
@@ -176,7 +180,7 @@ impl StaticBindings {
         }
     }
 
-    /// Adds the writes for a port's rows for one address to the draft.
+    /// Adds the writes for one port and address.
     fn draft_key(&self, key: Key, draft: &mut Draft) {
         if let Some((port, rule)) = self.rule_for(key) {
             let rows = self.table.rows_at(key.port, key.ip);
@@ -184,7 +188,7 @@ impl StaticBindings {
         }
     }
 
-    /// Whether a port's rows for an address need a write.
+    /// Returns whether the rows at `key` need a write.
     pub(super) fn needs_write(&self, key: Key) -> bool {
         self.rule_for(key).is_some_and(|(_, rule)| {
             let rows = self.table.rows_at(key.port, key.ip);
@@ -203,7 +207,7 @@ impl StaticBindings {
         Some((port, rule))
     }
 
-    /// Whether the static bindings for `ip` on a port's bridge get a MAC or stay as they are; `None` if they are to be
+    /// Returns the desired state for `ip` on the port's bridge, or `None` if its rows should be
     /// deleted.
     pub(super) fn wanted_at(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
         let known = self.wanted.as_ref().zip(role.bridge.as_ref());

@@ -1,4 +1,4 @@
-//! Rows of other programs that are in the way of ours.
+//! Finds static bindings written by other programs that conflict with the ones neighsteer needs.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -12,7 +12,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// A row that neighsteer did not write, and that gives a follower another MAC for a node than the node has.
+/// A foreign row that maps a node's address to the wrong MAC on a follower.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error(
     "the static binding of {ip} at {port} is not neighsteer's, and stays although that node has another MAC \
@@ -31,19 +31,21 @@ pub struct InTheWay {
 }
 
 impl StaticBindings {
-    /// Whether a gateway router has a static binding for an address, ours or another program's.
+    /// Returns whether any gateway router has a static binding for `ip`, regardless of its owner.
     #[must_use]
     pub fn has_row(&self, ip: IpAddr) -> bool {
         !self.table.rows_for(ip).is_empty()
     }
 
-    /// The rows of other programs that keep a follower from getting a node's MAC.
+    /// Returns the foreign rows that prevent a follower from using a node's MAC.
     pub fn in_the_way(&self) -> impl Iterator<Item = InTheWay> {
-        let is_concerned =
+        let has_foreign_rows =
             |port: &Port| port.foreign > 0 && port.treatment() == Some(Treatment::Follower);
-        // Hardly any node has such rows, and there may be 250,000 others.
-        let is_any = self.mode == Mode::Write && self.ports.by_id.values().any(is_concerned);
-        let ips = is_any.then(|| self.table.ips()).into_iter().flatten();
+        // Foreign rows are rare and the table may hold 250,000 rows, so skip the scan when
+        // possible.
+        let needs_scan =
+            self.mode == Mode::Write && self.ports.by_id.values().any(has_foreign_rows);
+        let ips = needs_scan.then(|| self.table.ips()).into_iter().flatten();
         ips.flat_map(move |ip| {
             let rows = self.table.rows_for(ip).iter();
             let foreign = rows.filter(|(_, row)| row.owner == Owner::Foreign);
@@ -52,7 +54,7 @@ impl StaticBindings {
                     .ports
                     .by_id
                     .get(port)
-                    .filter(|port| is_concerned(port))?;
+                    .filter(|port| has_foreign_rows(port))?;
                 let Wanted::Binding(wanted) = self.wanted_at(port.role.as_ref()?, ip)? else {
                     return None;
                 };

@@ -1,4 +1,5 @@
-//! The events: targets, node IPs, rows, connections.
+//! Updates the static binding state machine when target ports, node IPs, rows or the northbound
+//! connection change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,12 +24,13 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// The most rows that get a backoff because another client changes them. Further ones are corrected without one.
+/// Maximum number of rows in backoff because another client keeps changing them. Any further rows
+/// are corrected without backoff.
 const MAX_CONTESTS: usize = 10_000;
 
 impl StaticBindings {
-    /// Replaces the router ports whose static bindings are managed. The rows of new ports must be known by then, or they
-    /// would be inserted again.
+    /// Replaces the set of managed router ports. Rows for new ports must already be loaded, or
+    /// duplicates will be inserted.
     pub fn set_targets(&mut self, targets: &[Target], now: Millis) {
         self.targets_known = true;
         let ports = self
@@ -36,11 +38,11 @@ impl StaticBindings {
             .by_id
             .iter()
             .filter(|(_, port)| port.role.is_some());
-        let mut former: BTreeSet<PortId> = ports.map(|(id, _)| *id).collect();
+        let mut previous: BTreeSet<PortId> = ports.map(|(id, _)| *id).collect();
         let mut changed = false;
         for target in targets {
             let id = self.ports.intern(&target.port);
-            former.remove(&id);
+            previous.remove(&id);
             let Some(port) = self.ports.by_id.get_mut(&id) else {
                 continue;
             };
@@ -50,7 +52,7 @@ impl StaticBindings {
             port.role = Some(target.clone());
             port.guard_failures = 0;
             port.backoff_until = None;
-            // The backoffs date from the port's former state.
+            // The port has changed, so its existing backoffs no longer apply.
             self.contests.forget(|key| key.port == id);
             self.writer.refused.forget(|key| key.port == id);
             changed |= !self.is_urgent(id);
@@ -61,7 +63,7 @@ impl StaticBindings {
             self.changed.append(&mut self.all_ips());
             self.extend_window(now);
         }
-        for id in former {
+        for id in previous {
             if let Some(port) = self.ports.by_id.get_mut(&id) {
                 port.role = None;
             }
@@ -70,15 +72,15 @@ impl StaticBindings {
         }
     }
 
-    /// Replaces the wanted bindings. With `None` the nodes are not known: rows are then only deleted, at ports that
-    /// leave, are gone or were recreated, or by `Mode::Withdraw`.
+    /// Replaces the desired bindings. `None` means that the nodes are unknown. The only writes in
+    /// that state are deletions for `Mode::Withdraw` and for leaving, deleted or recreated ports.
     pub fn set_wanted(&mut self, wanted: Option<&WantedBindings>, now: Millis) {
         let Some(wanted) = wanted else {
             self.wanted = None;
             return;
         };
-        let former = self.wanted.as_ref();
-        let changed = former.and_then(|former| changed_ips(former, &wanted.bridges));
+        let previous = self.wanted.as_ref();
+        let changed = previous.and_then(|previous| changed_ips(previous, &wanted.bridges));
         if changed.as_ref().is_some_and(BTreeSet::is_empty) {
             return;
         }
@@ -90,8 +92,8 @@ impl StaticBindings {
         }
     }
 
-    /// Sets whether static bindings are written, retained or deleted. [`Mode::Withdraw`] takes effect at once, other modes
-    /// after the delay of `Settings::gather_ms`.
+    /// Sets whether static bindings are written, retained or deleted. [`Mode::Withdraw`] takes
+    /// effect immediately, and other modes after `Settings::gather_ms`.
     pub fn set_mode(&mut self, mode: Mode, now: Millis) {
         if self.mode == mode {
             return;
@@ -111,7 +113,7 @@ impl StaticBindings {
         }
     }
 
-    /// Makes the next transaction evaluate an address's rows, without the delay of `Settings::gather_ms`.
+    /// Evaluates `ip` in the next transaction, bypassing the `Settings::gather_ms` delay.
     pub fn expedite(&mut self, ip: IpAddr) {
         if self.synced {
             self.ready.insert(ip);
@@ -130,15 +132,15 @@ impl StaticBindings {
             return;
         };
 
-        let before = self.counted(row.uuid);
+        let before = self.port_and_owner(row.uuid);
         let moved_from = self.table.put(port, ip, row.into());
         let key = Key { port, ip };
         self.count(port, self.counted_owner(ip, row.owner));
         if let Some((port, owner)) = before {
-            self.uncount(port, owner);
+            self.decrement_counts(port, owner);
         }
-        if let Some(former) = self.unreadable.remove(&row.uuid) {
-            self.uncount(former, None);
+        if let Some(previous) = self.unreadable.remove(&row.uuid) {
+            self.decrement_counts(previous, None);
         }
 
         self.writer.refused.release(&key);
@@ -160,7 +162,7 @@ impl StaticBindings {
         let owner = Owner::Earlier;
         self.table.put(port, ip, Known { uuid, mac, owner });
         self.count(port, Some(owner));
-        self.uncount(port, Some(Owner::Foreign));
+        self.decrement_counts(port, Some(Owner::Foreign));
         if self.synced {
             self.requeue(Key { port, ip });
         }
@@ -168,11 +170,13 @@ impl StaticBindings {
 
     /// Forgets a deleted `Static_MAC_Binding` row, and schedules an insert if the row is still needed.
     pub fn remove(&mut self, uuid: Uuid, now: Millis) {
-        if let Some(((_, owner), (port, ip))) = self.counted(uuid).zip(self.table.remove(uuid)) {
-            self.uncount(port, owner);
+        if let Some(((_, owner), (port, ip))) =
+            self.port_and_owner(uuid).zip(self.table.remove(uuid))
+        {
+            self.decrement_counts(port, owner);
             self.row_gone(port, ip, now);
         } else if let Some(port) = self.unreadable.remove(&uuid) {
-            self.uncount(port, None);
+            self.decrement_counts(port, None);
         }
     }
 
@@ -203,7 +207,7 @@ impl StaticBindings {
         self.urgent.clear();
     }
 
-    /// Whether an address may have a row of ours: any but a masquerade address.
+    /// Returns whether we may bind `ip`. Only masquerade addresses are excluded.
     pub(super) fn may_bind(&self, ip: IpAddr) -> bool {
         !self.settings.masquerade.contains(ip)
     }
@@ -212,14 +216,14 @@ impl StaticBindings {
         self.ports.by_id.get(&port).is_some_and(Port::is_urgent)
     }
 
-    /// Starts or extends the delay in which changes are collected to be written together.
+    /// Opens or extends the batching window.
     pub(super) fn extend_window(&mut self, now: Millis) {
         let first = self.window.map_or(now, |window| window.first);
         self.window = Some(Window { first, last: now });
     }
 
-    /// Schedules a write if a port's rows for an address need one after a change. Backs off if another client keeps
-    /// changing them.
+    /// Handles a change to the rows at `key`, scheduling a write if needed. Backs off if another
+    /// client keeps changing them.
     pub(super) fn row_changed(&mut self, key: Key, now: Millis) {
         if !self.synced {
             return;
@@ -240,7 +244,7 @@ impl StaticBindings {
 
         self.counters.contested += 1;
         if self.contests.len() < MAX_CONTESTS || self.contests.has(&key) {
-            // The first correction has no backoff.
+            // Skip the backoff for the first correction.
             let pause = |times: u32| match times {
                 1 => 0,
                 _ => self.settings.retry.pause(times.saturating_add(1), 0),
@@ -255,7 +259,7 @@ impl StaticBindings {
         self.extend_window(now);
     }
 
-    /// Schedules a row's evaluation without the delay of `Settings::gather_ms`.
+    /// Queues a row for evaluation, bypassing the `Settings::gather_ms` delay.
     pub(super) fn requeue(&mut self, key: Key) {
         if self.is_urgent(key.port) {
             self.update_urgency(key.port);
@@ -281,9 +285,10 @@ impl StaticBindings {
         self.settle(port);
     }
 
-    /// Ends a port's urgent deletion once it has no row of ours and no write in flight. A port that is gone also stops
-    /// being a target: if it comes back on another chassis, its rows belong to another agent. Forgets a port that is no
-    /// target and has no rows.
+    /// Completes a port's urgent deletion once all our rows are gone and no write is in flight.
+    ///
+    /// A deleted port also stops being a target, because if it reappears on another chassis, its
+    /// rows belong to that agent. Ports that are unmanaged and empty are removed.
     pub(super) fn settle(&mut self, id: PortId) {
         let is_empty = |port: &Port| port.ours == 0 && port.is_urgent();
         if self.synced && self.ports.by_id.get(&id).is_some_and(is_empty) && !self.is_port_busy(id)
@@ -298,14 +303,14 @@ impl StaticBindings {
         self.ports.tidy(id);
     }
 
-    /// The port of a known row, and the owner that it is counted for: none for a masquerade
-    /// address.
-    fn counted(&self, uuid: Uuid) -> Option<(PortId, Option<Owner>)> {
+    /// Returns a stored row's port and the owner it is counted under, which is `None` for
+    /// masquerade addresses.
+    fn port_and_owner(&self, uuid: Uuid) -> Option<(PortId, Option<Owner>)> {
         let (port, ip, row) = self.table.find(uuid)?;
         Some((port, self.counted_owner(ip, row.owner)))
     }
 
-    /// Returns the owner that a row is counted for; `None` for a masquerade address.
+    /// Returns the owner to count a row under, or `None` for masquerade addresses.
     fn counted_owner(&self, ip: IpAddr, owner: Owner) -> Option<Owner> {
         if self.may_bind(ip) { Some(owner) } else { None }
     }
@@ -319,7 +324,7 @@ impl StaticBindings {
         }
     }
 
-    fn uncount(&mut self, id: PortId, owner: Option<Owner>) {
+    fn decrement_counts(&mut self, id: PortId, owner: Option<Owner>) {
         if let Some(port) = self.ports.by_id.get_mut(&id) {
             port.rows = port.rows.saturating_sub(1);
             if let Some(count) = port.rows_of(owner) {
@@ -340,19 +345,19 @@ impl StaticBindings {
 /// The addresses whose wanted binding was added, removed or changed; `None` if the set of bridges differs, so that any
 /// address may be affected.
 fn changed_ips(
-    former: &BTreeMap<Arc<str>, BridgeBindings>,
+    previous: &BTreeMap<Arc<str>, BridgeBindings>,
     new: &BTreeMap<Arc<str>, BridgeBindings>,
 ) -> Option<BTreeSet<IpAddr>> {
     let mut changed = BTreeSet::new();
-    if former.keys().ne(new.keys()) {
+    if previous.keys().ne(new.keys()) {
         return None;
     }
-    for (former, new) in former.values().zip(new.values()) {
-        let former = &former.bindings;
+    for (previous, new) in previous.values().zip(new.values()) {
+        let previous = &previous.bindings;
         let new = &new.bindings;
-        let is_changed = |(ip, wanted): &(&IpAddr, _)| former.get(ip) != Some(*wanted);
+        let is_changed = |(ip, wanted): &(&IpAddr, _)| previous.get(ip) != Some(*wanted);
         changed.extend(new.iter().filter(is_changed).map(|(ip, _)| *ip));
-        changed.extend(former.keys().filter(|ip| !new.contains_key(ip)).copied());
+        changed.extend(previous.keys().filter(|ip| !new.contains_key(ip)).copied());
     }
     Some(changed)
 }

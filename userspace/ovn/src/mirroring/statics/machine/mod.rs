@@ -1,4 +1,5 @@
-//! The state machine of static bindings: targets, node IPs and rows in, transactions out.
+//! The static binding state machine. It consumes target ports, node IPs and row updates, and
+//! produces northbound transactions.
 
 mod draft;
 mod in_the_way;
@@ -28,15 +29,14 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// The gathering window: the times of the first and the last change that wait to be written
-/// together.
+/// The batching window, defined by the times of the first and last pending change.
 #[derive(Clone, Copy, Debug)]
 struct Window {
     first: Millis,
     last: Millis,
 }
 
-/// Keeps the `Static_MAC_Binding` rows of this node's gateway routers in line with the node IPs.
+/// Keeps the `Static_MAC_Binding` rows on this node's gateway routers in sync with the node IPs.
 ///
 /// ```text
 ///  row, target or node IP changes ──▶ gathering (1 s, at most 5 s) ──▶ ready ──▶ one transaction
@@ -44,26 +44,29 @@ struct Window {
 ///        └──────────▶ urgent, at once ──────▶ one more transaction       └─ refused, not seen ─┘
 /// ```
 ///
-/// No method reads the clock or blocks: call [`take_batch`](Self::take_batch) until it returns `None` after each event,
-/// and again at [`next_deadline`](Self::next_deadline). A batch is decided from the rows at the moment when it is
-/// taken: a change that was undone by then writes nothing. northd recomputes everything for each northbound
-/// transaction. So the next one waits until the OVSDB monitor has shown the changes of the last.
+/// The state machine never blocks or reads the clock. After each event, and again at
+/// [`next_deadline`](Self::next_deadline), call [`take_batch`](Self::take_batch) until it returns
+/// `None`. Batches are computed when taken, so a change that has since been reverted is never
+/// written.
+///
+/// Every northbound transaction triggers a full recompute in northd, so each one waits until the
+/// OVSDB monitor has reported the previous one.
 #[derive(Clone, Debug, Default)]
 pub struct StaticBindings {
     settings: Settings,
     mode: Mode,
     ports: Ports,
     table: Table<PortId, Known>,
-    /// Rows of our ports whose address cannot be read.
+    /// Rows on our ports with an unparseable address.
     unreadable: BTreeMap<Uuid, PortId>,
     /// The wanted bindings by bridge name; `None` if the nodes are not known.
     wanted: Option<BTreeMap<Arc<str>, BridgeBindings>>,
     /// The addresses whose rows or wanted binding have changed. They move to `ready` when `window` ends.
     changed: BTreeSet<IpAddr>,
     window: Option<Window>,
-    /// The addresses whose rows at all ports are to be evaluated for the next transaction.
+    /// Addresses to evaluate on every port for the next transaction.
     ready: BTreeSet<IpAddr>,
-    /// The ports whose rows of ours must be deleted at once.
+    /// Ports from which our rows must be deleted immediately.
     urgent: BTreeSet<PortId>,
     writer: Writer<Key, RowWrite, Reason>,
     /// Rows that other clients keep changing.
@@ -76,7 +79,7 @@ pub struct StaticBindings {
 }
 
 impl StaticBindings {
-    /// A state machine that knows no rows, targets or nodes yet.
+    /// Creates an empty state machine.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
@@ -85,8 +88,8 @@ impl StaticBindings {
         }
     }
 
-    /// When [`take_batch`](Self::take_batch) is to be called again, if nothing happens before. An
-    /// instant that has passed means at once; `None`, that only an event can change anything.
+    /// Returns when to call [`take_batch`](Self::take_batch) next if no event arrives first. A time
+    /// in the past means immediately. `None` means there is nothing to do until the next event.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
         if !self.synced || !self.targets_known {
@@ -125,7 +128,8 @@ impl StaticBindings {
         Some(quiet.min(window.first.after(self.settings.most_gather_ms)))
     }
 
-    /// Whether rows and target ports are known, and no write is pending. Rows and ports in backoff do not count.
+    /// Returns whether the rows and targets are loaded and no write is pending. Rows and ports in
+    /// backoff are ignored.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.synced && self.targets_known && !self.has_queued_work() && self.writer.is_empty()
@@ -139,15 +143,17 @@ impl StaticBindings {
             || self.writer.is_bisecting()
     }
 
-    /// Whether a write of any of a port's rows is under way, or not yet shown by the OVSDB monitor.
+    /// Returns whether a write to `port` is in flight or has yet to be reported by the OVSDB
+    /// monitor.
     fn is_port_busy(&self, port: PortId) -> bool {
         let ip = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
         let next = self.writer.first_busy(Key { port, ip });
         next.is_some_and(|key| key.port == port)
     }
 
-    /// The addresses for which every follower on a bridge has a static binding, whatever its owner and MAC. For a bridge
-    /// without followers, all addresses that have a row at any port.
+    /// Returns the addresses that have a static binding on every follower of `bridge`, regardless
+    /// of owner and MAC. If the bridge has no followers, returns every address with a row on any
+    /// port.
     #[must_use]
     pub fn written(&self, bridge: &str) -> BTreeSet<IpAddr> {
         let on_bridge = |port: &Port| {
@@ -170,7 +176,7 @@ impl StaticBindings {
         self.table.ips().filter(has_all).collect()
     }
 
-    /// A MAC other than `mac` in a static binding for `ip` on a bridge. Only rows with `Owner::Ours` count.
+    /// Searches the `Owner::Ours` rows for `ip` on `bridge` for a MAC other than `mac`.
     #[must_use]
     pub fn other_mac(&self, bridge: &str, ip: IpAddr, mac: Mac) -> Option<Mac> {
         self.table.rows_for(ip).iter().find_map(|(port, row)| {
@@ -186,7 +192,7 @@ impl StaticBindings {
         })
     }
 
-    /// Whether a router on a bridge has a row of ours for an address.
+    /// Returns whether any router on `bridge` has one of our rows for `ip`.
     pub(super) fn has_our_row(&self, bridge: &str, ip: IpAddr) -> bool {
         self.table.rows_for(ip).iter().any(|(port, row)| {
             let role = self
@@ -199,7 +205,8 @@ impl StaticBindings {
         })
     }
 
-    /// The ports to hand to [`targets()`](super::targets()): those that have rows of ours or may get some.
+    /// Returns the ports that hold or may receive our rows, for passing to
+    /// [`targets()`](super::targets()).
     #[must_use]
     pub fn remembered(&self) -> BTreeSet<Arc<str>> {
         let ports = self.ports.by_id.iter().filter(|(id, port)| {
@@ -213,19 +220,20 @@ impl StaticBindings {
         ports.map(|(_, port)| Arc::clone(&port.name)).collect()
     }
 
-    /// Who wrote a row; `None` if the row is not known, or its `ip` cannot be parsed.
+    /// Returns the row's owner, or `None` if the row is unknown or its `ip` cannot be parsed.
     #[must_use]
     pub fn owner(&self, row: Uuid) -> Option<Owner> {
         self.table.find(row).map(|(_, _, row)| row.owner)
     }
 
-    /// Whether any transaction can be needed: the mode allows inserts, or some rows are ours.
+    /// Returns whether a transaction may be needed, either because the mode allows inserts or
+    /// because we own some rows.
     #[must_use]
     pub fn may_transact(&self) -> bool {
         self.mode == Mode::Write || self.ports.by_id.values().any(|port| port.ours > 0)
     }
 
-    /// The mode, the numbers of ports and static bindings, and the counters, for `neighsteer status` and the metrics.
+    /// Returns a snapshot of the current state for `neighsteer status` and the metrics.
     #[must_use]
     pub fn status(&self, now: Millis) -> Status {
         let mut targets = BTreeMap::new();

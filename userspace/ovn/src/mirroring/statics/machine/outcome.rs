@@ -1,4 +1,5 @@
-//! The outcomes of transactions.
+//! Handles the results of static binding transactions: records commits, and schedules retries and
+//! backoffs after failures.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +16,13 @@ use crate::{
     },
 };
 
-/// How much longer to wait for the OVSDB monitor for each row that it has not shown, ms. If the monitor is only late,
-/// rows that are inserted again are refused one by one.
+/// Extra time to wait for the OVSDB monitor per unreported row. If the monitor is merely slow,
+/// reinserting the rows would fail for each of them in turn.
 const UNSEEN_MS_PER_ROW: u64 = 10;
 
 impl StaticBindings {
-    /// Records a commit, and evaluates again the rows that the OVSDB monitor has already reported. `missed` holds the
-    /// positions of the updates and deletions that matched no row.
+    /// Records a commit and re-evaluates the rows that the OVSDB monitor has already reported.
+    /// `missed` lists the indices of updates and deletions that matched no row.
     pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Millis) {
         for row in self.writer.missed(id, missed) {
             self.counters.errors.rows_missed += 1;
@@ -32,8 +33,8 @@ impl StaticBindings {
         }
         let until = |rows: usize| {
             let rows = u64::try_from(rows).unwrap_or(u64::MAX);
-            let longer = rows.saturating_mul(UNSEEN_MS_PER_ROW);
-            now.after(self.settings.unseen_ms.saturating_add(longer))
+            let extra_ms = rows.saturating_mul(UNSEEN_MS_PER_ROW);
+            now.after(self.settings.unseen_ms.saturating_add(extra_ms))
         };
         let shows = |key, write: &RowWrite| shows(&self.table, key, write);
         let Some(committed) = self.writer.committed(id, missed, now, until, shows) else {
@@ -55,8 +56,8 @@ impl StaticBindings {
         }
     }
 
-    /// Schedules a retry of a refused transaction's rows, with a backoff for the rows or ports at fault. If the cause
-    /// is a row that is not known yet, the OVSDB monitor will deliver it.
+    /// Schedules a retry for a failed transaction, with backoff for the offending rows or ports. If
+    /// it conflicted with a row that we have not seen yet, the OVSDB monitor will deliver that row.
     pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Millis) {
         if failure.kind == FailureKind::GuardFailed {
             self.back_off_ports(id, &failure.at_fault, now);
@@ -74,15 +75,15 @@ impl StaticBindings {
         }
     }
 
-    /// Evaluates a row again once the OVSDB monitor has shown its write, since something else may have changed
-    /// meanwhile.
+    /// Re-evaluates a row once the OVSDB monitor has reported our write, in case something else
+    /// changed in the meantime.
     pub(super) fn after_write(&mut self, key: Key, now: Millis) {
         if !self.needs_write(key) {
             self.settle(key.port);
         } else if self.is_urgent(key.port) {
             self.urgent.insert(key.port);
         } else {
-            // The new difference is gathered like any other change.
+            // Batch the follow-up write like any other change.
             self.changed.insert(key.ip);
             if self.window.is_none() {
                 self.extend_window(now);
@@ -90,17 +91,17 @@ impl StaticBindings {
         }
     }
 
-    /// Starts a backoff for inserts at the router ports that transaction `id` found gone: those at `positions` in
-    /// `Batch::guards`, or the only port there.
+    /// Suspends inserts on the ports whose guard failed in transaction `id`. `positions` indexes
+    /// into `Batch::guards`. If there is only one guard, it is assumed to be the culprit.
     fn back_off_ports(&mut self, id: BatchId, positions: &[usize], now: Millis) {
         let rows = self.writer.rows(id).iter();
         let inserts = rows.filter(|(_, operation)| operation.write.row().is_none());
         let guards: BTreeSet<PortId> = inserts.map(|(key, _)| key.port).collect();
-        let is_only = guards.len() == 1;
+        let has_single_guard = guards.len() == 1;
         let retry = self.settings.retry;
         for (position, id) in guards.into_iter().enumerate() {
             if let Some(port) = self.ports.by_id.get_mut(&id)
-                && (is_only || positions.contains(&position))
+                && (has_single_guard || positions.contains(&position))
             {
                 port.guard_failures = port.guard_failures.saturating_add(1);
                 port.backoff_until = Some(now.after(retry.pause(port.guard_failures, 0)));

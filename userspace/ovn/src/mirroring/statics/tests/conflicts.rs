@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use super::{Bench, MAC_A, MAC_B};
+use super::{Harness, MAC_A, MAC_B};
 use crate::{
     fixtures::{Network, Node as Rows},
     ids::Mac,
@@ -17,12 +17,15 @@ use crate::{
     },
 };
 
-fn ips(texts: &[&str]) -> BTreeSet<IpAddr> {
-    texts.iter().map(|text| text.parse().unwrap()).collect()
+fn ips(addresses: &[&str]) -> BTreeSet<IpAddr> {
+    addresses
+        .iter()
+        .map(|address| address.parse().unwrap())
+        .collect()
 }
 
-fn ip(text: &str) -> IpAddr {
-    text.parse().unwrap()
+fn ip(address: &str) -> IpAddr {
+    address.parse().unwrap()
 }
 
 fn node(addresses: &[&str], mac: Result<Mac, Problem>) -> Node {
@@ -87,17 +90,17 @@ fn plan(inventory: &Inventory) -> (BridgeBindings, BTreeSet<Warning>) {
     (wanted.bridges.remove("breth0").unwrap(), wanted.warnings)
 }
 
-fn text(bindings: &BridgeBindings) -> Vec<String> {
+fn format_bindings(bindings: &BridgeBindings) -> Vec<String> {
     let bindings = bindings.bindings.iter();
-    let text = bindings.map(|(ip, wanted)| match wanted {
+    let lines = bindings.map(|(ip, wanted)| match wanted {
         Wanted::Binding(mac) => format!("{ip} {mac}"),
         Wanted::Keep => format!("{ip} keep"),
     });
-    text.collect()
+    lines.collect()
 }
 
 #[test]
-fn other_nodes_addresses_on_the_nodes_own_subnets_are_bound_to_their_macs() {
+fn only_node_addresses_on_local_subnets_are_bound() {
     let (bindings, warnings) = plan(&inventory([
         ("node-2", node(&["172.18.0.4", "fd00::4"], Ok(MAC_A))),
         (
@@ -113,10 +116,10 @@ fn other_nodes_addresses_on_the_nodes_own_subnets_are_bound_to_their_macs() {
         "172.18.0.5 02:00:00:00:00:0b",
         "fd00::4 02:00:00:00:00:0a",
     ];
-    assert_eq!(text(&bindings), wanted);
+    assert_eq!(format_bindings(&bindings), wanted);
     assert_eq!(bindings.rows(), 3);
     assert_eq!(warnings, BTreeSet::new());
-    // An address without a row reaches no follower but by the mirror.
+    // Addresses without a static row can only reach followers through the mirror.
     let with_rows = [
         "172.18.0.3",
         "172.18.0.4",
@@ -125,19 +128,19 @@ fn other_nodes_addresses_on_the_nodes_own_subnets_are_bound_to_their_macs() {
         "fd00::4",
     ];
     assert_eq!(bindings.not_mirrored(Strategy::Static), ips(&with_rows));
-    // Without static bindings this node's own addresses alone are left out.
+    // Without static bindings, only the local node's addresses are excluded.
     assert_eq!(bindings.not_mirrored(Strategy::Asked), bindings.own);
 }
 
 #[test]
-fn a_next_hop_of_this_node_is_nobodys_node_ip() {
+fn next_hop_is_never_bound_as_node_ip() {
     let next_hop_claim = node(&["172.18.0.1", "172.18.0.4", "fd00::1"], Ok(MAC_B));
     let (bindings, warnings) = plan(&inventory([("node-2", next_hop_claim)]));
-    assert_eq!(text(&bindings), ["172.18.0.4 02:00:00:00:00:0b"]);
+    assert_eq!(format_bindings(&bindings), ["172.18.0.4 02:00:00:00:00:0b"]);
     let kinds: Vec<_> = warnings.iter().map(Warning::kind).collect();
     assert_eq!(kinds, ["next_hop"; 2]);
-    let named = warnings.first().unwrap().to_string();
-    assert!(named.starts_with("node node-2 has 172.18.0.1, which is a next hop"));
+    let message = warnings.first().unwrap().to_string();
+    assert!(message.starts_with("node node-2 has 172.18.0.1, which is a next hop"));
     assert!(
         !bindings
             .not_mirrored(Strategy::Static)
@@ -146,7 +149,7 @@ fn a_next_hop_of_this_node_is_nobodys_node_ip() {
 }
 
 #[test]
-fn a_node_that_claims_to_be_this_one_does_not_make_its_next_hops_forgotten() {
+fn impostor_node_cannot_hide_local_next_hops() {
     let imposter = Node {
         chassis: Some("chassis-1".into()),
         ..node(&["172.18.0.9"], Ok(MAC_B))
@@ -160,7 +163,7 @@ fn a_node_that_claims_to_be_this_one_does_not_make_its_next_hops_forgotten() {
 }
 
 #[test]
-fn an_address_whose_claim_is_refused_is_mirrored_like_any_neighbours() {
+fn rejected_addresses_are_still_mirrored() {
     let add_masquerade_subnet =
         |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
     let refused = ["172.18.0.1", "172.18.0.4", "172.18.255.255", "169.254.0.9"];
@@ -184,19 +187,19 @@ fn an_address_whose_claim_is_refused_is_mirrored_like_any_neighbours() {
 }
 
 #[test]
-fn a_group_of_one_family_binds_addresses_of_that_family_alone() {
+fn single_stack_group_binds_only_its_ip_family() {
     let only_v4 = |network: &mut Network| network.addresses = vec!["172.18.0.3/16".to_owned()];
     let rows = Rows::with_two_followers(only_v4, []);
     let inventory = inventory([("node-2", node(&["172.18.0.4", "fd00::4"], Ok(MAC_A)))]);
     let wanted = plan_on(&rows, &inventory);
     assert_eq!(
-        text(&wanted.bridges["breth0"]),
+        format_bindings(&wanted.bridges["breth0"]),
         ["172.18.0.4 02:00:00:00:00:0a"]
     );
 }
 
 #[test]
-fn one_node_without_a_mac_is_named_and_the_others_proceed() {
+fn node_without_mac_warns_but_does_not_block_others() {
     let missing = Problem::Missing("k8s.ovn.org/l3-gateway-config");
     let unusable = Problem::UnusableMac(Mac::BROADCAST);
     let (bindings, warnings) = plan(&inventory([
@@ -205,7 +208,7 @@ fn one_node_without_a_mac_is_named_and_the_others_proceed() {
         ("node-4", node(&["172.18.0.6"], Ok(MAC_A))),
     ]));
     assert_eq!(
-        text(&bindings),
+        format_bindings(&bindings),
         [
             "172.18.0.4 keep",
             "172.18.0.5 keep",
@@ -234,14 +237,14 @@ fn one_node_without_a_mac_is_named_and_the_others_proceed() {
 }
 
 #[test]
-fn two_nodes_with_one_address_and_two_macs_change_nothing_about_it() {
+fn conflicting_macs_leave_binding_unchanged() {
     let (bindings, warnings) = plan(&inventory([
         ("node-2", node(&["172.18.0.4", "172.18.0.5"], Ok(MAC_A))),
         ("node-3", node(&["172.18.0.4"], Ok(MAC_B))),
         ("node-4", node(&["172.18.0.5"], Ok(MAC_A))),
     ]));
     assert_eq!(
-        text(&bindings),
+        format_bindings(&bindings),
         ["172.18.0.4 keep", "172.18.0.5 02:00:00:00:00:0a"]
     );
     let conflict = warnings.first().unwrap().to_string();
@@ -252,19 +255,19 @@ fn two_nodes_with_one_address_and_two_macs_change_nothing_about_it() {
 }
 
 #[test]
-fn an_address_that_is_this_nodes_is_never_bound_whoever_claims_it() {
+fn local_addresses_are_never_bound() {
     let (bindings, _) = plan(&inventory([(
         "node-2",
         node(&["172.18.0.3", "fd00::3"], Ok(MAC_B)),
     )]));
-    assert_eq!(text(&bindings), Vec::<String>::new());
+    assert_eq!(format_bindings(&bindings), Vec::<String>::new());
 }
 
 #[test]
-fn a_node_without_a_gateway_is_a_neighbour_as_any_other() {
+fn node_without_gateway_is_ordinary_neighbour() {
     let disabled = node(&["172.18.0.4"], Err(Problem::GatewayDisabled));
     let (bindings, warnings) = plan(&inventory([("node-2", disabled)]));
-    assert_eq!(text(&bindings), Vec::<String>::new());
+    assert_eq!(format_bindings(&bindings), Vec::<String>::new());
     assert!(
         !bindings
             .not_mirrored(Strategy::Static)
@@ -274,7 +277,7 @@ fn a_node_without_a_gateway_is_a_neighbour_as_any_other() {
 }
 
 #[test]
-fn a_node_in_the_masquerade_subnet_is_named_and_not_bound() {
+fn masquerade_address_warns_and_is_not_bound() {
     let inside = node(&["169.254.0.9", "172.18.0.4"], Ok(MAC_A));
     let add_masquerade_subnet =
         |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
@@ -283,14 +286,14 @@ fn a_node_in_the_masquerade_subnet_is_named_and_not_bound() {
         &inventory([("node-2", inside)]),
     );
     assert_eq!(
-        text(&wanted.bridges["breth0"]),
+        format_bindings(&wanted.bridges["breth0"]),
         ["172.18.0.4 02:00:00:00:00:0a"]
     );
     assert_eq!(wanted.warnings.first().unwrap().kind(), "in_masquerade");
 }
 
 #[test]
-fn nodes_that_were_not_read_are_not_nodes_that_are_gone() {
+fn missing_or_empty_inventory_means_nodes_are_unknown() {
     let rows = Rows::with_two_followers(|_| {}, []);
     let own = OwnNode {
         name: None,
@@ -309,7 +312,7 @@ fn nodes_that_were_not_read_are_not_nodes_that_are_gone() {
 }
 
 #[test]
-fn a_node_whose_addresses_cannot_be_read_takes_no_hold_of_others_rows() {
+fn unreadable_node_does_not_affect_other_rows() {
     let mut broken = node(&[], Ok(MAC_A));
     let unreadable = Problem::Unreadable {
         what: "status.addresses",
@@ -317,31 +320,31 @@ fn a_node_whose_addresses_cannot_be_read_takes_no_hold_of_others_rows() {
     };
     broken.problems.push(unreadable);
     let rows = Rows::with_two_followers(|_| {}, []);
-    let mut bench = Bench::new(Settings::default());
-    bench.retarget(targets(
+    let mut harness = Harness::new(Settings::default());
+    harness.retarget(targets(
         &local_routers(&rows.rows()),
         &rows.rows(),
         &rows.topology(),
         &BTreeSet::new(),
     ));
-    bench.machine.synced(bench.now);
-    let left = ("node-3", node(&["172.18.0.5"], Ok(MAC_B)));
+    harness.machine.synced(harness.now);
+    let departing_node = ("node-3", node(&["172.18.0.5"], Ok(MAC_B)));
     let blue = "rtoe-GR_blue_node-1";
-    for (others, expected_mac) in [(vec![left], Some(MAC_B)), (vec![], None)] {
+    for (others, expected_mac) in [(vec![departing_node], Some(MAC_B)), (vec![], None)] {
         let others = others.into_iter().chain([("node-2", broken.clone())]);
         let wanted = plan_on(&rows, &inventory(others));
         assert_eq!(wanted.warnings.first().unwrap().kind(), "node_problem");
-        bench.want(Some(wanted));
-        bench.run(5_000);
-        assert_eq!(bench.mac(blue, "172.18.0.5"), expected_mac);
+        harness.set_wanted(Some(wanted));
+        harness.run(5_000);
+        assert_eq!(harness.mac(blue, "172.18.0.5"), expected_mac);
     }
 }
 
 #[test]
-fn this_node_is_the_one_on_its_chassis_else_the_one_of_its_name() {
+fn local_node_is_identified_by_chassis_then_name() {
     let rows = Rows::with_two_followers(|_| {}, []);
-    let mut unmarked = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_B)))]);
-    for node in unmarked.nodes.values_mut() {
+    let mut without_chassis = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_B)))]);
+    for node in without_chassis.nodes.values_mut() {
         node.chassis = None;
         node.internal_ips.insert("172.18.0.77".parse().unwrap());
     }
@@ -359,27 +362,28 @@ fn this_node_is_the_one_on_its_chassis_else_the_one_of_its_name() {
         )
         .unwrap()
     };
-    let named = plan(&unmarked, Some("node-1"));
-    // What this node claims besides its routers' addresses is contested, and not taken from the other.
+    let by_name = plan(&without_chassis, Some("node-1"));
+    // An address that the local node reports but its routers lack is treated as a conflict, rather
+    // than taken from the other node.
     assert_eq!(
-        text(&named.bridges["breth0"]),
+        format_bindings(&by_name.bridges["breth0"]),
         ["172.18.0.4 02:00:00:00:00:0b", "172.18.0.77 keep"]
     );
-    let kinds = named.warnings.iter().map(Warning::kind);
+    let kinds = by_name.warnings.iter().map(Warning::kind);
     assert_eq!(kinds.collect::<Vec<_>>(), ["conflict"]);
-    let unknown = plan(&unmarked, Some("node-9"));
+    let unknown = plan(&without_chassis, Some("node-9"));
     assert!(unknown.warnings.contains(&Warning::OwnNodeUnknown));
-    // Its addresses on the bridge are known from the routers all the same.
-    let bound = text(&unknown.bridges["breth0"]);
+    // The local addresses on the bridge can still be derived from the routers.
+    let bound = format_bindings(&unknown.bridges["breth0"]);
     assert!(
         !bound.iter().any(|line| line.starts_with("172.18.0.3 ")),
         "{bound:?}"
     );
     // The chassis takes precedence over another node's name.
-    let marked = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_B)))]);
-    let chassis = plan(&marked, Some("node-2"));
+    let with_chassis = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_B)))]);
+    let chassis = plan(&with_chassis, Some("node-2"));
     assert_eq!(
-        text(&chassis.bridges["breth0"]),
+        format_bindings(&chassis.bridges["breth0"]),
         ["172.18.0.4 02:00:00:00:00:0b"]
     );
 }
@@ -398,7 +402,7 @@ fn uplink_rows() -> Rows {
 }
 
 #[test]
-fn an_uplinks_addresses_come_from_the_states_of_the_uplink_that_the_bridge_is() {
+fn uplink_addresses_come_from_matching_uplink_states() {
     let mut inventory = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_A)))]);
     for (object, state) in [
         ("a", uplink("red", "node-1", "brup", "10.9.0.3/24", MAC_A)),
@@ -414,11 +418,11 @@ fn an_uplinks_addresses_come_from_the_states_of_the_uplink_that_the_bridge_is() 
     }
     let wanted = plan_on(&uplink_rows(), &inventory);
     assert_eq!(
-        text(&wanted.bridges["brup"]),
+        format_bindings(&wanted.bridges["brup"]),
         ["10.9.0.4 02:00:00:00:00:0b"]
     );
     assert_eq!(
-        text(&wanted.bridges["breth0"]),
+        format_bindings(&wanted.bridges["breth0"]),
         ["172.18.0.4 02:00:00:00:00:0a"]
     );
     let next_hop_claim = Warning::NextHop {
@@ -435,7 +439,7 @@ fn an_uplinks_addresses_come_from_the_states_of_the_uplink_that_the_bridge_is() 
 }
 
 #[test]
-fn an_uplink_that_this_nodes_states_do_not_name_once_is_left_as_it_is() {
+fn unknown_or_ambiguous_uplink_is_skipped() {
     let states = [
         vec![],
         vec![("a", uplink("red", "node-2", "brup", "10.9.0.4/24", MAC_B))],
@@ -462,7 +466,7 @@ fn an_uplink_that_this_nodes_states_do_not_name_once_is_left_as_it_is() {
 }
 
 #[test]
-fn the_switchs_part_may_be_missing_and_the_bindings_are_the_same() {
+fn bindings_do_not_depend_on_ovs_port_numbers() {
     let inventory = inventory([("node-2", node(&["172.18.0.4", "fd00::4"], Ok(MAC_A)))]);
     let with_ofport = |ofport| {
         let mut network = Network::default_network();
@@ -477,13 +481,13 @@ fn the_switchs_part_may_be_missing_and_the_bindings_are_the_same() {
     let restarting = with_ofport(-1);
     assert!(restarting.topology().groups.is_empty());
     assert_eq!(
-        text(&plan_on(&running, &inventory).bridges["breth0"]),
-        text(&plan_on(&restarting, &inventory).bridges["breth0"])
+        format_bindings(&plan_on(&running, &inventory).bridges["breth0"]),
+        format_bindings(&plan_on(&restarting, &inventory).bridges["breth0"])
     );
 }
 
 #[test]
-fn a_former_binding_stays_until_the_new_one_is_valid() {
+fn old_binding_is_kept_until_new_one_is_valid() {
     let rows = Rows::with_two_followers(|_| {}, []);
     let targets = targets(
         &local_routers(&rows.rows()),
@@ -491,9 +495,9 @@ fn a_former_binding_stays_until_the_new_one_is_valid() {
         &rows.topology(),
         &BTreeSet::new(),
     );
-    let mut bench = Bench::new(Settings::default());
-    bench.retarget(targets);
-    bench.machine.synced(bench.now);
+    let mut harness = Harness::new(Settings::default());
+    harness.retarget(targets);
+    harness.machine.synced(harness.now);
     let blue = "rtoe-GR_blue_node-1";
     let unusable = || Err(Problem::UnusableMac(Mac::BROADCAST));
     for (mac, rival, wanted) in [
@@ -508,11 +512,11 @@ fn a_former_binding_stays_until_the_new_one_is_valid() {
             .into_iter()
             .filter_map(|(name, mac)| Some((name, mac?)));
         let inventory = inventory(others.map(|(name, mac)| (name, node(&["172.18.0.4"], mac))));
-        bench.want(Some(plan_on(&rows, &inventory)));
-        bench.run(5_000);
-        assert_eq!(bench.mac(blue, "172.18.0.4"), Some(wanted));
+        harness.set_wanted(Some(plan_on(&rows, &inventory)));
+        harness.run(5_000);
+        assert_eq!(harness.mac(blue, "172.18.0.4"), Some(wanted));
     }
-    bench.want(Some(plan_on(&rows, &inventory([]))));
-    bench.run(5_000);
-    assert_eq!(bench.mac(blue, "172.18.0.4"), None);
+    harness.set_wanted(Some(plan_on(&rows, &inventory([]))));
+    harness.run(5_000);
+    assert_eq!(harness.mac(blue, "172.18.0.4"), None);
 }

@@ -1,4 +1,5 @@
-//! What is written for which port, and when.
+//! Tests which static bindings are written to which ports, and when. The shared harness is in
+//! `world`, and the simulated database is in `server`.
 
 mod conflicts;
 mod gathering;
@@ -10,4 +11,4 @@ mod targets;
 mod urgent;
 mod world;
 
-pub(super) use world::{Bench, MAC_A, MAC_B, binding, known, target, uuid};
+pub(super) use world::{Harness, MAC_A, MAC_B, binding, target, uuid, wanted_bindings};

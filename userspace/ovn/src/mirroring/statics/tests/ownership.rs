@@ -1,8 +1,10 @@
-//! Which program a row belongs to, and what happens to it: every port, every address, the gate on and off.
+//! Table-driven tests for how a row is handled depending on its owner, port and address, and on the
+//! mode. Each table has one line per port and one column per address. A cell reading `right` means
+//! that the MAC was corrected.
 
 use std::collections::BTreeSet;
 
-use super::{Bench, MAC_A, MAC_B};
+use super::{Harness, MAC_A, MAC_B};
 use crate::{
     fixtures::{Network, Node as Rows},
     mirroring::statics::{Mode, OwnNode, Owner, Settings, targets, wanted},
@@ -26,8 +28,8 @@ const PORTS: [(&str, &str, Addresses); 9] = [
     ("rtos-", "rtos-node-1", ON_DEFAULT),
 ];
 
-/// Addresses of a node with and without a row, of a former node, of the gateway now and formerly, and of
-/// another host.
+/// One address per table column: a node with a row, a node without a row, a removed node, the
+/// current and previous masquerade addresses, and an unrelated host.
 type Addresses = [&'static str; 6];
 
 const ON_DEFAULT: Addresses = [
@@ -59,7 +61,7 @@ const GATE_ON: &str = "
     other chassis     | leave   -    | leave       | leave      leave  | leave
     rtos-             | leave   -    | leave       | leave      leave  | leave";
 
-/// Before an inventory was read, or after it was lost.
+/// Expected results before the inventory is loaded or after it is lost.
 const NODES_UNKNOWN: &str = "
     port              | node  no row | former node | masquerade former | another
     follower          | leave   -    | leave       | leave      leave  | leave
@@ -72,7 +74,7 @@ const NODES_UNKNOWN: &str = "
     other chassis     | leave   -    | leave       | leave      leave  | leave
     rtos-             | leave   -    | leave       | leave      leave  | leave";
 
-/// While the mirror writes rows of its own.
+/// Expected results for `Mode::Retain`, while the mirror writes its own rows.
 const RETAINED: &str = "
     port              | node  no row | former node | masquerade former | another
     follower          | right   -    | delete      | leave      leave  | delete
@@ -85,7 +87,8 @@ const RETAINED: &str = "
     other chassis     | leave   -    | leave       | leave      leave  | leave
     rtos-             | leave   -    | leave       | leave      leave  | leave";
 
-/// The gate off, a cleanup, or too many rows: with an inventory or without.
+/// Expected results when the gate is off, during cleanup, or when there are too many rows. They do
+/// not depend on the inventory.
 const WITHDRAWN: &str = "
     port              | node  no row | former node | masquerade former | another
     follower          | delete  -    | delete      | leave      leave  | delete
@@ -169,34 +172,36 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
         masquerade: &masquerade,
     };
     let wanted = wanted(inventory, &local_routers(&rows), &topology, own);
-    let mut bench = Bench::new(Settings {
+    let mut harness = Harness::new(Settings {
         masquerade: masquerade.clone(),
         ..Settings::default()
     });
-    bench.set_mode(mode);
+    harness.set_mode(mode);
 
     let without_row = |column: usize| column == 1;
     for (_, port, addresses) in PORTS {
         for (column, address) in addresses.iter().enumerate() {
             if !without_row(column) {
-                bench.server.put_as(owner, port, address, Some(MAC_B), true);
+                harness
+                    .server
+                    .put_as(owner, port, address, Some(MAC_B), true);
             }
         }
     }
-    while bench.read() {}
-    bench.want(wanted);
-    bench.retarget(targets(
+    while harness.read() {}
+    harness.set_wanted(wanted);
+    harness.retarget(targets(
         &local_routers(&rows),
         &rows,
         &topology,
         &remembered,
     ));
-    bench.machine.synced(bench.now);
-    bench.run(60_000);
-    assert!(bench.machine.is_idle());
-    assert_eq!(bench.due(), []);
+    harness.machine.synced(harness.now);
+    harness.run(60_000);
+    assert!(harness.machine.is_idle());
+    assert_eq!(harness.due(), []);
 
-    let action_for = |port: &str, address: &str, column: usize| match bench.mac(port, address) {
+    let action_for = |port: &str, address: &str, column: usize| match harness.mac(port, address) {
         None if without_row(column) => "-",
         None => "delete",
         Some(MAC_A) if without_row(column) => "insert",
@@ -227,7 +232,7 @@ fn normalise(table: &str) -> String {
 }
 
 #[test]
-fn a_row_of_ours_follows_its_node_and_its_port() {
+fn own_rows_track_node_and_port_state() {
     let inventory = inventory();
     for owner in [Owner::Ours, Owner::Earlier] {
         let outcome = |mode, inventory| outcome(owner, mode, inventory);
@@ -243,7 +248,7 @@ fn a_row_of_ours_follows_its_node_and_its_port() {
 }
 
 #[test]
-fn a_row_of_another_program_stays_at_every_port_and_in_every_mode() {
+fn foreign_rows_are_never_modified() {
     let inventory = inventory();
     for mode in [Mode::Write, Mode::Retain, Mode::Withdraw] {
         for inventory in [Some(&inventory), None] {

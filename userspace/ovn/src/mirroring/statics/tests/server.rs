@@ -1,4 +1,5 @@
-//! A northbound server for static bindings, with their unique index and atomic transactions.
+//! An in-memory model of the northbound database. It applies static binding transactions atomically
+//! and enforces the unique index and port guards.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,7 +15,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// What a client receives, in the order in which it happened.
+/// A message from the server. Messages are queued in the order the events occurred.
 #[derive(Clone, Debug)]
 pub(in crate::mirroring::statics) enum Notification {
     Row(StaticRow),
@@ -29,7 +30,7 @@ pub(in crate::mirroring::statics) struct Server {
     /// The router ports that exist.
     pub(in crate::mirroring::statics) ports: BTreeMap<Arc<str>, Uuid>,
     pub(in crate::mirroring::statics) outbox: VecDeque<Notification>,
-    /// How the next transaction is refused.
+    /// If set, the next transaction fails with this error.
     pub(in crate::mirroring::statics) refuse: Option<FailureKind>,
     /// Whether errors report which row or guard is at fault.
     pub(in crate::mirroring::statics) reports_faulty_rows: bool,
@@ -54,17 +55,17 @@ impl Default for Server {
 }
 
 impl Server {
-    pub(in crate::mirroring::statics) fn find(&self, port: &str, text: &str) -> Option<Uuid> {
+    pub(in crate::mirroring::statics) fn find(&self, port: &str, address: &str) -> Option<Uuid> {
         let mut rows = self.rows.iter();
-        rows.find(|(_, (row, spelt))| &*row.port == port && spelt == text)
+        rows.find(|(_, (row, raw_ip))| &*row.port == port && raw_ip == address)
             .map(|(uuid, _)| *uuid)
     }
 
-    /// Writes a row. It counts as another program's if the agent would never write these values.
+    /// Writes a row. It is marked as foreign if the agent would never write these values.
     pub(in crate::mirroring::statics) fn put(
         &mut self,
         port: &str,
-        text: &str,
+        address: &str,
         mac: Option<Mac>,
         overrides: bool,
     ) -> Uuid {
@@ -73,31 +74,31 @@ impl Server {
         } else {
             Owner::Foreign
         };
-        self.put_as(owner, port, text, mac, overrides)
+        self.put_as(owner, port, address, mac, overrides)
     }
 
-    /// A client writes a row, in place if there is one.
+    /// Inserts a row with the given owner, or updates the existing row in place.
     pub(in crate::mirroring::statics) fn put_as(
         &mut self,
         owner: Owner,
         port: &str,
-        text: &str,
+        address: &str,
         mac: Option<Mac>,
         overrides: bool,
     ) -> Uuid {
-        let uuid = self.find(port, text).unwrap_or_else(|| {
+        let uuid = self.find(port, address).unwrap_or_else(|| {
             self.next += 1;
             Uuid(uuid::Uuid::from_u128(self.next))
         });
         let row = StaticRow {
             uuid,
             port: port.into(),
-            ip: text.parse().ok(),
+            ip: address.parse().ok(),
             mac,
             override_dynamic_mac: overrides,
             owner,
         };
-        self.rows.insert(uuid, (row.clone(), text.to_owned()));
+        self.rows.insert(uuid, (row.clone(), address.to_owned()));
         self.outbox.push_back(Notification::Row(row));
         uuid
     }
@@ -130,19 +131,19 @@ impl Server {
         if let Some(kind) = self.refuse.take() {
             return failure(kind, Vec::new());
         }
-        let broken = batch
+        let failed_guard = batch
             .guards
             .iter()
             .position(|guard| self.ports.get(&guard.port) != Some(&guard.port_row));
-        let named = |position: usize| {
+        let faulty_positions = |position: usize| {
             if self.reports_faulty_rows {
                 vec![position]
             } else {
                 Vec::new()
             }
         };
-        if let Some(position) = broken {
-            return failure(FailureKind::GuardFailed, named(position));
+        if let Some(position) = failed_guard {
+            return failure(FailureKind::GuardFailed, faulty_positions(position));
         }
         let is_deleted = |uuid| {
             let mut writes = batch.operations.iter().map(|operation| operation.write);
@@ -153,7 +154,8 @@ impl Server {
             let found = self.find(&operation.port, &operation.ip.to_string());
             inserts && found.is_some_and(|uuid| !is_deleted(uuid))
         });
-        duplicate.and_then(|position| failure(FailureKind::DuplicateIndex, named(position)))
+        duplicate
+            .and_then(|position| failure(FailureKind::DuplicateIndex, faulty_positions(position)))
     }
 
     fn apply(&mut self, batch: &Batch) -> Vec<usize> {
@@ -167,8 +169,10 @@ impl Server {
                     self.put(port, &operation.ip.to_string(), Some(mac), true);
                     true
                 }
-                RowWrite::Update { .. } => panic!("{operation:?} would take the mark off its row"),
-                // A deletion names the MAC as we spell it.
+                RowWrite::Update { .. } => {
+                    panic!("{operation:?} would invalidate the ownership mark")
+                }
+                // Deletions match on our upper-case MAC, so they miss foreign rows.
                 RowWrite::Delete { uuid } => self.is_ours(uuid) && self.delete(uuid),
             };
             if found {

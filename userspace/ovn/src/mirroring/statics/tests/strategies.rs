@@ -1,4 +1,6 @@
-use super::{MAC_A, binding, known, target};
+//! Tests the inputs to strategy selection: the northd version and the number of rows needed.
+
+use super::{MAC_A, binding, target, wanted_bindings};
 use crate::{
     fixtures as rows,
     mirroring::statics::{Treatment, Wanted, northd_version, rows_wanted},
@@ -6,21 +8,21 @@ use crate::{
 };
 
 #[test]
-fn the_version_is_that_of_the_northd_that_was_last_active() {
-    let mut known = Rows::default();
-    assert_eq!(northd_version(&known), None);
+fn northd_version_is_read_from_nb_global() {
+    let mut database = Rows::default();
+    assert_eq!(northd_version(&database), None);
     let options = rows::map(&[("northd_internal_version", "25.03.0-20.41.0-76.8")]);
     let root = rows::row(Table::NbGlobal, &[("options", options)]);
-    known.apply(Table::NbGlobal, rows::uuid(1), Some(&root));
+    database.apply(Table::NbGlobal, rows::uuid(1), Some(&root));
     assert_eq!(
-        northd_version(&known).map(|version| &**version),
+        northd_version(&database).map(|version| &**version),
         Some("25.03.0-20.41.0-76.8")
     );
 }
 
 #[test]
-fn followers_and_those_that_are_held_count_for_every_binding_with_a_known_mac() {
-    let mut wanted = known([binding("172.18.0.4", MAC_A), binding("fd00::4", MAC_A)]);
+fn row_estimate_covers_followers_and_held_ports() {
+    let mut wanted = wanted_bindings([binding("172.18.0.4", MAC_A), binding("fd00::4", MAC_A)]);
     let bindings = &mut wanted.bridges.get_mut("breth0").unwrap().bindings;
     bindings.insert("172.18.0.5".parse().unwrap(), Wanted::Keep);
     let mut elsewhere = target("rtoe-GR_red", Treatment::Follower);

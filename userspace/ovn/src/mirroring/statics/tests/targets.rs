@@ -1,4 +1,5 @@
-//! Tests which treatment each router port gets.
+//! Tests how router ports are classified into treatments, based on the contents of the OVN and OVS
+//! databases.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,18 +12,18 @@ use crate::{
     },
 };
 
-/// The targets of these rows, without the prefix `rtoe-GR_`, in words.
+/// Formats each target as `name bridge treatment`, with the `rtoe-GR_` prefix stripped.
 fn treatments(rows: &Rows, remembered: &[&str]) -> Vec<String> {
     let remembered: BTreeSet<Arc<str>> = remembered.iter().map(|name| (*name).into()).collect();
     let topology = build(rows, &Incumbents::new());
     let targets = targets(&local_routers(rows), rows, &topology, &remembered).into_iter();
     targets
         .map(|target| {
-            let known = rows
+            let router_port = rows
                 .router_ports
                 .iter()
                 .find(|(_, row)| row.name == target.port);
-            assert_eq!(target.port_row, known.map(|(uuid, _)| *uuid));
+            assert_eq!(target.port_row, router_port.map(|(uuid, _)| *uuid));
             let bridge = target.bridge.as_deref().unwrap_or("-");
             let name = target.port.trim_start_matches("rtoe-GR_").to_owned();
             format!("{name} {bridge} {:?}", target.treatment)
@@ -35,7 +36,7 @@ fn two_networks() -> [Network; 2] {
 }
 
 #[test]
-fn followers_get_rows_and_the_default_networks_router_none() {
+fn default_router_is_source_and_others_are_followers() {
     let node = Node::with_two_followers(|_| {}, []);
     assert_eq!(
         treatments(&node.rows(), &[]),
@@ -48,7 +49,7 @@ fn followers_get_rows_and_the_default_networks_router_none() {
 }
 
 #[test]
-fn the_source_of_an_uplink_keeps_what_it_inherited() {
+fn uplink_has_its_own_source() {
     let mut node = Node::new(&[]);
     node.bridge("brup", "eth1", &[]);
     for (name, ofport) in [("amber", 5), ("navy", 6)] {
@@ -67,9 +68,9 @@ fn the_source_of_an_uplink_keeps_what_it_inherited() {
 }
 
 #[test]
-fn a_router_without_its_part_of_the_switch_is_held() {
+fn router_with_incomplete_ovs_state_is_held() {
     let [default, blue] = two_networks();
-    // No number yet, as while ovs-vswitchd restarts.
+    // The OpenFlow port number is unassigned, as during an ovs-vswitchd restart.
     let unnumbered = Node::new(&[
         default.clone(),
         Network {
@@ -81,7 +82,7 @@ fn a_router_without_its_part_of_the_switch_is_held() {
         treatments(&unnumbered.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
-    // No router of the group has a port number.
+    // None of the routers has a port number.
     let restarting = Node::new(&[
         Network {
             ofport: -1,
@@ -96,7 +97,7 @@ fn a_router_without_its_part_of_the_switch_is_held() {
         treatments(&restarting.rows(), &[]),
         ["blue_node-1 breth0 Held", "node-1 breth0 DefaultSource"]
     );
-    // No mapping.
+    // The bridge mapping is missing.
     let unmapped = Node::new(&[
         default.clone(),
         Network {
@@ -105,7 +106,7 @@ fn a_router_without_its_part_of_the_switch_is_held() {
         },
     ]);
     assert_eq!(treatments(&unmapped.rows(), &[])[0], "blue_node-1 - Held");
-    // No patch port.
+    // The patch port is missing.
     let mut unpatched = Node::new(std::slice::from_ref(&default));
     let localnet = unpatched.localnet("breth0_blue_node-1", "physnet", 0);
     unpatched.external_side(&blue, "ext_blue_node-1", &[localnet]);
@@ -113,7 +114,7 @@ fn a_router_without_its_part_of_the_switch_is_held() {
         treatments(&unpatched.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
-    // No uplink.
+    // The uplink is missing.
     let mut no_uplink = Node::default();
     no_uplink.map("physnet", "breth0");
     no_uplink.bridge("breth0", "eth0", &[("bridge-uplink", "eth9")]);
@@ -124,8 +125,8 @@ fn a_router_without_its_part_of_the_switch_is_held() {
         treatments(&no_uplink.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
-    // The default router's port has no number, which is not the followers' fault.
-    let defaultless = Node::new(&[
+    // Only the default router lacks a port number. The follower itself is fine.
+    let no_default_port = Node::new(&[
         Network {
             ofport: -1,
             ..default
@@ -133,20 +134,20 @@ fn a_router_without_its_part_of_the_switch_is_held() {
         blue,
     ]);
     assert_eq!(
-        treatments(&defaultless.rows(), &[])[0],
+        treatments(&no_default_port.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
 }
 
 #[test]
-fn a_router_without_a_datapath_is_held() {
+fn router_without_datapath_is_held() {
     let mut rows = Node::new(&two_networks()).rows();
     rows.port_bindings.clear();
     assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Held");
 }
 
 #[test]
-fn a_router_that_was_made_again_has_no_datapath_until_northd_has_seen_that() {
+fn recreated_router_waits_for_new_datapath() {
     let mut rows = Node::new(&two_networks()).rows();
     let router_of = |rows: &Rows, name: &str| {
         let mut routers = rows.routers.iter();
@@ -159,7 +160,7 @@ fn a_router_that_was_made_again_has_no_datapath_until_northd_has_seen_that() {
         .find(|binding| &*binding.logical_port == port)
         .unwrap();
     let datapath = datapath.datapath;
-    let made_for = |router| DatapathBinding {
+    let datapath_for = |router| DatapathBinding {
         router: Some(router),
     };
     let has_datapath = |rows: &Rows| {
@@ -167,25 +168,26 @@ fn a_router_that_was_made_again_has_no_datapath_until_northd_has_seen_that() {
         let follower = &topology.groups[0].followers[0];
         follower.datapath.is_some()
     };
-    rows.datapath_bindings.insert(datapath, made_for(blue));
+    rows.datapath_bindings.insert(datapath, datapath_for(blue));
     assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
     assert!(has_datapath(&rows));
-    // Another router has the name now, and the southbound port is still the former one's.
+    // Recreate the router under the same name. The southbound port still belongs to the old one.
     let row = rows.routers.remove(&blue).unwrap();
     let recreated = crate::fixtures::uuid(0xb1e);
     rows.routers.insert(recreated, row);
     assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Recreated");
     assert!(!has_datapath(&rows));
-    rows.datapath_bindings.insert(datapath, made_for(recreated));
+    rows.datapath_bindings
+        .insert(datapath, datapath_for(recreated));
     assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
-    // A datapath that names no router is no sign of a recreated router.
+    // A datapath without a router reference does not imply that the router was recreated.
     rows.datapath_bindings
         .insert(datapath, DatapathBinding { router: None });
     assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
 }
 
 #[test]
-fn a_router_that_the_northbound_database_takes_out_is_leaving() {
+fn router_disqualified_by_northbound_config_is_leaving() {
     let [default, blue] = two_networks();
     let other_vlan = Node::new(&[
         default.clone(),
@@ -221,7 +223,7 @@ fn a_router_that_the_northbound_database_takes_out_is_leaving() {
 }
 
 #[test]
-fn routers_of_other_chassis_are_no_targets_and_what_was_written_to_one_once_is_gone() {
+fn remote_router_is_ignored_or_gone_if_remembered() {
     let [default, blue] = two_networks();
     let node = Node::new(&[
         default,
@@ -252,21 +254,21 @@ fn routers_of_other_chassis_are_no_targets_and_what_was_written_to_one_once_is_g
 }
 
 #[test]
-fn a_port_is_not_taken_for_gone_because_a_row_cannot_be_read_or_the_chassis_is_not_known() {
+fn port_is_held_if_rows_are_unreadable_or_chassis_is_unknown() {
     let mut unreadable = Node::new(&[]).rows();
     let bad = rows::row(Table::LogicalRouter, &[("name", rows::number(7))]);
     unreadable.apply(Table::LogicalRouter, rows::uuid(9), Some(&bad));
     assert_eq!(treatments(&unreadable, &["rtoe-GR_red"]), ["red - Held"]);
-    let mut nameless = Node::new(&two_networks()).rows();
-    nameless.open_vswitch.clear();
+    let mut no_chassis = Node::new(&two_networks()).rows();
+    no_chassis.open_vswitch.clear();
     assert_eq!(
-        treatments(&nameless, &["rtoe-GR_blue_node-1", "rtoe-GR_red"]),
+        treatments(&no_chassis, &["rtoe-GR_blue_node-1", "rtoe-GR_red"]),
         ["blue_node-1 - Held", "red - Gone"]
     );
 }
 
 #[test]
-fn only_a_port_that_leaves_or_is_gone_is_urgent() {
+fn only_leaving_recreated_and_gone_ports_are_urgent() {
     use Treatment::{
         DefaultSource, Follower, Gone, Held, Leaving, Paused, Recreated, UplinkSource,
     };

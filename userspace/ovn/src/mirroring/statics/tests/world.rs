@@ -1,4 +1,5 @@
-//! Static bindings, their driver and a simulated server, in virtual time.
+//! Test harness that drives the static binding state machine against a simulated server in virtual
+//! time.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -39,8 +40,8 @@ pub(in crate::mirroring::statics) fn binding(ip: &str, mac: Mac) -> (IpAddr, Wan
     (ip.parse().unwrap(), Wanted::Binding(mac))
 }
 
-/// Builds the wanted bindings of `breth0`.
-pub(in crate::mirroring::statics) fn known(
+/// Builds the desired bindings for `breth0`.
+pub(in crate::mirroring::statics) fn wanted_bindings(
     bindings: impl IntoIterator<Item = (IpAddr, Wanted)>,
 ) -> WantedBindings {
     let bindings = BridgeBindings {
@@ -53,7 +54,7 @@ pub(in crate::mirroring::statics) fn known(
     }
 }
 
-pub(in crate::mirroring::statics) struct Bench {
+pub(in crate::mirroring::statics) struct Harness {
     pub(in crate::mirroring::statics) machine: StaticBindings,
     pub(in crate::mirroring::statics) server: Server,
     pub(in crate::mirroring::statics) now: Millis,
@@ -63,7 +64,7 @@ pub(in crate::mirroring::statics) struct Bench {
     pub(in crate::mirroring::statics) wanted: Option<WantedBindings>,
 }
 
-impl Bench {
+impl Harness {
     pub(in crate::mirroring::statics) fn new(settings: Settings) -> Self {
         Self {
             machine: StaticBindings::new(settings.clone()),
@@ -76,26 +77,26 @@ impl Bench {
         }
     }
 
-    /// Two followers, and an inventory; all events delivered.
+    /// Creates a synced harness with two followers and the given bindings.
     pub(in crate::mirroring::statics) fn with_two_followers(wanted: WantedBindings) -> Self {
-        let mut bench = Self::new(Settings::default());
-        bench.retarget(vec![
+        let mut harness = Self::new(Settings::default());
+        harness.retarget(vec![
             target("rtoe-GR_blue", Treatment::Follower),
             target("rtoe-GR_green", Treatment::Follower),
         ]);
-        bench.want(Some(wanted));
-        bench.machine.synced(bench.now);
-        bench
+        harness.set_wanted(Some(wanted));
+        harness.machine.synced(harness.now);
+        harness
     }
 
-    /// Creates a bench with two followers whose rows are all written.
+    /// Creates a harness with two followers and runs it until all rows are written.
     pub(in crate::mirroring::statics) fn settled(wanted: WantedBindings) -> Self {
-        let mut bench = Self::with_two_followers(wanted);
-        bench.run(10_000);
-        assert_eq!(bench.due(), []);
-        bench.server.transactions = 0;
-        bench.server.written = 0;
-        bench
+        let mut harness = Self::with_two_followers(wanted);
+        harness.run(10_000);
+        assert_eq!(harness.due(), []);
+        harness.server.transactions = 0;
+        harness.server.written = 0;
+        harness
     }
 
     /// Sets the targets, and creates or deletes their ports on the server.
@@ -111,14 +112,18 @@ impl Bench {
     }
 
     /// Sets the treatment of one port.
-    pub(in crate::mirroring::statics) fn treat(&mut self, port: &str, treatment: Treatment) {
+    pub(in crate::mirroring::statics) fn set_treatment(
+        &mut self,
+        port: &str,
+        treatment: Treatment,
+    ) {
         let mut targets = self.targets.clone();
         targets.retain(|target| &*target.port != port);
         targets.push(target(port, treatment));
         self.retarget(targets);
     }
 
-    pub(in crate::mirroring::statics) fn want(&mut self, wanted: Option<WantedBindings>) {
+    pub(in crate::mirroring::statics) fn set_wanted(&mut self, wanted: Option<WantedBindings>) {
         self.machine.set_wanted(wanted.as_ref(), self.now);
         self.wanted = wanted;
     }
@@ -128,7 +133,7 @@ impl Bench {
         self.mode = mode;
     }
 
-    /// The driver reads one message.
+    /// Delivers one message to the state machine. Returns `false` if there was none.
     pub(in crate::mirroring::statics) fn read(&mut self) -> bool {
         let Some(notification) = self.server.outbox.pop_front() else {
             return false;
@@ -162,14 +167,14 @@ impl Bench {
         let end = self.now.after(ms);
         self.exchange();
         while let Some(next) = self.machine.next_deadline().filter(|next| *next <= end) {
-            assert!(next > self.now, "a deadline in the past changes nothing");
+            assert!(next > self.now, "the next deadline must be in the future");
             self.now = next;
             self.exchange();
         }
         self.now = end;
     }
 
-    /// Returns the rows that a computation from scratch would write.
+    /// Returns the writes that a full recomputation would produce.
     pub(in crate::mirroring::statics) fn due(&self) -> Vec<RowOperation> {
         recompute(
             self.server.rows.values().map(|(row, _)| row),
@@ -180,8 +185,8 @@ impl Bench {
         )
     }
 
-    pub(in crate::mirroring::statics) fn mac(&self, port: &str, text: &str) -> Option<Mac> {
-        let uuid = self.server.find(port, text)?;
+    pub(in crate::mirroring::statics) fn mac(&self, port: &str, address: &str) -> Option<Mac> {
+        let uuid = self.server.find(port, address)?;
         self.server.rows[&uuid].0.mac
     }
 }

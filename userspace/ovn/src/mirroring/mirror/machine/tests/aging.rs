@@ -1,252 +1,262 @@
-//! Timestamps: refreshes, cooldowns, rows that vanish, clocks that differ.
+//! Tests how the mirror handles row ageing: refreshes, cooldowns, reinsertion of deleted rows and
+//! clock skew.
 
 use super::*;
 use crate::mirroring::mirror::ClockState;
 
 #[test]
-fn a_refresh_of_the_source_is_coalesced_and_skipped_within_the_cooldown() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.pass(56_000);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.pass(1_000);
-    assert_eq!(bench.settle(), []);
-    // The source's row lives longer than the followers' now: they get their refresh after the
-    // cooldown, though nothing more happens.
-    let due = bench.mirror.wakes.next().unwrap();
+fn refresh_during_cooldown_is_deferred() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.advance(56_000);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.advance(1_000);
+    assert_eq!(harness.settle(), []);
+    // The source's row now outlives the copies, so they are refreshed after the cooldown without
+    // any further event.
+    let due = harness.mirror.wakes.next().unwrap();
     assert_eq!(due, Millis(1_000 + 150_000));
-    bench.pass(due.since(bench.now.at));
-    assert_eq!(bench.settle(), [(Reason::Refresh, 2)]);
-    bench.assert_mirrored("192.0.2.1", "src", &["a", "b"]);
-    bench.pass(200_000);
-    assert_eq!(bench.settle(), []);
+    harness.advance(due.since(harness.now.at));
+    assert_eq!(harness.settle(), [(Reason::Refresh, 2)]);
+    harness.assert_mirrored("192.0.2.1", "src", &["a", "b"]);
+    harness.advance(200_000);
+    assert_eq!(harness.settle(), []);
 }
 
 #[test]
-fn a_refresh_after_the_cooldown_is_written_within_the_coalescing_window() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.pass(160_000);
-    assert_eq!(bench.settle(), []);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    assert_eq!(bench.settle(), []);
-    bench.pass(100);
-    assert_eq!(bench.settle(), [(Reason::Refresh, 2)]);
+fn refresh_after_cooldown_is_written_within_coalescing_window() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.advance(160_000);
+    assert_eq!(harness.settle(), []);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    assert_eq!(harness.settle(), []);
+    harness.advance(100);
+    assert_eq!(harness.settle(), [(Reason::Refresh, 2)]);
 }
 
 #[test]
-fn a_refresh_of_the_source_fills_the_followers_that_lack_the_row() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    // The row is reinserted after its first deletion. After the second, that takes a refresh of the source's row.
+fn source_refresh_fills_missing_follower_rows() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    // The first deletion is undone automatically. The second is only undone once the source's row
+    // is refreshed.
     for expected in [Reason::PutBack, Reason::Fill] {
-        bench.pass(1_000);
-        bench.delete("b", "192.0.2.1");
+        harness.advance(1_000);
+        harness.delete("b", "192.0.2.1");
         if expected == Reason::Fill {
-            bench.pass(10_000);
-            assert_eq!(bench.settle(), []);
-            bench.learn("src", "192.0.2.1", MAC_A);
+            harness.advance(10_000);
+            assert_eq!(harness.settle(), []);
+            harness.learn("src", "192.0.2.1", MAC_A);
         }
-        bench.pass(200);
-        assert_eq!(bench.settle(), [(expected, 1)]);
+        harness.advance(200);
+        assert_eq!(harness.settle(), [(expected, 1)]);
     }
 }
 
 #[test]
-fn a_vanished_follower_row_is_put_back_once_per_cooldown() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.delete("a", "192.0.2.1");
+fn deleted_row_is_reinserted_once_per_cooldown() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.delete("a", "192.0.2.1");
     assert_eq!(
-        bench.settle(),
+        harness.settle(),
         [],
         "reinsertion must wait for further deletions"
     );
-    bench.pass(200);
-    assert_eq!(bench.settle(), [(Reason::PutBack, 1)]);
-    bench.delete("a", "192.0.2.1");
-    bench.pass(149_000);
-    assert_eq!(bench.settle(), []);
-    bench.pass(1_000);
-    assert_eq!(bench.settle(), [(Reason::PutBack, 1)]);
+    harness.advance(200);
+    assert_eq!(harness.settle(), [(Reason::PutBack, 1)]);
+    harness.delete("a", "192.0.2.1");
+    harness.advance(149_000);
+    assert_eq!(harness.settle(), []);
+    harness.advance(1_000);
+    assert_eq!(harness.settle(), [(Reason::PutBack, 1)]);
 }
 
 #[test]
-fn a_follower_row_is_not_put_back_when_the_source_or_the_follower_goes_away_too() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.delete("a", "192.0.2.1");
-    bench.mirror.set_group(members("src", &["b"]), bench.now);
-    bench.pass(1_000);
-    assert_eq!(bench.settle(), []);
-    bench.delete("b", "192.0.2.1");
-    bench.delete("src", "192.0.2.1");
-    bench.pass(1_000);
-    assert_eq!(bench.settle(), []);
+fn row_is_not_reinserted_if_source_row_or_follower_is_gone() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.delete("a", "192.0.2.1");
+    harness
+        .mirror
+        .set_group(members("src", &["b"]), harness.now);
+    harness.advance(1_000);
+    assert_eq!(harness.settle(), []);
+    harness.delete("b", "192.0.2.1");
+    harness.delete("src", "192.0.2.1");
+    harness.advance(1_000);
+    assert_eq!(harness.settle(), []);
 }
 
 #[test]
-fn nothing_is_kept_of_a_neighbour_whose_rows_have_all_gone() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.delete("a", "192.0.2.1");
-    bench.delete("b", "192.0.2.1");
-    assert_eq!(bench.mirror.holds.len(), 2);
-    bench.delete("src", "192.0.2.1");
-    assert_eq!(bench.mirror.holds.len(), 0);
-    assert_eq!(bench.mirror.table.ips().count(), 0);
+fn deleting_all_rows_frees_neighbour_state() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.delete("a", "192.0.2.1");
+    harness.delete("b", "192.0.2.1");
+    assert_eq!(harness.mirror.holds.len(), 2);
+    harness.delete("src", "192.0.2.1");
+    assert_eq!(harness.mirror.holds.len(), 0);
+    assert_eq!(harness.mirror.table.ips().count(), 0);
 }
 
 #[test]
-fn a_follower_row_that_aged_with_its_source_is_not_revived() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.pass(301_000);
-    bench.delete("a", "192.0.2.1");
-    bench.pass(60_000);
-    assert_eq!(bench.settle(), []);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.pass(200);
-    assert_eq!(bench.settle(), [(Reason::Fill, 1)]);
+fn row_is_not_reinserted_from_expired_source_row() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.advance(301_000);
+    harness.delete("a", "192.0.2.1");
+    harness.advance(60_000);
+    assert_eq!(harness.settle(), []);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.advance(200);
+    assert_eq!(harness.settle(), [(Reason::Fill, 1)]);
 }
 
 #[test]
-fn followers_that_age_sooner_than_the_source_are_refreshed_as_long_as_it_lives() {
+fn ageing_follower_is_refreshed_while_source_row_exists() {
     let mut group = members("src", &["a", "b"]);
     group.source = Some(member("src", None));
     group.followers[1].age = age(None);
-    let mut bench = Bench::synced(group);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
+    let mut harness = Harness::synced(group);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
     for _ in 0..5 {
-        bench.pass(149_999);
-        assert_eq!(bench.settle(), []);
-        bench.pass(1);
-        assert_eq!(bench.settle(), [(Reason::Refresh, 1)]);
+        harness.advance(149_999);
+        assert_eq!(harness.settle(), []);
+        harness.advance(1);
+        assert_eq!(harness.settle(), [(Reason::Refresh, 1)]);
     }
 }
 
 #[test]
-fn yesterdays_rows_are_neither_copied_nor_prolonged() {
-    let mut bench = Bench::new(members("src", &["a", "b", "c"]));
-    let yesterday = WALL - 86_400_000;
-    bench.put("src", "192.0.2.1", Some(MAC_A), yesterday);
-    bench.put("a", "192.0.2.1", Some(MAC_A), yesterday - 200_000);
-    bench.put("b", "192.0.2.1", Some(MAC_B), yesterday);
-    bench.mirror.synced(bench.now);
-    assert_eq!(bench.settle(), []);
+fn expired_rows_are_neither_copied_nor_refreshed() {
+    let mut harness = Harness::new(members("src", &["a", "b", "c"]));
+    let yesterday = START_WALL_MS - 86_400_000;
+    harness.put("src", "192.0.2.1", Some(MAC_A), yesterday);
+    harness.put("a", "192.0.2.1", Some(MAC_A), yesterday - 200_000);
+    harness.put("b", "192.0.2.1", Some(MAC_B), yesterday);
+    harness.mirror.synced(harness.now);
+    assert_eq!(harness.settle(), []);
 }
 
 #[test]
-fn a_clock_that_is_an_hour_ahead_never_writes_the_future() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.now.wall_ms += 3_600_000;
-    bench.put("src", "192.0.2.1", Some(MAC_A), WALL);
-    bench.pass(20);
-    assert_eq!(bench.settle(), []);
+fn fast_clock_does_not_write_future_timestamps() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.now.wall_ms += 3_600_000;
+    harness.put("src", "192.0.2.1", Some(MAC_A), START_WALL_MS);
+    harness.advance(20);
+    assert_eq!(harness.settle(), []);
     assert_eq!(
-        bench.mirror.status(bench.now).clock,
+        harness.mirror.status(harness.now).clock,
         ClockState::Ahead(3_600_000)
     );
-    bench.pass(60_000);
-    assert_eq!(bench.settle(), []);
+    harness.advance(60_000);
+    assert_eq!(harness.settle(), []);
 }
 
 #[test]
-fn a_clock_that_is_an_hour_behind_does_not_write_rows_that_expire_at_once() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.now.wall_ms -= 3_600_000;
-    bench.put("src", "192.0.2.1", Some(MAC_A), WALL);
-    bench.settle();
-    assert_eq!(bench.row("a", "192.0.2.1").unwrap().timestamp, WALL);
-    bench.pass(160_000);
-    bench.put("src", "192.0.2.1", Some(MAC_A), WALL + 160_000);
-    bench.pass(100);
-    assert_eq!(bench.settle(), [(Reason::Refresh, 1)]);
-    let clock = bench.mirror.status(bench.now).clock;
+fn slow_clock_does_not_write_expired_rows() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.now.wall_ms -= 3_600_000;
+    harness.put("src", "192.0.2.1", Some(MAC_A), START_WALL_MS);
+    harness.settle();
+    assert_eq!(
+        harness.row("a", "192.0.2.1").unwrap().timestamp,
+        START_WALL_MS
+    );
+    harness.advance(160_000);
+    harness.put("src", "192.0.2.1", Some(MAC_A), START_WALL_MS + 160_000);
+    harness.advance(100);
+    assert_eq!(harness.settle(), [(Reason::Refresh, 1)]);
+    let clock = harness.mirror.status(harness.now).clock;
     assert!(matches!(clock, ClockState::Behind(_)));
 }
 
 #[test]
-fn a_source_row_without_a_timestamp_is_mirrored_all_the_same() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.put("src", "192.0.2.1", Some(MAC_A), 0);
-    assert_eq!(bench.settle(), [(Reason::NewBinding, 1)]);
+fn source_row_without_timestamp_is_mirrored() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.put("src", "192.0.2.1", Some(MAC_A), 0);
+    assert_eq!(harness.settle(), [(Reason::NewBinding, 1)]);
     assert_eq!(
-        bench.row("a", "192.0.2.1").unwrap().timestamp,
-        bench.now.wall_ms
+        harness.row("a", "192.0.2.1").unwrap().timestamp,
+        harness.now.wall_ms
     );
-    bench.pass(400_000);
-    assert_eq!(bench.settle(), []);
+    harness.advance(400_000);
+    assert_eq!(harness.settle(), []);
 }
 
-/// OVN 25.03 refreshes a router's row when it gets a packet from the neighbour.
+/// OVN 25.03 refreshes a router's row whenever it receives a packet from the neighbour.
 #[test]
-fn a_neighbour_that_only_a_follower_uses_stays_known_to_the_source() {
-    let mut bench = Bench::synced(GroupMembers {
+fn follower_traffic_keeps_source_row_alive() {
+    let mut harness = Harness::synced(GroupMembers {
         recipients: Recipients::Askers,
         ..members("src", &["a", "b"])
     });
     for port in ["src", "a", "b"] {
-        bench.learn(port, "192.0.2.1", MAC_A);
+        harness.learn(port, "192.0.2.1", MAC_A);
     }
     for _ in 0..20 {
-        bench.pass(56_000);
-        bench.learn("a", "192.0.2.1", MAC_A);
-        bench.settle();
-        let age = bench.now.wall_ms - bench.row("src", "192.0.2.1").unwrap().timestamp;
+        harness.advance(56_000);
+        harness.learn("a", "192.0.2.1", MAC_A);
+        harness.settle();
+        let age = harness.now.wall_ms - harness.row("src", "192.0.2.1").unwrap().timestamp;
         assert!(age < 56_000, "{age}");
     }
-    // The neighbour announces a new MAC, and only the source receives that.
-    bench.learn("src", "192.0.2.1", MAC_B);
-    assert_eq!(bench.settle(), [(Reason::MacChange, 2)]);
+    // The neighbour announces a new MAC, which only reaches the source.
+    harness.learn("src", "192.0.2.1", MAC_B);
+    assert_eq!(harness.settle(), [(Reason::MacChange, 2)]);
 }
 
 #[test]
-fn rows_that_nobody_uses_do_not_keep_each_other_alive() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.pass(100_000);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    let learnt = bench.now.wall_ms;
+fn unused_rows_do_not_keep_each_other_alive() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.advance(100_000);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    let learnt_at = harness.now.wall_ms;
     for _ in 0..20 {
-        bench.pass(10_000);
-        bench.settle();
+        harness.advance(10_000);
+        harness.settle();
     }
-    assert_eq!(bench.row("src", "192.0.2.1").unwrap().timestamp, learnt);
+    assert_eq!(
+        harness.row("src", "192.0.2.1").unwrap().timestamp,
+        learnt_at
+    );
 }
 
 #[test]
-fn a_row_of_the_source_that_is_being_refreshed_is_not_written_again() {
-    let mut bench = Bench::synced(GroupMembers {
+fn in_flight_source_refresh_is_not_duplicated() {
+    let mut harness = Harness::synced(GroupMembers {
         recipients: Recipients::Askers,
         ..members("src", &["a", "b"])
     });
     for port in ["src", "a", "b"] {
-        bench.learn(port, "192.0.2.1", MAC_A);
+        harness.learn(port, "192.0.2.1", MAC_A);
     }
-    bench.pass(56_000);
-    bench.learn("a", "192.0.2.1", MAC_A);
-    let batch = bench.take().unwrap();
-    bench.learn("b", "192.0.2.1", MAC_A);
-    assert_eq!(bench.take(), None);
-    bench.commit(&batch);
-    assert!(bench.mirror.is_idle());
-    let counters = bench.mirror.counters;
+    harness.advance(56_000);
+    harness.learn("a", "192.0.2.1", MAC_A);
+    let batch = harness.take().unwrap();
+    harness.learn("b", "192.0.2.1", MAC_A);
+    assert_eq!(harness.take(), None);
+    harness.commit(&batch);
+    assert!(harness.mirror.is_idle());
+    let counters = harness.mirror.counters;
     assert_eq!(counters.skips.of(&Skip::FollowerGone), 0);
 }
 
 #[test]
-fn many_rows_of_the_source_are_refreshed_in_transactions_of_the_usual_size() {
-    let mut bench = Bench::synced(GroupMembers {
+fn source_refreshes_respect_transaction_size() {
+    let mut harness = Harness::synced(GroupMembers {
         recipients: Recipients::Askers,
         ..members("src", &["a"])
     });
@@ -254,16 +264,16 @@ fn many_rows_of_the_source_are_refreshed_in_transactions_of_the_usual_size() {
         .map(|number| format!("10.0.{}.{}", number / 200, 1 + number % 200))
         .collect();
     for ip in &ips {
-        bench.learn("src", ip, MAC_A);
+        harness.learn("src", ip, MAC_A);
     }
-    bench.pass(56_000);
+    harness.advance(56_000);
     for ip in &ips {
-        bench.learn("a", ip, MAC_A);
+        harness.learn("a", ip, MAC_A);
     }
     let mut sizes = Vec::new();
-    while let Some(batch) = bench.take() {
+    while let Some(batch) = harness.take() {
         sizes.push(batch.operations.len());
-        bench.commit(&batch);
+        harness.commit(&batch);
     }
     assert_eq!(sizes, [40; 30]);
 }

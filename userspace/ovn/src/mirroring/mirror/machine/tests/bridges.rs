@@ -1,4 +1,4 @@
-//! The mirrors of several bridges, which share one monitor.
+//! Tests how `MirrorSet` distributes rows from one shared monitor across several bridges.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use super::*;
 
 const NOW: Now = Now {
     at: Millis(1_000),
-    wall_ms: WALL,
+    wall_ms: START_WALL_MS,
 };
 
-/// Each bridge's name, followed by the ports of its source and its followers.
+/// Builds groups from slices of the form `[bridge, source, followers...]`.
 fn groups(bridges: &[&[&str]]) -> BTreeMap<Arc<str>, GroupMembers> {
     let group = |names: &&[&str]| (names[0].into(), members(names[1], &names[2..]));
     bridges.iter().map(group).collect()
@@ -30,19 +30,19 @@ fn row(number: u128, port: &str, ip: &str, mac: Mac) -> BindingRow {
         ip: ip.parse().unwrap(),
         ip_text: ip.into(),
         mac: Some(mac),
-        timestamp: WALL,
+        timestamp: START_WALL_MS,
     }
 }
 
 /// How many rows each bridge's mirror stores.
-fn stored(set: &MirrorSet) -> Vec<usize> {
+fn row_counts(set: &MirrorSet) -> Vec<usize> {
     set.mirrors
         .values()
         .map(|mirror| mirror.status(NOW).rows)
         .collect()
 }
 
-/// The port and the change of each row that the mirrors write now.
+/// Drains the pending writes from all mirrors as `(port, write)` pairs.
 fn writes(set: &mut MirrorSet) -> Vec<(String, RowWrite)> {
     let mirrors = set.mirrors.values_mut();
     let batches = mirrors.flat_map(|mirror| std::iter::from_fn(move || mirror.take_batch(NOW)));
@@ -56,13 +56,13 @@ fn correction(port: &str, number: u128, mac: Mac) -> (String, RowWrite) {
     let write = RowWrite::Update {
         uuid: uuid(number),
         mac: Some(mac),
-        timestamp: WALL,
+        timestamp: START_WALL_MS,
     };
     (port.to_owned(), write)
 }
 
 #[test]
-fn each_of_ten_bridges_stores_only_the_rows_of_its_own_routers() {
+fn each_bridge_stores_only_its_own_rows() {
     let names = |bridge| ["br", "source", "follower"].map(|name| format!("{name}{bridge}"));
     let names: Vec<_> = (0..10).map(names).collect();
     let names: Vec<_> = names
@@ -75,15 +75,15 @@ fn each_of_ten_bridges_stores_only_the_rows_of_its_own_routers() {
     for (number, port) in (1..).zip(names.iter().flat_map(|names| &names[1..])) {
         set.upsert(&row(number, port, "192.0.2.1", MAC_A), NOW);
     }
-    assert_eq!(stored(&set), [2; 10]);
+    assert_eq!(row_counts(&set), [2; 10]);
     regroup(&mut set, &bridges);
-    assert_eq!((stored(&set), writes(&mut set)), (vec![2; 10], vec![]));
+    assert_eq!((row_counts(&set), writes(&mut set)), (vec![2; 10], vec![]));
     set.remove(uuid(20), NOW);
-    assert_eq!(stored(&set), [2, 2, 2, 2, 2, 2, 2, 2, 2, 1]);
+    assert_eq!(row_counts(&set), [2, 2, 2, 2, 2, 2, 2, 2, 2, 1]);
 }
 
 #[test]
-fn a_router_that_appears_after_its_rows_gets_them_as_they_are_by_then() {
+fn late_router_picks_up_current_rows() {
     let mut set = MirrorSet::default();
     set.upsert(&row(1, "a", "FD00::1", MAC_A), NOW);
     set.upsert(&row(2, "b", "FD00::1", MAC_B), NOW);
@@ -97,13 +97,13 @@ fn a_router_that_appears_after_its_rows_gets_them_as_they_are_by_then() {
         datapath: datapath("c"),
         ip: "FD00::1".into(),
         mac: MAC_A,
-        timestamp: WALL,
+        timestamp: START_WALL_MS,
     };
     assert_eq!(writes(&mut set), [("c".to_owned(), insert)]);
 }
 
 #[test]
-fn a_router_takes_its_rows_to_another_bridge_also_by_way_of_no_group() {
+fn rows_follow_router_to_another_bridge() {
     let before: [&[&str]; 2] = [&["br1", "a", "c"], &["br2", "b"]];
     let after: [&[&str]; 2] = [&["br1", "a"], &["br2", "b", "c"]];
     for between in [&before[..], &[&["br2", "b"][..]], &[]] {
@@ -113,20 +113,20 @@ fn a_router_takes_its_rows_to_another_bridge_also_by_way_of_no_group() {
         set.upsert(&row(2, "a", "192.0.2.1", MAC_A), NOW);
         set.upsert(&row(3, "b", "192.0.2.1", MAC_B), NOW);
         set.announce_groups(&groups(&after));
-        assert_eq!((stored(&set), writes(&mut set)), (vec![2, 1], vec![]));
+        assert_eq!((row_counts(&set), writes(&mut set)), (vec![2, 1], vec![]));
         regroup(&mut set, between);
         regroup(&mut set, &after);
-        assert_eq!(stored(&set), [1, 2]);
+        assert_eq!(row_counts(&set), [1, 2]);
         assert_eq!(writes(&mut set), [correction("c", 1, MAC_B)]);
     }
 }
 
 #[test]
-fn a_row_that_gets_the_port_of_another_bridge_leaves_its_former_mirror() {
+fn row_moves_to_other_mirror_when_port_changes() {
     let mut set = MirrorSet::default();
     regroup(&mut set, &[&["br1", "a"], &["br2", "b"]]);
     for (port, expected) in [("a", [1, 0]), ("b", [0, 1]), ("c", [0, 0])] {
         set.upsert(&row(1, port, "192.0.2.1", MAC_A), NOW);
-        assert_eq!(stored(&set), expected);
+        assert_eq!(row_counts(&set), expected);
     }
 }

@@ -1,11 +1,12 @@
-//! MACs that frames claim.
+//! Tests how the mirror reacts when an ARP or NDP frame claims a new MAC for a neighbour, including
+//! when it probes the old MAC first.
 
 use super::*;
 
 const IP: &str = "10.0.0.1";
 const MAC_C: Mac = Mac([2, 0, 0, 0, 0, 0xc]);
 
-impl Bench {
+impl Harness {
     fn event(&mut self, event: MacEvent) {
         self.mirror.mac_event(IP.parse().unwrap(), event, self.now);
     }
@@ -24,233 +25,237 @@ impl Bench {
     }
 }
 
-fn mirrored() -> Bench {
-    let mut bench = Bench::synced(members("source", &["one", "two"]));
-    bench.learn("source", IP, MAC_A);
-    bench.settle();
-    bench
+fn with_mirrored_binding() -> Harness {
+    let mut harness = Harness::synced(members("source", &["one", "two"]));
+    harness.learn("source", IP, MAC_A);
+    harness.settle();
+    harness
 }
 
 #[test]
-fn a_claim_is_written_into_all_rows_without_waiting_for_the_source() {
-    let mut bench = mirrored();
-    bench.claim(MAC_A);
-    assert_eq!(bench.settle(), []);
-    bench.claim(MAC_B);
-    assert_eq!(bench.settle(), [(Reason::MacChange, 3)]);
-    assert_eq!(bench.macs(), [Some(MAC_B); 3]);
+fn claim_updates_all_rows_without_waiting_for_source() {
+    let mut harness = with_mirrored_binding();
+    harness.claim(MAC_A);
+    assert_eq!(harness.settle(), []);
+    harness.claim(MAC_B);
+    assert_eq!(harness.settle(), [(Reason::MacChange, 3)]);
+    assert_eq!(harness.macs(), [Some(MAC_B); 3]);
 }
 
 #[test]
-fn a_claim_makes_no_row_and_takes_no_memory_without_one() {
-    let mut bench = Bench::synced(members("source", &["one", "two"]));
-    bench.claim(MAC_B);
-    assert!(bench.mirror.macs.claimed().next().is_none());
-    bench.learn("two", IP, MAC_A);
-    bench.claim(MAC_B);
-    bench.settle();
-    assert_eq!(bench.macs(), [None, None, Some(MAC_B)]);
-    bench.pass(60_000);
-    assert_eq!(bench.settle(), []);
-    assert!(bench.mirror.macs.claimed().next().is_none());
+fn claim_never_inserts_rows_or_leaks_state() {
+    let mut harness = Harness::synced(members("source", &["one", "two"]));
+    harness.claim(MAC_B);
+    assert!(harness.mirror.macs.claimed().next().is_none());
+    harness.learn("two", IP, MAC_A);
+    harness.claim(MAC_B);
+    harness.settle();
+    assert_eq!(harness.macs(), [None, None, Some(MAC_B)]);
+    harness.advance(60_000);
+    assert_eq!(harness.settle(), []);
+    assert!(harness.mirror.macs.claimed().next().is_none());
 }
 
 #[test]
-fn a_claim_during_a_transaction_is_written_after_it() {
-    let mut bench = mirrored();
-    bench.claim(MAC_B);
-    let batch = bench.take().unwrap();
-    bench.claim(MAC_C);
-    assert_eq!(bench.settle(), []);
-    bench.commit(&batch);
-    bench.settle();
-    assert_eq!(bench.macs(), [Some(MAC_C); 3]);
+fn claim_during_transaction_is_written_after_commit() {
+    let mut harness = with_mirrored_binding();
+    harness.claim(MAC_B);
+    let batch = harness.take().unwrap();
+    harness.claim(MAC_C);
+    assert_eq!(harness.settle(), []);
+    harness.commit(&batch);
+    harness.settle();
+    assert_eq!(harness.macs(), [Some(MAC_C); 3]);
 }
 
 #[test]
-fn a_late_write_of_ovn_is_corrected_and_a_later_mac_of_the_source_is_followed() {
-    let mut bench = mirrored();
-    bench.claim(MAC_B);
-    bench.settle();
-    for (ms, last) in [(50, MAC_B), (1_000, MAC_C)] {
-        bench.pass(ms);
-        bench.learn("source", IP, MAC_C);
-        bench.settle();
-        assert_eq!(bench.macs(), [Some(last); 3]);
+fn source_row_overrides_claim_only_after_grace_period() {
+    let mut harness = with_mirrored_binding();
+    harness.claim(MAC_B);
+    harness.settle();
+    for (ms, expected) in [(50, MAC_B), (1_000, MAC_C)] {
+        harness.advance(ms);
+        harness.learn("source", IP, MAC_C);
+        harness.settle();
+        assert_eq!(harness.macs(), [Some(expected); 3]);
     }
 }
 
 #[test]
-fn a_counted_frame_does_not_undo_a_later_claim() {
-    let mut bench = Bench::synced(members("source", &["one", "two"]));
-    bench.learn("one", IP, MAC_A);
-    bench.pass(100);
-    let counted_at = bench.now.at;
-    bench.pass(100);
-    bench.claim(MAC_C);
-    let counted = |_| [(MAC_B, counted_at)].into_iter();
-    bench.mirror.claim_counted(counted, bench.now);
-    bench.settle();
-    assert_eq!(bench.macs(), [None, Some(MAC_C), None]);
+fn ebpf_counter_does_not_undo_newer_claim() {
+    let mut harness = Harness::synced(members("source", &["one", "two"]));
+    harness.learn("one", IP, MAC_A);
+    harness.advance(100);
+    let observed_at = harness.now.at;
+    harness.advance(100);
+    harness.claim(MAC_C);
+    let observed_macs = |_| [(MAC_B, observed_at)].into_iter();
+    harness.mirror.claim_counted(observed_macs, harness.now);
+    harness.settle();
+    assert_eq!(harness.macs(), [None, Some(MAC_C), None]);
 }
 
 #[test]
-fn each_move_of_a_slow_dispute_is_written_at_once_and_a_forger_causes_few_writes() {
-    let mut bench = mirrored();
+fn slow_mac_changes_apply_immediately_and_floods_are_throttled() {
+    let mut harness = with_mirrored_binding();
     for mac in [MAC_B, MAC_A, MAC_C].repeat(20) {
-        bench.pass(500);
-        bench.claim(mac);
-        bench.settle();
-        assert_eq!(bench.macs(), [Some(mac); 3]);
+        harness.advance(500);
+        harness.claim(mac);
+        harness.settle();
+        assert_eq!(harness.macs(), [Some(mac); 3]);
     }
     let mut rows = 0;
     for number in 0..5_000_u16 {
         let [high, low] = number.to_be_bytes();
-        bench.pass(2);
-        bench.claim(Mac([2, 1, 0, 0, high, low]));
-        rows += bench.settle().iter().map(|(_, rows)| rows).sum::<usize>();
+        harness.advance(2);
+        harness.claim(Mac([2, 1, 0, 0, high, low]));
+        rows += harness.settle().iter().map(|(_, rows)| rows).sum::<usize>();
     }
     assert!(rows <= 3 * 30, "{rows}");
 }
 
 #[test]
-fn the_source_may_learn_from_an_ns_right_after_a_claim() {
-    let mut bench = mirrored();
-    bench.claim(MAC_B);
-    bench.settle();
-    bench.event(MacEvent::Solicitation(MAC_C));
-    assert_eq!(bench.settle(), []);
-    bench.learn("source", IP, MAC_C);
-    bench.settle();
-    assert_eq!(bench.macs(), [Some(MAC_C); 3]);
+fn source_can_learn_from_ns_right_after_claim() {
+    let mut harness = with_mirrored_binding();
+    harness.claim(MAC_B);
+    harness.settle();
+    harness.event(MacEvent::Solicitation(MAC_C));
+    assert_eq!(harness.settle(), []);
+    harness.learn("source", IP, MAC_C);
+    harness.settle();
+    assert_eq!(harness.macs(), [Some(MAC_C); 3]);
 }
 
-/// Rows with `MAC_A`, and a frame with `MAC_B` that only the source would have seen.
-fn after_stray_frame(frame: Stray) -> Bench {
-    let mut bench = Bench::auto(members("source", &["one", "two"]), None);
+/// Sets all rows to `MAC_A`, then delivers a frame from `MAC_B` that only the source would have
+/// seen.
+fn after_stray_frame(frame: Stray) -> Harness {
+    let mut harness = Harness::auto(members("source", &["one", "two"]), None);
     let ip = IP.parse().unwrap();
-    bench.learn("source", IP, MAC_A);
-    bench.learn("one", IP, MAC_A);
-    bench.learn("two", IP, MAC_A);
-    bench.mirror.set_shared_lookup(Some(&[]), bench.now);
-    bench.event(MacEvent::Stray(MAC_B, frame));
-    assert_eq!(bench.mirror.take_probes(bench.now), [(ip, MAC_A)]);
-    bench
+    harness.learn("source", IP, MAC_A);
+    harness.learn("one", IP, MAC_A);
+    harness.learn("two", IP, MAC_A);
+    harness.mirror.set_shared_lookup(Some(&[]), harness.now);
+    harness.event(MacEvent::Stray(MAC_B, frame));
+    assert_eq!(harness.mirror.take_probes(harness.now), [(ip, MAC_A)]);
+    harness
 }
 
 #[test]
-fn a_stray_frame_moves_no_row_if_the_old_mac_answers_however_late_the_source_learns() {
+fn stray_frame_is_ignored_if_old_mac_answers() {
     for (frame, late_ms) in [
         (Stray::UnicastNs, 0),
         (Stray::Reply, 0),
         (Stray::UnicastNs, 20_000),
     ] {
-        let mut bench = after_stray_frame(frame);
-        bench.event(MacEvent::Reply(MAC_A));
-        bench.pass(late_ms);
-        bench.learn("source", IP, MAC_B);
-        assert_eq!(bench.mirror.take_probes(bench.now).is_empty(), late_ms == 0);
-        bench.claim(MAC_A);
-        assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
-        bench.pass(1_000);
-        assert_eq!(bench.mirror.take_probes(bench.now), []);
-        assert_eq!(bench.macs(), [Some(MAC_A); 3]);
+        let mut harness = after_stray_frame(frame);
+        harness.event(MacEvent::Reply(MAC_A));
+        harness.advance(late_ms);
+        harness.learn("source", IP, MAC_B);
+        assert_eq!(
+            harness.mirror.take_probes(harness.now).is_empty(),
+            late_ms == 0
+        );
+        harness.claim(MAC_A);
+        assert_eq!(harness.settle(), [(Reason::MacChange, 1)]);
+        harness.advance(1_000);
+        assert_eq!(harness.mirror.take_probes(harness.now), []);
+        assert_eq!(harness.macs(), [Some(MAC_A); 3]);
     }
 }
 
 #[test]
-fn repeated_replies_move_the_rows_although_the_old_mac_answers_each_probe() {
+fn repeated_replies_win_even_if_old_mac_answers() {
     for interval_ms in [500, 1_250, 1_900] {
-        let mut bench = after_stray_frame(Stray::Reply);
-        bench.event(MacEvent::Reply(MAC_A));
+        let mut harness = after_stray_frame(Stray::Reply);
+        harness.event(MacEvent::Reply(MAC_A));
         for _ in 0..4_000 / interval_ms {
-            bench.pass(interval_ms);
-            bench.event(MacEvent::Reply(MAC_B));
-            bench.learn("source", IP, MAC_B);
-            for (_, probed) in bench.mirror.take_probes(bench.now) {
-                bench.event(MacEvent::Reply(probed));
+            harness.advance(interval_ms);
+            harness.event(MacEvent::Reply(MAC_B));
+            harness.learn("source", IP, MAC_B);
+            for (_, probed) in harness.mirror.take_probes(harness.now) {
+                harness.event(MacEvent::Reply(probed));
             }
-            bench.settle();
+            harness.settle();
         }
-        assert_eq!(bench.macs(), [Some(MAC_B); 3], "every {interval_ms} ms");
+        assert_eq!(harness.macs(), [Some(MAC_B); 3], "every {interval_ms} ms");
     }
 }
 
 #[test]
-fn the_followers_move_once_the_old_mac_is_unreachable_and_the_source_does_not_wait() {
-    let mut bench = after_stray_frame(Stray::UnicastNs);
-    bench.learn("source", IP, MAC_B);
-    assert_eq!(bench.settle(), []);
-    bench.fail_probe(MAC_C);
-    assert_eq!(bench.settle(), []);
-    bench.fail_probe(MAC_A);
-    bench.settle();
-    assert_eq!(bench.macs(), [Some(MAC_B); 3]);
+fn followers_switch_only_once_old_mac_is_unreachable() {
+    let mut harness = after_stray_frame(Stray::UnicastNs);
+    harness.learn("source", IP, MAC_B);
+    assert_eq!(harness.settle(), []);
+    harness.fail_probe(MAC_C);
+    assert_eq!(harness.settle(), []);
+    harness.fail_probe(MAC_A);
+    harness.settle();
+    assert_eq!(harness.macs(), [Some(MAC_B); 3]);
 }
 
 #[test]
-fn a_probe_without_a_result_is_requested_again_and_moves_no_row() {
-    let mut bench = after_stray_frame(Stray::UnicastNs);
+fn pending_probe_is_retried_without_changing_rows() {
+    let mut harness = after_stray_frame(Stray::UnicastNs);
     for _ in 0..20 {
-        bench.pass(1_000);
-        assert_eq!(bench.mirror.take_probes(bench.now).len(), 1);
-        assert_eq!(bench.settle(), []);
+        harness.advance(1_000);
+        assert_eq!(harness.mirror.take_probes(harness.now).len(), 1);
+        assert_eq!(harness.settle(), []);
     }
 }
 
 #[test]
-fn an_announcement_waits_for_no_probe() {
+fn announcement_does_not_wait_for_probe() {
     for has_old_mac_answered in [false, true] {
-        let mut bench = after_stray_frame(Stray::UnicastNs);
+        let mut harness = after_stray_frame(Stray::UnicastNs);
         if has_old_mac_answered {
-            bench.claim(MAC_A);
+            harness.claim(MAC_A);
         }
-        bench.claim(MAC_B);
-        bench.settle();
-        assert_eq!(bench.macs(), [Some(MAC_B); 3]);
+        harness.claim(MAC_B);
+        harness.settle();
+        assert_eq!(harness.macs(), [Some(MAC_B); 3]);
     }
 }
 
 #[test]
-fn the_former_owners_reply_to_a_probe_does_not_undo_an_announcement() {
-    let mut bench = after_stray_frame(Stray::UnicastNs);
-    bench.claim(MAC_B);
-    bench.event(MacEvent::Reply(MAC_A));
-    bench.settle();
-    assert_eq!(bench.macs(), [Some(MAC_B); 3]);
+fn probe_reply_from_old_owner_does_not_undo_announcement() {
+    let mut harness = after_stray_frame(Stray::UnicastNs);
+    harness.claim(MAC_B);
+    harness.event(MacEvent::Reply(MAC_A));
+    harness.settle();
+    assert_eq!(harness.macs(), [Some(MAC_B); 3]);
 }
 
 #[test]
-fn the_source_keeps_a_mac_that_it_learns_without_steering_too() {
+fn source_keeps_mac_it_would_learn_without_steering() {
     for frame in [Stray::ForSource, Stray::NsForOtherHost] {
-        let mut bench = after_stray_frame(frame);
-        bench.learn("source", IP, MAC_B);
-        bench.event(MacEvent::Reply(MAC_A));
+        let mut harness = after_stray_frame(frame);
+        harness.learn("source", IP, MAC_B);
+        harness.event(MacEvent::Reply(MAC_A));
         // OVN learns from the reply to the probe.
-        bench.learn("source", IP, MAC_A);
-        bench.settle();
-        bench.pass(100_000);
-        bench.settle();
-        assert_eq!(bench.macs(), [MAC_B, MAC_A, MAC_A].map(Some));
-        assert_eq!(bench.mirror.shared_mac(IP.parse().unwrap()), Some(MAC_A));
+        harness.learn("source", IP, MAC_A);
+        harness.settle();
+        harness.advance(100_000);
+        harness.settle();
+        assert_eq!(harness.macs(), [MAC_B, MAC_A, MAC_A].map(Some));
+        assert_eq!(harness.mirror.shared_mac(IP.parse().unwrap()), Some(MAC_A));
 
-        // The old MAC has left.
-        bench.pass(50_000);
-        assert_eq!(bench.mirror.take_probes(bench.now).len(), 1);
-        bench.fail_probe(MAC_A);
-        bench.settle();
-        assert_eq!(bench.macs(), [Some(MAC_B); 3]);
-        assert_eq!(bench.mirror.kept_macs().count(), 0);
+        // The old MAC stops answering.
+        harness.advance(50_000);
+        assert_eq!(harness.mirror.take_probes(harness.now).len(), 1);
+        harness.fail_probe(MAC_A);
+        harness.settle();
+        assert_eq!(harness.macs(), [Some(MAC_B); 3]);
+        assert_eq!(harness.mirror.kept_macs().count(), 0);
     }
 }
 
 #[test]
-fn on_a_busy_node_a_late_reply_of_the_old_mac_wins_against_a_second_responder() {
-    let mut bench = after_stray_frame(Stray::Reply);
-    bench.fail_probe(MAC_A);
-    bench.settle();
-    bench.event(MacEvent::Stray(MAC_A, Stray::Reply));
-    bench.event(MacEvent::Stray(MAC_B, Stray::Reply));
-    bench.settle();
-    assert_eq!(bench.macs(), [Some(MAC_A); 3]);
+fn late_reply_from_old_mac_beats_second_responder() {
+    let mut harness = after_stray_frame(Stray::Reply);
+    harness.fail_probe(MAC_A);
+    harness.settle();
+    harness.event(MacEvent::Stray(MAC_A, Stray::Reply));
+    harness.event(MacEvent::Stray(MAC_B, Stray::Reply));
+    harness.settle();
+    assert_eq!(harness.macs(), [Some(MAC_A); 3]);
 }

@@ -1,116 +1,116 @@
-//! What the source learns, and what followers should know of it.
+//! Tests that bindings learnt by the source are copied to the followers and kept correct.
 
 use super::*;
 
 #[test]
-fn a_new_binding_reaches_all_followers_with_a_fresh_timestamp() {
-    let mut bench = Bench::synced(members("src", &["a", "b", "c"]));
+fn new_binding_reaches_all_followers_with_fresh_timestamp() {
+    let mut harness = Harness::synced(members("src", &["a", "b", "c"]));
     for ip in ["192.0.2.1", "fe80::1"] {
-        bench.learn("src", ip, MAC_A);
-        bench.pass(7);
-        assert_eq!(bench.settle(), [(Reason::NewBinding, 3)]);
-        bench.assert_mirrored(ip, "src", &["a", "b", "c"]);
+        harness.learn("src", ip, MAC_A);
+        harness.advance(7);
+        assert_eq!(harness.settle(), [(Reason::NewBinding, 3)]);
+        harness.assert_mirrored(ip, "src", &["a", "b", "c"]);
     }
-    assert_eq!(bench.mirror.counters.latency.last, 7);
-    assert_eq!(bench.mirror.status(bench.now).lag_ms, None);
+    assert_eq!(harness.mirror.counters.latency.last, 7);
+    assert_eq!(harness.mirror.status(harness.now).lag_ms, None);
 }
 
 #[test]
-fn nothing_is_planned_before_the_snapshot_is_complete() {
-    let mut bench = Bench::new(members("src", &["a"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    assert_eq!(bench.take(), None);
-    assert_eq!(bench.mirror.next_deadline(), None);
-    bench.mirror.synced(bench.now);
-    assert_eq!(bench.settle(), [(Reason::Backfill, 1)]);
+fn nothing_is_written_before_initial_sync() {
+    let mut harness = Harness::new(members("src", &["a"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    assert_eq!(harness.take(), None);
+    assert_eq!(harness.mirror.next_deadline(), None);
+    harness.mirror.synced(harness.now);
+    assert_eq!(harness.settle(), [(Reason::Backfill, 1)]);
 }
 
 #[test]
-fn a_second_plan_is_empty_while_the_first_is_in_flight_and_after() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    let batch = bench.take().unwrap();
-    assert_eq!(bench.take(), None);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    assert_eq!(bench.take(), None);
-    bench.commit(&batch);
-    assert_eq!(bench.take(), None);
+fn unchanged_binding_is_not_written_twice() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    let batch = harness.take().unwrap();
+    assert_eq!(harness.take(), None);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    assert_eq!(harness.take(), None);
+    harness.commit(&batch);
+    assert_eq!(harness.take(), None);
 }
 
 #[test]
-fn a_changed_mac_reaches_all_followers_at_once_even_within_the_cooldown() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.pass(5);
-    bench.learn("src", "192.0.2.1", MAC_B);
-    assert_eq!(bench.settle(), [(Reason::MacChange, 2)]);
-    bench.assert_mirrored("192.0.2.1", "src", &["a", "b"]);
+fn mac_change_bypasses_cooldown() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.advance(5);
+    harness.learn("src", "192.0.2.1", MAC_B);
+    assert_eq!(harness.settle(), [(Reason::MacChange, 2)]);
+    harness.assert_mirrored("192.0.2.1", "src", &["a", "b"]);
 }
 
 #[test]
-fn a_mac_that_changes_while_the_old_one_is_being_written_is_written_after() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    let batch = bench.take().unwrap();
-    bench.learn("src", "192.0.2.1", MAC_B);
-    assert_eq!(bench.take(), None);
-    bench.commit(&batch);
-    assert_eq!(bench.settle(), [(Reason::MacChange, 2)]);
-    bench.assert_mirrored("192.0.2.1", "src", &["a", "b"]);
+fn mac_change_during_transaction_is_written_after_commit() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    let batch = harness.take().unwrap();
+    harness.learn("src", "192.0.2.1", MAC_B);
+    assert_eq!(harness.take(), None);
+    harness.commit(&batch);
+    assert_eq!(harness.settle(), [(Reason::MacChange, 2)]);
+    harness.assert_mirrored("192.0.2.1", "src", &["a", "b"]);
 }
 
 #[test]
-fn a_source_row_that_goes_away_changes_nothing() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.delete("src", "192.0.2.1");
-    bench.pass(500_000);
-    assert_eq!(bench.settle(), []);
-    assert_eq!(bench.rows.len(), 2);
-    // It resolves again: the rows are right, but too old by now.
-    bench.learn("src", "192.0.2.1", MAC_A);
-    assert_eq!(bench.settle(), [(Reason::Refresh, 2)]);
+fn deleting_source_row_keeps_copies() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.delete("src", "192.0.2.1");
+    harness.advance(500_000);
+    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.rows.len(), 2);
+    // The source resolves the neighbour again. The copies are still correct but now need a refresh.
+    harness.learn("src", "192.0.2.1", MAC_A);
+    assert_eq!(harness.settle(), [(Reason::Refresh, 2)]);
 }
 
 #[test]
-fn a_followers_wrong_mac_is_corrected_but_not_in_a_tight_loop() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.put("a", "192.0.2.1", Some(MAC_B), bench.now.wall_ms);
-    assert_eq!(bench.settle(), [(Reason::Correction, 1)]);
-    bench.put("a", "192.0.2.1", Some(MAC_B), bench.now.wall_ms);
-    assert_eq!(bench.settle(), []);
-    bench.pass(5_000);
-    assert_eq!(bench.settle(), [(Reason::Correction, 1)]);
+fn corrections_are_rate_limited() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.put("a", "192.0.2.1", Some(MAC_B), harness.now.wall_ms);
+    assert_eq!(harness.settle(), [(Reason::Correction, 1)]);
+    harness.put("a", "192.0.2.1", Some(MAC_B), harness.now.wall_ms);
+    assert_eq!(harness.settle(), []);
+    harness.advance(5_000);
+    assert_eq!(harness.settle(), [(Reason::Correction, 1)]);
 }
 
 #[test]
-fn a_followers_row_with_an_unreadable_mac_is_corrected_and_not_inserted_again() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.put("a", "192.0.2.1", None, bench.now.wall_ms);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
+fn invalid_follower_mac_is_updated_in_place() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.put("a", "192.0.2.1", None, harness.now.wall_ms);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    assert_eq!(harness.settle(), [(Reason::MacChange, 1)]);
 }
 
 #[test]
-fn a_source_row_with_an_unreadable_mac_is_ignored() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.put("src", "192.0.2.1", None, bench.now.wall_ms);
-    assert_eq!(bench.settle(), []);
-    assert_eq!(bench.mirror.counters.bad_rows.bad_mac, 1);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    assert_eq!(bench.settle(), [(Reason::NewBinding, 1)]);
+fn source_row_with_invalid_mac_is_ignored() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.put("src", "192.0.2.1", None, harness.now.wall_ms);
+    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.mirror.counters.bad_rows.bad_mac, 1);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    assert_eq!(harness.settle(), [(Reason::NewBinding, 1)]);
 }
 
 #[test]
-fn addresses_are_compared_as_addresses_and_written_as_the_source_spells_them() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.put("a", "fd00::1", Some(MAC_A), bench.now.wall_ms);
-    bench.learn("src", "FD00:0::1", MAC_A);
-    let batch = bench.take().unwrap();
+fn addresses_compare_by_value_and_keep_source_formatting() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.put("a", "fd00::1", Some(MAC_A), harness.now.wall_ms);
+    harness.learn("src", "FD00:0::1", MAC_A);
+    let batch = harness.take().unwrap();
     assert_eq!(batch.operations.len(), 1);
     let port = &batch.operations[0].port;
     let RowWrite::Insert { ip, .. } = &batch.operations[0].write else {
@@ -120,44 +120,44 @@ fn addresses_are_compared_as_addresses_and_written_as_the_source_spells_them() {
 }
 
 #[test]
-fn both_rows_of_a_follower_that_spell_one_address_are_corrected() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.put("a", "fd00::1", Some(MAC_B), bench.now.wall_ms);
-    bench.put("a", "fd00:0::1", Some(MAC_B), bench.now.wall_ms);
-    bench.learn("src", "fd00::1", MAC_A);
-    while !bench.settle().is_empty() {}
-    bench.pass(5_000);
-    while !bench.settle().is_empty() {}
-    for row in &bench.rows {
+fn all_rows_for_equivalent_addresses_are_corrected() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.put("a", "fd00::1", Some(MAC_B), harness.now.wall_ms);
+    harness.put("a", "fd00:0::1", Some(MAC_B), harness.now.wall_ms);
+    harness.learn("src", "fd00::1", MAC_A);
+    while !harness.settle().is_empty() {}
+    harness.advance(5_000);
+    while !harness.settle().is_empty() {}
+    for row in &harness.rows {
         assert_eq!(row.mac, Some(MAC_A), "{}", row.ip_text);
     }
 }
 
 #[test]
-fn a_comparison_corrects_what_no_event_reported() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    // As if a change had been lost.
-    bench
+fn periodic_comparison_repairs_drift() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    // Simulate a lost update.
+    harness
         .mirror
         .table
-        .remove(bench.row("a", "192.0.2.1").unwrap().uuid);
-    bench.rows.pop();
-    bench.pass(59_999);
-    assert_eq!(bench.settle(), []);
-    bench.pass(1);
-    assert_eq!(bench.settle(), [(Reason::Drift, 1)]);
+        .remove(harness.row("a", "192.0.2.1").unwrap().uuid);
+    harness.rows.pop();
+    harness.advance(59_999);
+    assert_eq!(harness.settle(), []);
+    harness.advance(1);
+    assert_eq!(harness.settle(), [(Reason::Drift, 1)]);
 }
 
 #[test]
-fn lag_is_the_age_of_the_oldest_unserved_source_row() {
-    let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.pass(30);
-    bench.learn("src", "192.0.2.2", MAC_A);
-    assert_eq!(bench.mirror.status(bench.now).lag_ms, Some(30));
-    bench.settle();
-    assert_eq!(bench.mirror.status(bench.now).lag_ms, None);
-    assert_eq!(bench.mirror.counters.latency.count(), 2);
+fn lag_is_age_of_oldest_pending_source_row() {
+    let mut harness = Harness::synced(members("src", &["a", "b"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.advance(30);
+    harness.learn("src", "192.0.2.2", MAC_A);
+    assert_eq!(harness.mirror.status(harness.now).lag_ms, Some(30));
+    harness.settle();
+    assert_eq!(harness.mirror.status(harness.now).lag_ms, None);
+    assert_eq!(harness.mirror.counters.latency.count(), 2);
 }

@@ -1,4 +1,5 @@
-//! The mirror's behaviour, event by event.
+//! Test harness that drives the mirror one event at a time, with a fake clock and a simulated
+//! server.
 
 mod aging;
 mod bridges;
@@ -27,7 +28,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-const WALL: i64 = 1_700_000_000_000;
+const START_WALL_MS: i64 = 1_700_000_000_000;
 const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
 const MAC_B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
 
@@ -64,60 +65,60 @@ fn members(source: &str, followers: &[&str]) -> GroupMembers {
     }
 }
 
-/// A mirror with its clock and the rows of a simulated server.
-struct Bench {
+/// A mirror together with a fake clock and the simulated server's rows.
+struct Harness {
     mirror: Mirror,
     now: Now,
     rows: Vec<BindingRow>,
-    next: u128,
+    next_uuid: u128,
 }
 
-impl Bench {
+impl Harness {
     fn new(members: GroupMembers) -> Self {
-        let mut bench = Self {
+        let mut harness = Self {
             mirror: Mirror::new(Settings::default()),
             now: Now {
                 at: Millis(1_000),
-                wall_ms: WALL,
+                wall_ms: START_WALL_MS,
             },
             rows: Vec::new(),
-            next: 1,
+            next_uuid: 1,
         };
-        bench.mirror.set_group(members, bench.now);
-        bench
+        harness.mirror.set_group(members, harness.now);
+        harness
     }
 
     fn synced(members: GroupMembers) -> Self {
-        let mut bench = Self::new(members);
-        bench.mirror.synced(bench.now);
-        bench
+        let mut harness = Self::new(members);
+        harness.mirror.synced(harness.now);
+        harness
     }
 
     /// A mirror with `--mirror auto`.
     fn auto(members: GroupMembers, neighbours: Option<usize>) -> Self {
-        let mut bench = Self::synced(members);
-        bench.mirror.settings.neighbours = neighbours;
-        bench.mirror.set_mode(Mode {
+        let mut harness = Self::synced(members);
+        harness.mirror.settings.neighbours = neighbours;
+        harness.mirror.set_mode(Mode {
             setting: MirrorTo::Auto,
             ovn_version: None,
             has_packet_ins: true,
             drops_requests: false,
         });
-        bench
+        harness
     }
 
-    fn pass(&mut self, ms: u64) {
+    fn advance(&mut self, ms: u64) {
         self.now.at = self.now.at.after(ms);
         self.now.wall_ms += i64::try_from(ms).unwrap();
     }
 
     fn put(&mut self, port: &str, ip: &str, mac: Option<Mac>, timestamp: i64) -> Uuid {
-        let known = self
+        let existing = self
             .rows
             .iter()
             .position(|row| &*row.port == port && &*row.ip_text == ip);
         let row = BindingRow {
-            uuid: known.map_or(uuid(self.next << 96), |index| self.rows[index].uuid),
+            uuid: existing.map_or(uuid(self.next_uuid << 96), |index| self.rows[index].uuid),
             port: port.into(),
             datapath: datapath(port),
             ip: ip.parse().unwrap(),
@@ -125,10 +126,10 @@ impl Bench {
             mac,
             timestamp,
         };
-        match known {
+        match existing {
             Some(index) => self.rows[index] = row.clone(),
             None => {
-                self.next += 1;
+                self.next_uuid += 1;
                 self.rows.push(row.clone());
             }
         }
@@ -169,7 +170,10 @@ impl Bench {
                     ip, mac, timestamp, ..
                 } => {
                     let port = &operation.port;
-                    assert!(self.row(port, ip).is_none(), "{port} {ip} twice");
+                    assert!(
+                        self.row(port, ip).is_none(),
+                        "duplicate insert for {port} {ip}"
+                    );
                     self.put(&port.clone(), &ip.clone(), Some(*mac), *timestamp);
                 }
                 RowWrite::Update {

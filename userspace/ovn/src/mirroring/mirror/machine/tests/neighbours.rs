@@ -1,4 +1,5 @@
-//! What a host on the wire can make the source learn, and what the mirror does with it.
+//! Tests how the mirror copes with untrusted input from the network: off-link addresses, invalid
+//! MACs, floods and flapping MACs.
 
 use super::*;
 use crate::{
@@ -19,8 +20,8 @@ fn on_networks(followers: &[&str]) -> GroupMembers {
 }
 
 #[test]
-fn only_neighbours_on_the_external_network_are_mirrored() {
-    let mut bench = Bench::synced(on_networks(&["a", "b"]));
+fn only_on_link_neighbours_are_mirrored() {
+    let mut harness = Harness::synced(on_networks(&["a", "b"]));
     for ip in [
         "8.8.8.8",
         "192.0.3.1",
@@ -29,82 +30,84 @@ fn only_neighbours_on_the_external_network_are_mirrored() {
         "fd01::1",
         "0.0.0.0",
     ] {
-        bench.learn("src", ip, MAC_A);
-        assert_eq!(bench.settle(), [], "{ip}");
+        harness.learn("src", ip, MAC_A);
+        assert_eq!(harness.settle(), [], "{ip}");
     }
-    assert_eq!(bench.mirror.counters.skips.of(&Skip::OffLink), 12);
+    assert_eq!(harness.mirror.counters.skips.of(&Skip::OffLink), 12);
     for ip in ["192.0.2.1", "fd00::1", "fe80::1", NEXT_HOP] {
-        bench.learn("src", ip, MAC_A);
-        assert_eq!(bench.settle(), [(Reason::NewBinding, 2)], "{ip}");
+        harness.learn("src", ip, MAC_A);
+        assert_eq!(harness.settle(), [(Reason::NewBinding, 2)], "{ip}");
     }
 }
 
 #[test]
-fn a_mac_of_all_zeros_or_ones_reaches_no_follower_and_takes_no_good_one_away() {
-    let mut bench = Bench::synced(on_networks(&["a"]));
+fn zero_and_broadcast_macs_are_never_copied() {
+    let mut harness = Harness::synced(on_networks(&["a"]));
     for mac in [Mac::BROADCAST, Mac([0; 6])] {
-        bench.learn("src", "192.0.2.1", mac);
-        assert_eq!(bench.settle(), []);
+        harness.learn("src", "192.0.2.1", mac);
+        assert_eq!(harness.settle(), []);
     }
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    bench.learn("src", "192.0.2.1", Mac::BROADCAST);
-    assert_eq!(bench.settle(), []);
-    assert_eq!(bench.row("a", "192.0.2.1").unwrap().mac, Some(MAC_A));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    harness.learn("src", "192.0.2.1", Mac::BROADCAST);
+    assert_eq!(harness.settle(), []);
+    assert_eq!(harness.row("a", "192.0.2.1").unwrap().mac, Some(MAC_A));
 }
 
 #[test]
-fn a_neighbour_that_takes_a_multicast_mac_is_followed() {
-    let mut bench = Bench::synced(on_networks(&["a"]));
+fn multicast_mac_is_mirrored() {
+    let mut harness = Harness::synced(on_networks(&["a"]));
     for mac in [MAC_A, Mac([3, 0xbf, 192, 0, 2, 1])] {
-        bench.learn("src", "192.0.2.1", mac);
-        bench.settle();
-        bench.assert_mirrored("192.0.2.1", "src", &["a"]);
+        harness.learn("src", "192.0.2.1", mac);
+        harness.settle();
+        harness.assert_mirrored("192.0.2.1", "src", &["a"]);
     }
 }
 
 #[test]
-fn a_row_of_a_neighbour_beyond_the_limit_is_corrected() {
-    let mut bench = flooded();
-    bench.learn("f7", "10.0.9.10", MAC_A);
-    assert!(bench.mirror.is_left_out("10.0.9.10".parse().unwrap()));
+fn rows_are_corrected_even_beyond_neighbour_limit() {
+    let mut harness = with_flood();
+    harness.learn("f7", "10.0.9.10", MAC_A);
+    assert!(harness.mirror.is_left_out("10.0.9.10".parse().unwrap()));
     let mut written = 0;
-    while bench.row("f7", "10.0.9.10").unwrap().mac != Some(MAC_B) {
-        let batch = bench.take().unwrap();
-        bench.commit(&batch);
+    while harness.row("f7", "10.0.9.10").unwrap().mac != Some(MAC_B) {
+        let batch = harness.take().unwrap();
+        harness.commit(&batch);
         written += 1;
         assert!(written < 50);
     }
-    assert_eq!(bench.row("f8", "10.0.9.10"), None);
+    assert_eq!(harness.row("f8", "10.0.9.10"), None);
 }
 
 #[test]
-fn the_last_mac_of_a_dispute_is_written_within_a_second_of_its_end() {
+fn final_mac_is_written_soon_after_flapping_stops() {
     for times in [30, 31] {
-        let mut bench = Bench::synced(members("src", &["a"]));
-        bench.learn("src", "192.0.2.1", MAC_A);
-        bench.settle();
-        alternate(&mut bench, "192.0.2.1", 100, times);
-        bench.pass(500);
-        bench.settle();
+        let mut harness = Harness::synced(members("src", &["a"]));
+        harness.learn("src", "192.0.2.1", MAC_A);
+        harness.settle();
+        alternate(&mut harness, "192.0.2.1", 100, times);
+        harness.advance(500);
+        harness.settle();
         assert_eq!(
-            bench.row("a", "192.0.2.1").unwrap().mac,
-            bench.row("src", "192.0.2.1").unwrap().mac
+            harness.row("a", "192.0.2.1").unwrap().mac,
+            harness.row("src", "192.0.2.1").unwrap().mac
         );
     }
 }
 
 #[test]
-fn other_networks_of_the_port_bring_other_neighbours() {
-    let mut bench = Bench::synced(on_networks(&["a"]));
-    bench.learn("src", "10.0.0.1", MAC_A);
-    assert_eq!(bench.settle(), []);
-    bench.mirror.set_group(members("src", &["a"]), bench.now);
-    assert_eq!(bench.settle(), [(Reason::Fill, 1)]);
+fn adding_network_mirrors_its_neighbours() {
+    let mut harness = Harness::synced(on_networks(&["a"]));
+    harness.learn("src", "10.0.0.1", MAC_A);
+    assert_eq!(harness.settle(), []);
+    harness
+        .mirror
+        .set_group(members("src", &["a"]), harness.now);
+    assert_eq!(harness.settle(), [(Reason::Fill, 1)]);
 }
 
-/// 500 followers, and a source that has learnt 15,000 neighbours that do not exist.
-fn flooded() -> Bench {
+/// Creates 500 followers and a source that has learnt 15,000 bogus neighbours.
+fn with_flood() -> Harness {
     let names: Vec<String> = (0..500).map(|number| format!("f{number}")).collect();
     let followers: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut group = members("src", &followers);
@@ -112,9 +115,9 @@ fn flooded() -> Bench {
         ["0.0.0.0/0".parse().unwrap()],
         [NEXT_HOP.parse().unwrap()],
     ));
-    let mut bench = Bench::synced(group);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
+    let mut harness = Harness::synced(group);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
     for number in 0..15_000_u32 {
         let ip = IpAddr::V4(std::net::Ipv4Addr::from_bits(0x0a00_0001 + number));
         let row = BindingRow {
@@ -124,144 +127,144 @@ fn flooded() -> Bench {
             ip,
             ip_text: ip.to_string().into(),
             mac: Some(MAC_B),
-            timestamp: bench.now.wall_ms,
+            timestamp: harness.now.wall_ms,
         };
-        bench.mirror.upsert(&row, bench.now);
+        harness.mirror.upsert(&row, harness.now);
     }
-    bench
+    harness
 }
 
 #[test]
-fn a_flood_of_neighbours_waits_by_neighbour_up_to_a_bound() {
-    let bench = flooded();
-    let status = bench.mirror.status(bench.now);
+fn queue_is_bounded_during_neighbour_flood() {
+    let harness = with_flood();
+    let status = harness.mirror.status(harness.now);
     assert_eq!(status.most_neighbours, 500);
-    // A quarter is left to other hosts.
+    // A quarter of the limit is reserved for other hosts.
     assert_eq!(status.queued.urgent, 374);
     assert_eq!(status.left_out, 15_000 - 374);
 }
 
 #[test]
-fn behind_a_flood_other_hosts_and_next_hops_are_mirrored_at_once() {
-    let mut bench = flooded();
-    let under_way = [bench.take().unwrap(), bench.take().unwrap()];
-    bench.learn("src", "192.0.2.2", MAC_A);
-    bench.learn("src", NEXT_HOP, MAC_B);
-    for batch in &under_way {
-        bench.commit(batch);
+fn flood_does_not_delay_other_hosts_or_next_hops() {
+    let mut harness = with_flood();
+    let in_flight = [harness.take().unwrap(), harness.take().unwrap()];
+    harness.learn("src", "192.0.2.2", MAC_A);
+    harness.learn("src", NEXT_HOP, MAC_B);
+    for batch in &in_flight {
+        harness.commit(batch);
     }
-    // Half of what is written is the newest: 1,000 rows of 2,000.
+    // The newest neighbours receive half of the writes, i.e. 1,000 of these 2,000 rows.
     for _ in 0..50 {
-        let batch = bench.take().unwrap();
-        bench.commit(&batch);
+        let batch = harness.take().unwrap();
+        harness.commit(&batch);
     }
     for ip in ["192.0.2.2", NEXT_HOP] {
-        bench.assert_mirrored(ip, "src", &["f0", "f499"]);
+        harness.assert_mirrored(ip, "src", &["f0", "f499"]);
     }
 }
 
 #[test]
-fn neighbours_beyond_the_limit_are_admitted_when_others_have_gone() {
+fn waiting_neighbours_are_admitted_when_others_expire() {
     let mut group = members("src", &["a"]);
     group.on_link = everywhere();
-    let mut bench = Bench::new(group);
-    bench.mirror.settings.neighbours = Some(4);
+    let mut harness = Harness::new(group);
+    harness.mirror.settings.neighbours = Some(4);
     let group = members("src", &["a", "b"]);
-    bench.mirror.set_group(group, bench.now);
-    bench.mirror.synced(bench.now);
+    harness.mirror.set_group(group, harness.now);
+    harness.mirror.synced(harness.now);
     for number in 1..=6 {
-        bench.learn("src", &format!("192.0.2.{number}"), MAC_A);
+        harness.learn("src", &format!("192.0.2.{number}"), MAC_A);
     }
-    assert_eq!(bench.settle(), [(Reason::NewBinding, 8)]);
+    assert_eq!(harness.settle(), [(Reason::NewBinding, 8)]);
     for ip in ["192.0.2.1", "192.0.2.2"] {
         for port in ["src", "a", "b"] {
-            bench.delete(port, ip);
+            harness.delete(port, ip);
         }
     }
     let mut written = Vec::new();
     for _ in 0..6 {
-        bench.pass(60_000);
+        harness.advance(60_000);
         for number in 3..=6 {
-            bench.learn("src", &format!("192.0.2.{number}"), MAC_A);
+            harness.learn("src", &format!("192.0.2.{number}"), MAC_A);
         }
-        written.extend(bench.settle());
+        written.extend(harness.settle());
     }
     assert!(written.contains(&(Reason::Fill, 4)), "{written:?}");
 }
 
 /// Switches the source's row between two MACs every `every_ms`. Returns the number of written rows.
-fn alternate(bench: &mut Bench, ip: &str, every_ms: u64, times: usize) -> usize {
+fn alternate(harness: &mut Harness, ip: &str, every_ms: u64, times: usize) -> usize {
     let mut written = 0;
     for mac in [MAC_B, MAC_A].into_iter().cycle().take(times) {
-        bench.pass(every_ms);
-        bench.learn("src", ip, mac);
-        written += bench.settle().iter().map(|(_, rows)| rows).sum::<usize>();
+        harness.advance(every_ms);
+        harness.learn("src", ip, mac);
+        written += harness.settle().iter().map(|(_, rows)| rows).sum::<usize>();
     }
     written
 }
 
 #[test]
-fn two_macs_that_alternate_are_written_ever_more_rarely_and_the_last_one_stays() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
-    let written = alternate(&mut bench, "192.0.2.1", 100, 6_001);
+fn flapping_mac_backs_off_and_settles_on_last_value() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
+    let written = alternate(&mut harness, "192.0.2.1", 100, 6_001);
     assert!((4..=20).contains(&written), "{written}");
-    let moving = bench.mirror.status(bench.now).moving;
+    let moving = harness.mirror.status(harness.now).moving;
     let [Moving { macs, moves, .. }] = moving[..] else {
         panic!("{moving:?}");
     };
     assert_eq!((macs, moves), ([MAC_A, MAC_B], 6_001));
-    bench.pass(60_000);
-    bench.settle();
-    bench.assert_mirrored("192.0.2.1", "src", &["a"]);
-    assert_eq!(bench.mirror.status(bench.now).moving, []);
+    harness.advance(60_000);
+    harness.settle();
+    harness.assert_mirrored("192.0.2.1", "src", &["a"]);
+    assert_eq!(harness.mirror.status(harness.now).moving, []);
 }
 
 #[test]
-fn a_frame_forged_now_and_then_does_not_leave_followers_with_its_mac() {
+fn followers_recover_from_occasional_forged_frames() {
     for every_ms in [3_000, 20_000] {
-        let mut bench = Bench::synced(on_networks(&["a"]));
-        bench.learn("src", NEXT_HOP, MAC_A);
-        bench.settle();
+        let mut harness = Harness::synced(on_networks(&["a"]));
+        harness.learn("src", NEXT_HOP, MAC_A);
+        harness.settle();
         for _ in 0..100 {
-            bench.pass(every_ms);
-            bench.learn("src", NEXT_HOP, MAC_B);
-            bench.settle();
-            bench.pass(200);
-            bench.learn("src", NEXT_HOP, MAC_A);
-            bench.settle();
-            assert_eq!(bench.row("a", NEXT_HOP).unwrap().mac, Some(MAC_A));
+            harness.advance(every_ms);
+            harness.learn("src", NEXT_HOP, MAC_B);
+            harness.settle();
+            harness.advance(200);
+            harness.learn("src", NEXT_HOP, MAC_A);
+            harness.settle();
+            assert_eq!(harness.row("a", NEXT_HOP).unwrap().mac, Some(MAC_A));
         }
     }
 }
 
 #[test]
-fn a_new_follower_gets_the_last_mac_of_a_neighbour_that_moves() {
-    let mut bench = Bench::synced(members("src", &["a"]));
-    bench.learn("src", "192.0.2.1", MAC_A);
-    alternate(&mut bench, "192.0.2.1", 100, 21);
+fn new_follower_receives_latest_mac_of_flapping_neighbour() {
+    let mut harness = Harness::synced(members("src", &["a"]));
+    harness.learn("src", "192.0.2.1", MAC_A);
+    alternate(&mut harness, "192.0.2.1", 100, 21);
     let group = members("src", &["a", "b"]);
-    bench.mirror.set_group(group, bench.now);
-    assert_eq!(bench.settle(), [(Reason::Backfill, 1)]);
-    bench.assert_mirrored("192.0.2.1", "src", &["b"]);
+    harness.mirror.set_group(group, harness.now);
+    assert_eq!(harness.settle(), [(Reason::Backfill, 1)]);
+    harness.assert_mirrored("192.0.2.1", "src", &["b"]);
 }
 
 #[test]
-fn a_next_hop_that_moves_is_reported_each_time_until_followers_wait_for_it() {
-    let mut bench = Bench::synced(on_networks(&["a"]));
-    bench.learn("src", NEXT_HOP, MAC_A);
-    bench.learn("src", "192.0.2.1", MAC_A);
-    bench.settle();
+fn next_hop_moves_are_reported_until_backoff_starts() {
+    let mut harness = Harness::synced(on_networks(&["a"]));
+    harness.learn("src", NEXT_HOP, MAC_A);
+    harness.learn("src", "192.0.2.1", MAC_A);
+    harness.settle();
     for ip in [NEXT_HOP, "192.0.2.1"] {
-        alternate(&mut bench, ip, 100, 1);
+        alternate(&mut harness, ip, 100, 1);
     }
     let moved = NextHopMoved {
         ip: NEXT_HOP.parse().unwrap(),
         macs: [MAC_A, MAC_B],
     };
-    assert_eq!(bench.mirror.take_next_hop_moves(), [moved]);
-    alternate(&mut bench, NEXT_HOP, 100, 400);
-    let moves = bench.mirror.take_next_hop_moves();
+    assert_eq!(harness.mirror.take_next_hop_moves(), [moved]);
+    alternate(&mut harness, NEXT_HOP, 100, 400);
+    let moves = harness.mirror.take_next_hop_moves();
     assert_eq!(moves.len(), 2, "{moves:?}");
 }

@@ -1,291 +1,307 @@
-//! Routers that send requests for a neighbour, and others beside them.
+//! Tests how a follower's own ARP request or NS affects the writes to its row and to other
+//! followers.
 
 use super::*;
 use crate::model::topology::OnLink;
 
 const IP: &str = "192.0.2.1";
 
-fn with_recipients(recipients: Recipients, followers: &[&str]) -> Bench {
-    Bench::synced(GroupMembers {
+fn with_recipients(recipients: Recipients, followers: &[&str]) -> Harness {
+    Harness::synced(GroupMembers {
         recipients,
         ..members("src", followers)
     })
 }
 
-fn request(bench: &mut Bench, port: &str, ip: &str) {
-    bench
+fn request(harness: &mut Harness, port: &str, ip: &str) {
+    harness
         .mirror
-        .request(port, ip.parse().unwrap(), false, bench.now);
+        .request(port, ip.parse().unwrap(), false, harness.now);
 }
 
-/// OVN makes the row of a router that sends a request.
-fn made_by_ovn(bench: &mut Bench, port: &str) {
-    bench.learn(port, IP, MAC_A);
+/// Simulates OVN creating the row for a router that sent a request.
+fn ovn_creates_row(harness: &mut Harness, port: &str) {
+    harness.learn(port, IP, MAC_A);
 }
 
 #[test]
-fn a_router_with_a_pending_request_is_left_alone_and_the_others_follow_when_it_has_its_row() {
-    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
-    request(&mut bench, "b", IP);
-    bench.pass(5);
-    bench.learn("src", IP, MAC_A);
-    assert_eq!(bench.settle(), []);
-    made_by_ovn(&mut bench, "b");
-    let wait = bench.mirror.next_deadline().unwrap().since(bench.now.at);
+fn copies_wait_until_requester_has_its_row() {
+    let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
+    request(&mut harness, "b", IP);
+    harness.advance(5);
+    harness.learn("src", IP, MAC_A);
+    assert_eq!(harness.settle(), []);
+    ovn_creates_row(&mut harness, "b");
+    let wait = harness
+        .mirror
+        .next_deadline()
+        .unwrap()
+        .since(harness.now.at);
     assert_eq!(wait, 50);
-    bench.pass(wait);
-    assert_eq!(bench.settle(), [(Reason::NewBinding, 2)]);
-    assert_eq!(bench.mirror.counters.answer.count(), 1);
-    assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
+    harness.advance(wait);
+    assert_eq!(harness.settle(), [(Reason::NewBinding, 2)]);
+    assert_eq!(harness.mirror.counters.answer.count(), 1);
+    assert_eq!(harness.mirror.status(harness.now).unanswered, 0);
 }
 
 #[test]
-fn on_a_busy_node_no_copy_overtakes_a_request_that_is_still_on_its_way() {
-    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
-    request(&mut bench, "a", IP);
-    bench.learn("src", IP, MAC_A);
-    bench.pass(200);
-    assert_eq!(bench.settle(), []);
-    request(&mut bench, "b", IP);
-    made_by_ovn(&mut bench, "a");
-    bench.pass(200);
-    assert_eq!(bench.settle(), []);
-    made_by_ovn(&mut bench, "b");
-    assert_eq!(bench.mirror.next_deadline(), Some(bench.now.at.after(50)));
-    bench.pass(50);
-    assert_eq!(bench.settle(), [(Reason::NewBinding, 1)]);
+fn copy_does_not_race_with_delayed_request() {
+    let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
+    request(&mut harness, "a", IP);
+    harness.learn("src", IP, MAC_A);
+    harness.advance(200);
+    assert_eq!(harness.settle(), []);
+    request(&mut harness, "b", IP);
+    ovn_creates_row(&mut harness, "a");
+    harness.advance(200);
+    assert_eq!(harness.settle(), []);
+    ovn_creates_row(&mut harness, "b");
+    assert_eq!(
+        harness.mirror.next_deadline(),
+        Some(harness.now.at.after(50))
+    );
+    harness.advance(50);
+    assert_eq!(harness.settle(), [(Reason::NewBinding, 1)]);
 }
 
 #[test]
-fn a_router_that_learns_nothing_delays_the_others_by_half_a_second_and_a_scan_does_not() {
+fn unanswered_request_only_delays_copies_for_same_address() {
     for (requested, delay) in [(IP, 500), ("192.0.2.9", 0)] {
-        let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b"]);
-        request(&mut bench, "a", requested);
-        bench.learn("src", IP, MAC_A);
-        let start = bench.now.at;
-        while bench.settle().is_empty() {
-            bench.pass(bench.mirror.next_deadline().unwrap().since(bench.now.at));
+        let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b"]);
+        request(&mut harness, "a", requested);
+        harness.learn("src", IP, MAC_A);
+        let start = harness.now.at;
+        while harness.settle().is_empty() {
+            harness.advance(
+                harness
+                    .mirror
+                    .next_deadline()
+                    .unwrap()
+                    .since(harness.now.at),
+            );
         }
-        assert!(bench.row("b", IP).is_some());
-        assert_eq!(bench.now.at.since(start), delay);
+        assert!(harness.row("b", IP).is_some());
+        assert_eq!(harness.now.at.since(start), delay);
     }
 }
 
-/// As if OVN's meter has dropped the reply.
+/// Simulates OVN's meter dropping the reply.
 #[test]
-fn a_router_that_has_learnt_nothing_gets_the_row_that_all_get() {
-    let mut bench = with_recipients(Recipients::AskersFirst, &["a"]);
-    request(&mut bench, "a", IP);
-    bench.learn("src", IP, MAC_A);
-    bench.pass(1_999);
-    assert_eq!(bench.settle(), []);
+fn requester_receives_copy_if_ovn_creates_no_row() {
+    let mut harness = with_recipients(Recipients::AskersFirst, &["a"]);
+    request(&mut harness, "a", IP);
+    harness.learn("src", IP, MAC_A);
+    harness.advance(1_999);
+    assert_eq!(harness.settle(), []);
     // A repeated request does not extend the deadline.
-    request(&mut bench, "a", IP);
-    bench.pass(1);
-    assert_eq!(bench.settle(), [(Reason::Asked, 1)]);
+    request(&mut harness, "a", IP);
+    harness.advance(1);
+    assert_eq!(harness.settle(), [(Reason::Asked, 1)]);
 }
 
 /// The host may come back with another MAC.
 #[test]
-fn a_request_that_no_host_answers_gets_no_row_from_an_old_one_of_the_source() {
-    let mut bench = with_recipients(Recipients::Askers, &["a"]);
-    bench.learn("src", IP, MAC_A);
-    request(&mut bench, "a", IP);
+fn unanswered_request_is_not_served_from_old_source_row() {
+    let mut harness = with_recipients(Recipients::Askers, &["a"]);
+    harness.learn("src", IP, MAC_A);
+    request(&mut harness, "a", IP);
     for _ in 0..10 {
-        bench.pass(500);
-        assert_eq!(bench.settle(), []);
+        harness.advance(500);
+        assert_eq!(harness.settle(), []);
     }
-    assert_eq!(bench.mirror.take_resolved(), BTreeMap::new());
+    assert_eq!(harness.mirror.take_resolved(), BTreeMap::new());
 }
 
 #[test]
-fn a_neighbour_that_the_source_learns_is_reported_if_a_follower_waits_for_it() {
-    let mut bench = with_recipients(Recipients::Askers, &["a"]);
-    request(&mut bench, "a", IP);
-    bench.learn("src", IP, MAC_A);
-    bench.learn("src", "192.0.2.2", MAC_B);
+fn resolved_neighbour_is_reported_only_if_awaited() {
+    let mut harness = with_recipients(Recipients::Askers, &["a"]);
+    request(&mut harness, "a", IP);
+    harness.learn("src", IP, MAC_A);
+    harness.learn("src", "192.0.2.2", MAC_B);
     let resolved = [(IP.parse().unwrap(), MAC_A)].into();
-    assert_eq!(bench.mirror.take_resolved(), resolved);
-    assert_eq!(bench.mirror.take_resolved(), BTreeMap::new());
+    assert_eq!(harness.mirror.take_resolved(), resolved);
+    assert_eq!(harness.mirror.take_resolved(), BTreeMap::new());
 }
 
 #[test]
-fn an_announcement_is_for_the_followers_with_another_mac_if_the_source_has_no_row() {
-    let mut bench = with_recipients(Recipients::Askers, &["a", "b", "c"]);
-    bench.learn("a", IP, MAC_A);
-    bench.learn("b", IP, MAC_B);
-    bench.learn("elsewhere", IP, MAC_A);
-    let wrong = |bench: &Bench| {
-        bench
+fn stale_followers_need_announcement_if_source_lacks_row() {
+    let mut harness = with_recipients(Recipients::Askers, &["a", "b", "c"]);
+    harness.learn("a", IP, MAC_A);
+    harness.learn("b", IP, MAC_B);
+    harness.learn("elsewhere", IP, MAC_A);
+    let stale_ports = |harness: &Harness| {
+        harness
             .mirror
             .contradicted(IP.parse().unwrap(), MAC_B)
             .map(ToString::to_string)
             .collect::<Vec<_>>()
     };
-    assert_eq!(wrong(&bench), ["a"]);
-    bench.learn("src", IP, MAC_A);
-    assert_eq!(wrong(&bench), [""; 0]);
+    assert_eq!(stale_ports(&harness), ["a"]);
+    harness.learn("src", IP, MAC_A);
+    assert_eq!(stale_ports(&harness), [""; 0]);
 }
 
 #[test]
-fn a_broadcast_request_for_a_neighbour_that_the_router_knows_is_a_probe() {
-    let mut bench = with_recipients(Recipients::Askers, &["a"]);
-    made_by_ovn(&mut bench, "a");
-    bench.pass(56_000);
-    request(&mut bench, "a", IP);
-    let counters = &bench.mirror.counters;
+fn broadcast_request_for_known_neighbour_is_probe() {
+    let mut harness = with_recipients(Recipients::Askers, &["a"]);
+    ovn_creates_row(&mut harness, "a");
+    harness.advance(56_000);
+    request(&mut harness, "a", IP);
+    let counters = &harness.mirror.counters;
     assert_eq!((counters.probes, counters.questions), (1, 0));
 }
 
 #[test]
-fn the_answer_for_a_router_with_a_pending_request_is_known_once_if_the_source_has_learnt_it() {
-    let mut bench = with_recipients(Recipients::Askers, &["a", "b"]);
-    let request = |bench: &mut Bench, port| {
+fn known_mac_is_returned_only_for_first_request() {
+    let mut harness = with_recipients(Recipients::Askers, &["a", "b"]);
+    let request = |harness: &mut Harness, port| {
         let ip = IP.parse().unwrap();
-        bench.mirror.request(port, ip, false, bench.now)
+        harness.mirror.request(port, ip, false, harness.now)
     };
-    assert_eq!(request(&mut bench, "a"), None);
-    bench.learn("src", IP, MAC_A);
-    // The reply that the source got is on its way to the first router, too.
-    assert_eq!(request(&mut bench, "a"), None);
-    assert_eq!(request(&mut bench, "b"), Some(MAC_A));
-    assert_eq!(request(&mut bench, "b"), None);
+    assert_eq!(request(&mut harness, "a"), None);
+    harness.learn("src", IP, MAC_A);
+    // The reply that reached the source is also on its way to the first router.
+    assert_eq!(request(&mut harness, "a"), None);
+    assert_eq!(request(&mut harness, "b"), Some(MAC_A));
+    assert_eq!(request(&mut harness, "b"), None);
 }
 
 #[test]
-fn a_router_whose_row_came_before_its_request_waits_for_nothing() {
-    let mut bench = with_recipients(Recipients::Askers, &["a"]);
-    bench.learn("src", IP, MAC_A);
-    made_by_ovn(&mut bench, "a");
-    request(&mut bench, "a", IP);
-    assert_eq!(bench.mirror.counters.answer.count(), 1);
-    assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
+fn request_is_not_tracked_if_row_arrived_first() {
+    let mut harness = with_recipients(Recipients::Askers, &["a"]);
+    harness.learn("src", IP, MAC_A);
+    ovn_creates_row(&mut harness, "a");
+    request(&mut harness, "a", IP);
+    assert_eq!(harness.mirror.counters.answer.count(), 1);
+    assert_eq!(harness.mirror.status(harness.now).unanswered, 0);
 }
 
-/// OVN makes its row of the reply that the neighbour sends when it has come up.
+/// OVN creates the row from the reply that the neighbour sends once it is up.
 #[test]
-fn a_router_whose_request_came_long_before_the_neighbour_came_up_gets_no_second_row() {
-    let mut bench = with_recipients(Recipients::AskersFirst, &["a"]);
+fn long_pending_request_does_not_cause_duplicate_insert() {
+    let mut harness = with_recipients(Recipients::AskersFirst, &["a"]);
     for _ in 0..5 {
-        request(&mut bench, "a", IP);
-        bench.pass(1_000);
+        request(&mut harness, "a", IP);
+        harness.advance(1_000);
     }
-    bench.learn("src", IP, MAC_A);
-    assert_eq!(bench.settle(), []);
-    bench.pass(1_999);
-    assert_eq!(bench.settle(), []);
-    bench.pass(1);
-    assert_eq!(bench.settle(), [(Reason::Asked, 1)]);
+    harness.learn("src", IP, MAC_A);
+    assert_eq!(harness.settle(), []);
+    harness.advance(1_999);
+    assert_eq!(harness.settle(), []);
+    harness.advance(1);
+    assert_eq!(harness.settle(), [(Reason::Asked, 1)]);
 }
 
 #[test]
-fn a_neighbour_that_never_answers_holds_others_back_for_two_seconds_at_most() {
-    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b"]);
+fn dead_neighbour_delays_others_by_at_most_two_seconds() {
+    let mut harness = with_recipients(Recipients::AskersFirst, &["a", "b"]);
     for _ in 0..=40 {
-        request(&mut bench, "a", "192.0.2.9");
-        bench.pass(50);
+        request(&mut harness, "a", "192.0.2.9");
+        harness.advance(50);
     }
-    bench.pass(50);
-    request(&mut bench, "a", "192.0.2.9");
-    bench.learn("src", IP, MAC_A);
-    assert_eq!(bench.settle(), [(Reason::NewBinding, 2)]);
+    harness.advance(50);
+    request(&mut harness, "a", "192.0.2.9");
+    harness.learn("src", IP, MAC_A);
+    assert_eq!(harness.settle(), [(Reason::NewBinding, 2)]);
 }
 
 #[test]
-fn in_mode_asked_no_row_is_inserted_and_rows_that_exist_stay_true() {
-    let mut bench = with_recipients(Recipients::Askers, &["a", "b", "c"]);
-    bench.learn("src", IP, MAC_A);
-    made_by_ovn(&mut bench, "b");
-    bench.pass(200_000);
-    assert_eq!(bench.settle(), []);
-    bench.learn("src", IP, MAC_A);
-    bench.pass(200);
-    // OVN refreshes it for as long as it is in use.
-    assert_eq!(bench.settle(), []);
-    bench.learn("src", IP, MAC_B);
-    assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
+fn asked_mode_corrects_rows_but_never_inserts() {
+    let mut harness = with_recipients(Recipients::Askers, &["a", "b", "c"]);
+    harness.learn("src", IP, MAC_A);
+    ovn_creates_row(&mut harness, "b");
+    harness.advance(200_000);
+    assert_eq!(harness.settle(), []);
+    harness.learn("src", IP, MAC_A);
+    harness.advance(200);
+    // OVN refreshes the row for as long as it is in use.
+    assert_eq!(harness.settle(), []);
+    harness.learn("src", IP, MAC_B);
+    assert_eq!(harness.settle(), [(Reason::MacChange, 1)]);
     // An expired row is not inserted again until the router sends a request.
-    bench.delete("b", IP);
-    bench.pass(60_000);
-    assert_eq!(bench.settle(), []);
+    harness.delete("b", IP);
+    harness.advance(60_000);
+    assert_eq!(harness.settle(), []);
 }
 
 #[test]
-fn a_router_that_has_reached_a_neighbour_gets_no_row_for_another() {
-    let mut bench = with_recipients(Recipients::Askers, &["a", "b"]);
-    bench.learn("src", "192.0.2.2", MAC_B);
-    request(&mut bench, "b", IP);
-    bench.learn("src", IP, MAC_A);
-    made_by_ovn(&mut bench, "b");
-    bench.learn("src", "192.0.2.3", MAC_B);
-    bench.pass(60_000);
-    assert_eq!(bench.settle(), []);
+fn resolving_one_neighbour_does_not_copy_others() {
+    let mut harness = with_recipients(Recipients::Askers, &["a", "b"]);
+    harness.learn("src", "192.0.2.2", MAC_B);
+    request(&mut harness, "b", IP);
+    harness.learn("src", IP, MAC_A);
+    ovn_creates_row(&mut harness, "b");
+    harness.learn("src", "192.0.2.3", MAC_B);
+    harness.advance(60_000);
+    assert_eq!(harness.settle(), []);
 }
 
 #[test]
-fn a_next_hop_is_for_all_in_mode_asked_too() {
-    let mut bench = Bench::synced(GroupMembers {
+fn asked_mode_still_copies_next_hops() {
+    let mut harness = Harness::synced(GroupMembers {
         recipients: Recipients::Askers,
         on_link: Arc::new(OnLink::new([], [IP.parse().unwrap()])),
         ..members("src", &["a", "b"])
     });
-    bench.learn("src", IP, MAC_A);
-    bench.pass(200);
-    assert_eq!(bench.settle(), [(Reason::NewBinding, 2)]);
+    harness.learn("src", IP, MAC_A);
+    harness.advance(200);
+    assert_eq!(harness.settle(), [(Reason::NewBinding, 2)]);
 }
 
 #[test]
-fn a_neighbour_that_moved_while_the_source_had_forgotten_it_is_corrected_at_once() {
-    let mut bench = with_recipients(Recipients::Askers, &["a", "b"]);
-    bench.learn("src", IP, MAC_A);
-    made_by_ovn(&mut bench, "b");
-    bench.delete("src", IP);
-    request(&mut bench, "a", "192.0.2.9");
-    bench.learn("src", IP, MAC_B);
-    assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
+fn move_is_applied_immediately_after_source_relearns_neighbour() {
+    let mut harness = with_recipients(Recipients::Askers, &["a", "b"]);
+    harness.learn("src", IP, MAC_A);
+    ovn_creates_row(&mut harness, "b");
+    harness.delete("src", IP);
+    request(&mut harness, "a", "192.0.2.9");
+    harness.learn("src", IP, MAC_B);
+    assert_eq!(harness.settle(), [(Reason::MacChange, 1)]);
 }
 
 #[test]
-fn a_node_that_routers_resolve_themselves_is_not_mirrored() {
-    let mut bench = Bench::synced(GroupMembers {
+fn on_demand_node_is_not_mirrored() {
+    let mut harness = Harness::synced(GroupMembers {
         nodes: Arc::new([IP.parse().unwrap()].into()),
         recipients: Recipients::AskersFirst,
         ..members("src", &["a", "b"])
     });
-    bench.learn("src", IP, MAC_A);
-    bench.learn("src", "192.0.2.9", MAC_A);
-    bench.pass(200);
-    assert_eq!(bench.settle(), [(Reason::NewBinding, 2)]);
-    assert_eq!(bench.row("a", IP), None);
+    harness.learn("src", IP, MAC_A);
+    harness.learn("src", "192.0.2.9", MAC_A);
+    harness.advance(200);
+    assert_eq!(harness.settle(), [(Reason::NewBinding, 2)]);
+    assert_eq!(harness.row("a", IP), None);
 }
 
 #[test]
-fn a_source_a_stranger_and_a_router_that_probes_wait_for_nothing() {
-    let mut bench = with_recipients(Recipients::Askers, &["a"]);
+fn probes_and_non_follower_requests_are_not_tracked() {
+    let mut harness = with_recipients(Recipients::Askers, &["a"]);
     for port in ["src", "elsewhere"] {
-        request(&mut bench, port, IP);
+        request(&mut harness, port, IP);
     }
-    bench
+    harness
         .mirror
-        .request("a", IP.parse().unwrap(), true, bench.now);
-    assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
+        .request("a", IP.parse().unwrap(), true, harness.now);
+    assert_eq!(harness.mirror.status(harness.now).unanswered, 0);
 }
 
 #[test]
-fn a_mirror_that_cannot_write_keeps_only_the_work_for_addresses_with_rows() {
-    let mut bench = Bench::synced(members("source", &["follower"]));
+fn blocked_mirror_drops_work_for_addresses_without_rows() {
+    let mut harness = Harness::synced(members("source", &["follower"]));
     let absent = "10.0.0.1".parse().unwrap();
-    bench.mirror.request("follower", absent, false, bench.now);
-    bench.learn("source", "10.0.0.2", MAC_A);
-    bench.learn("source", "10.0.0.3", MAC_B);
-    bench.delete("source", "10.0.0.2");
-    bench.pass(60_000);
-    let mirror = &mut bench.mirror;
-    mirror.purge_while_blocked(bench.now);
+    harness
+        .mirror
+        .request("follower", absent, false, harness.now);
+    harness.learn("source", "10.0.0.2", MAC_A);
+    harness.learn("source", "10.0.0.3", MAC_B);
+    harness.delete("source", "10.0.0.2");
+    harness.advance(60_000);
+    let mirror = &mut harness.mirror;
+    mirror.purge_while_blocked(harness.now);
     assert_eq!((mirror.requests.len(), mirror.wakes.next()), (0, None));
     assert_eq!(
         (mirror.queue.len(Lane::Urgent), mirror.pending_copies.len()),
         (1, 1)
     );
-    assert_eq!(mirror.take_batch(bench.now).unwrap().operations.len(), 1);
+    assert_eq!(mirror.take_batch(harness.now).unwrap().operations.len(), 1);
 }
