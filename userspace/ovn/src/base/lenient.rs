@@ -1,11 +1,13 @@
-//! Deserializers for the status of an agent of another version, which may have values that this one does not know.
+//! Deserializers that tolerate unknown values, for parsing the status reported by a different
+//! version of the agent.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use serde_json::Value;
 
-/// Deserializes a `T`. Any JSON that is not a valid `T`, such as an unknown variant, gives `T::default()`.
+/// Deserializes a `T`, falling back to `T::default()` if the JSON is not a valid `T` (an unknown
+/// variant, for example).
 ///
 /// # Errors
 /// If the input is not JSON.
@@ -17,7 +19,7 @@ where
     Ok(T::deserialize(Value::deserialize(deserializer)?).unwrap_or_default())
 }
 
-/// Reads a map without the entries whose keys are unknown.
+/// Deserializes a map, skipping entries with unknown keys.
 ///
 /// # Errors
 /// If the input is not a map, or any value is not a valid `V`, even under an unknown key.

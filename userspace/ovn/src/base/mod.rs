@@ -1,4 +1,4 @@
-//! Time, and small helpers for text and JSON. Nothing here knows OVN.
+//! Time types and small text and JSON helpers. Nothing in this module is specific to OVN.
 
 pub mod lenient;
 pub(crate) mod text;

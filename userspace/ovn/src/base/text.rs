@@ -1,4 +1,4 @@
-//! Lists as text, for messages.
+//! Formats lists for use in messages, truncating long ones.
 
 use std::fmt::Display;
 
@@ -10,7 +10,7 @@ pub(crate) fn names<T: Display>(names: impl IntoIterator<Item = T>) -> String {
     let mut names = names.into_iter();
     let first = names.by_ref().take(MAX_NAMES).map(|name| name.to_string());
     let first = first.collect::<Vec<_>>().join(", ");
-    // Avoid iterating if the length is known: producing a name may take a search.
+    // Avoid iterating if the length is known, since producing each name may require a search.
     let more = match names.size_hint() {
         (min, Some(max)) if min == max => max,
         _ => names.count(),

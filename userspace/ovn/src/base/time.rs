@@ -1,8 +1,8 @@
-//! Time as an argument: this crate never reads a clock.
+//! Timestamp types. This crate never reads a clock, so callers pass the current time in.
 
 use serde::Serialize;
 
-/// Milliseconds on a clock that never goes back; where it starts does not matter.
+/// An instant on a monotonic clock, in milliseconds from an arbitrary origin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 pub struct Millis(pub u64);
@@ -25,7 +25,7 @@ impl Millis {
     }
 }
 
-/// One instant on the monotonic clock and on the wall clock.
+/// The current time according to both the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     /// The monotonic clock.

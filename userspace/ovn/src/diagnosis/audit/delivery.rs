@@ -1,4 +1,5 @@
-//! Which routers see a frame, and whether the flow table does what the classifier says.
+//! Works out which routers received a traced frame, and checks that the flow table handled the
+//! frame the way the classifier predicts.
 
 use std::sync::Arc;
 
@@ -14,10 +15,10 @@ use crate::{
     },
 };
 
-/// A gateway router, or a network behind another patch port, that a frame gets to.
+/// The delivery of a frame through a patch port, to a gateway router or another network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Delivery {
-    /// The router; `None` behind a port that is no gateway router's.
+    /// The receiving router, or `None` if the port does not lead to a gateway router.
     pub router: Option<Arc<str>>,
     /// Whether the router is the group's source.
     pub is_source: bool,
@@ -31,8 +32,10 @@ pub struct Delivery {
     pub cut_off: bool,
 }
 
-/// The routers and networks that a traced frame reached by patch ports, in order. A port with a single lookup behind it
-/// is left out: the frame was dropped there, for its VLAN or at the resubmit limit.
+/// Returns the routers and networks that a traced frame reached through patch ports, in order.
+///
+/// Ports followed by only one lookup are omitted, because that means the frame was dropped on
+/// arrival, either due to its VLAN or at the resubmit limit.
 #[must_use]
 pub fn deliveries(
     group: &BridgeGroup,
@@ -43,7 +46,7 @@ pub fn deliveries(
     let mut is_in_delivery = false;
     for visit in &translation.visits {
         if visit.depth != 1 {
-            // Further bridges behind the first belong to the same delivery.
+            // Attribute more deeply nested bridges to the current delivery.
             if is_in_delivery
                 && visit.depth > 1
                 && let Some(delivery) = deliveries.last_mut()
@@ -77,8 +80,10 @@ pub fn deliveries(
     deliveries
 }
 
-/// The deliveries to routers, except those by a `learn` flow. Such a flow gives a follower the replies for a while
-/// after its own request, and matches only some bits of the address.
+/// Returns the deliveries to routers, excluding any made by a `learn` flow.
+///
+/// A `learn` flow forwards replies to a follower for a while after it sends a request, and matches
+/// only part of the address.
 pub fn unrequested<'a>(
     translation: &'a Translation,
     deliveries: &'a [Delivery],
@@ -104,29 +109,30 @@ pub fn unrequested<'a>(
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "disagreement", rename_all = "kebab-case")]
 pub enum Disagreement {
-    /// A frame to steer that no steering flow takes.
+    /// The frame should be steered, but did not match a steering flow.
     #[error("the classifier says {decision}, and {}", taken_by(*priority, *none_installed))]
     NotSteered {
         /// The classifier's decision.
         decision: &'static str,
-        /// The priority of the flow that takes it, if one does.
+        /// The priority of the flow it matched instead, if any.
         priority: Option<u16>,
         /// Whether the bridge has no steering flow at all.
         none_installed: bool,
     },
-    /// A frame that is not to be steered and that a steering flow takes.
+    /// The frame matched a steering flow, but should not be steered.
     #[error("the classifier says {decision}, and a steering flow takes the frame")]
     Steered {
         /// The classifier's decision.
         decision: &'static str,
     },
-    /// Followers get a frame that the classifier steers or floods, although no `learn` flow delivers it.
+    /// A frame classified as steered or flooded reached followers other than through a `learn`
+    /// flow.
     #[error("no follower should see the frame, and {followers} do")]
     SeenByFollowers {
-        /// The number of followers that get the frame.
+        /// The number of followers that received the frame.
         followers: usize,
     },
-    /// A steered frame that the source does not see.
+    /// A steered frame did not reach the source.
     #[error("the source does not see the frame")]
     NotSeenBySource,
 }
@@ -139,12 +145,12 @@ fn taken_by(priority: Option<u16>, none_installed: bool) -> String {
     }
 }
 
-/// A traced frame's ingress port and classification, its bridge, and whether that bridge has steering flows.
+/// The context needed to check a frame's trace against its classification.
 #[derive(Clone, Copy, Debug)]
 pub struct TracedFrame<'a> {
     /// The bridge's group.
     pub group: &'a BridgeGroup,
-    /// The port that the frame comes in by.
+    /// The port the frame arrived on.
     pub in_port: Port,
     /// The classifier's decision: what the steering flows should do with the frame.
     pub decision: Decision,
@@ -154,8 +160,8 @@ pub struct TracedFrame<'a> {
     pub is_steered: bool,
 }
 
-/// Compares the classifier's decision with the flows that a frame took. The result is empty if the frame came in
-/// neither by the uplink nor by a secondary localnet port.
+/// Compares the classifier's decision with the flows that the frame matched. Only frames arriving
+/// on the uplink or a secondary localnet port are checked.
 #[must_use]
 pub fn disagreements(
     frame: TracedFrame<'_>,
@@ -174,7 +180,8 @@ pub fn disagreements(
         .first()
         .and_then(|visit| visit.steps.first());
     let hits_steering_flow = first_step.is_some_and(is_steering);
-    // The classifier does not know service addresses. Its decision holds for them if no follower sees the frame.
+    // The classifier is unaware of service addresses. For these, only require that no follower
+    // receives the frame.
     let is_for_service = frame.is_steered && first_step.is_some_and(is_for_service);
     let must_reach_source = decision.is_steered() && !is_for_service;
 
@@ -197,8 +204,8 @@ pub fn disagreements(
         if followers > 0 {
             found.push(Disagreement::SeenByFollowers { followers });
         }
-        // Without a gateway VLAN the flows steer frames of any VLAN, and the integration bridge takes
-        // untagged ones alone from a localnet port without a tag.
+        // Without a gateway VLAN, frames are steered regardless of their tag, but the integration
+        // bridge only accepts untagged frames from an untagged localnet port.
         let is_dropped = frame.is_tagged && group.gateway_vlan.is_none();
         if must_reach_source && !is_dropped && !deliveries.iter().any(|delivery| delivery.is_source)
         {
@@ -212,7 +219,8 @@ fn is_steering(step: &Step) -> bool {
     step.table == 0 && step.priority == Some(STEERING_PRIORITY)
 }
 
-/// Whether a step takes OVN-Kubernetes' flow for requests for a service address, or our flow above that one.
+/// Whether this step matched the OVN-Kubernetes flow that handles requests for a service address,
+/// or our override for it.
 fn is_for_service(step: &Step) -> bool {
     let has_target = step.matched.contains("arp_tpa=") || step.matched.contains("nd_target=");
     let is_theirs = step.priority == Some(BYPASS_PRIORITY) && has_target;

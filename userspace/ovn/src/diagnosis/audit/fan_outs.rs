@@ -1,4 +1,5 @@
-//! Finds the flows that hand neighbour or multicast traffic to several gateway routers.
+//! Detects fan-outs: reachable flows that copy neighbour or multicast traffic to more than one
+//! gateway router.
 
 use std::{
     cmp::Reverse,
@@ -19,18 +20,19 @@ use crate::{
     openflow::{Action, Cookie, ExtraAction, Flow, Port, Protocol},
 };
 
-/// 0.4.0 has a fan-out of its own in this table. Frames reach it only without a flow with [`LEASE_OF_0_4`].
+/// The table where version 0.4.0 installs its own fan-out. It is only reachable while no flow has
+/// the [`LEASE_OF_0_4`] cookie.
 const FAN_OUT_TABLE_OF_0_4: u8 = 60;
 const LEASE_OF_0_4: Cookie = Cookie::own(*b"ster");
 
-/// The flows that traffic reaches and that hand it to more than one gateway router, in the order of
-/// the pipeline.
+/// Returns the reachable flows that send traffic to more than one gateway router, in pipeline
+/// order.
 ///
-/// A flow counts as out of reach only if, for each kind of traffic that it would take, a single
-/// flow of a higher priority takes all of it. In doubt it counts as within reach.
+/// The analysis is conservative. A flow is only considered unreachable if every kind of traffic it
+/// matches is fully shadowed by a single higher-priority flow.
 pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: bool) -> Vec<FanOut> {
-    // Each patch port that is neither the uplink nor of a secondary localnet network has a gateway router behind
-    // it, whether or not it is in the group.
+    // Apart from the uplink and secondary localnet ports, every patch port leads to a gateway
+    // router, even if that router is not in the group.
     let ingress: BTreeSet<OfPort> = group.ingress_ports().map(|port| port.ofport).collect();
     let routers = &observed.names.patches - &ingress;
     let flooding = observed.ports.iter().filter(|port| !port.no_flood);
@@ -43,7 +45,8 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
         .map(|installed| &installed.flow)
         .collect();
     if flows.iter().any(|flow| flow.cookie == LEASE_OF_0_4) {
-        // `walk` does not follow the lease's mark, which keeps all frames from that fan-out.
+        // The lease sets a mark that makes this fan-out unreachable, but `walk` does not track
+        // marks.
         flows.retain(|flow| !flow.cookie.is_own() || flow.table != FAN_OUT_TABLE_OF_0_4);
     }
     flows.sort_by_key(|flow| (flow.table, Reverse(flow.priority), &flow.matches));
@@ -56,10 +59,14 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
     let mut found: BTreeMap<usize, FanOut> = BTreeMap::new();
     for (kind, region) in traffic_by_port(group, observed) {
         let in_port = region.fields.in_port;
-        // On a steered bridge, a follower without no-flood is a finding of its own. `OtherMulticast` would add each
-        // flow for IP that ends with `NORMAL`.
-        let counts_followers = !is_steered && kind != TrafficKind::OtherMulticast;
-        let flooded = if counts_followers { &flooding } else { &source };
+        // On a steered bridge, followers that lack no-flood are reported separately. Including
+        // `OtherMulticast` would flag every IP flow that ends in `NORMAL`.
+        let include_followers = !is_steered && kind != TrafficKind::OtherMulticast;
+        let flooded = if include_followers {
+            &flooding
+        } else {
+            &source
+        };
         let reached = |entry: &Entry<'_>| entry.reached(kind, in_port, flooded);
         for (entry, reached) in walk(&flows, &region, reached) {
             let fan_out = found.entry(entry.position).or_insert_with(|| FanOut {
@@ -84,18 +91,19 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
         let is_arp_or_ndp =
             matches.protocol == Some(Protocol::Arp) || matches.icmpv6_type.is_some();
         if is_arp_or_ndp && fan_out.traffic.len() > 1 {
-            // The flow matches only ARP or NDP, which the other kinds already name.
+            // The flow only matches ARP or NDP, which the more specific kinds already cover.
             fan_out.traffic.remove(&TrafficKind::OtherMulticast);
         }
     }
     found.into_values().collect()
 }
 
-/// The traffic of each port that ARP or NDP can enter by.
+/// Lists the traffic to expect on each port where ARP or NDP can arrive.
 ///
-/// Hosts outside send all kinds, and this node's host all ARP and NDP. Routers send no NDP to the shared address: they
-/// get no NS from it. Routers that no flow with several outputs names as ingress port are alike: the first follower
-/// stands for them.
+/// External hosts can send every kind, and the local host can send any ARP or NDP. Routers never
+/// send NDP to the shared address, because they never receive an NS from it. Routers are
+/// interchangeable unless a multi-output flow matches on their ingress port, so the first follower
+/// represents the rest.
 fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region)> {
     let names = &observed.names;
     let ingress = group.ingress_ports().map(|port| Port::from(port.ofport));
@@ -108,14 +116,14 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
         flow.actions.iter().filter(is_output).nth(1).is_some()
     };
     let flows = observed.flows.iter().map(|installed| &installed.flow);
-    let named = flows
+    let matched_ports = flows
         .filter(outputs_to_several)
         .filter_map(|flow| flow.matches.in_port);
 
     let routers = group.routers().take(2).map(|router| router.ofport);
     let all = observed.ports.iter().map(|port| port.ofport);
     let rest = routers.chain(all.filter(|ofport| !names.patches.contains(ofport)));
-    let ports = outside.iter().copied().chain(host).chain(named);
+    let ports = outside.iter().copied().chain(host).chain(matched_ports);
     let ports: BTreeSet<Port> = ports.chain(rest.map(Port::from)).collect();
 
     let mut traffic = Vec::new();
@@ -151,13 +159,13 @@ pub(super) fn outputs_to_all(flow: &Flow) -> bool {
     flow.actions.contains(&ExtraAction::All.into())
 }
 
-/// A flow, with its number of output ports, and the routers and tables that it sends frames to.
+/// A flow together with its precomputed outputs and next tables.
 struct Entry<'a> {
-    /// The flow's index, in the order of tables and priorities.
+    /// The flow's index when sorted by table and priority.
     position: usize,
     flow: &'a Flow,
-    /// The number of distinct ports in the flow's output actions; with the action `ALL`, the number of gateway routers'
-    /// patch ports.
+    /// The number of distinct output ports. For the `ALL` action, this is the number of gateway
+    /// router patch ports.
     ports: usize,
     /// The gateway routers' patch ports that the flow outputs to.
     routers: BTreeSet<OfPort>,
@@ -182,8 +190,8 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The number of routers that get a frame by this flow, apart from the one at `in_port`. `flooded` has the routers'
-    /// ports that count for a flood.
+    /// Counts the routers this flow delivers a frame to, excluding the one on `in_port`. `flooded`
+    /// holds the router ports to include if the flow floods.
     fn reached(
         &self,
         kind: TrafficKind,
@@ -199,7 +207,8 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// The flows that frames in `region` reach and that output to several routers, each with the number of routers.
+/// Follows the frames in `region` through the pipeline. Returns each reachable flow that outputs to
+/// multiple routers, along with its router count.
 fn walk<'a, 'b>(
     flows: &'b [Entry<'a>],
     region: &Region,
@@ -207,7 +216,7 @@ fn walk<'a, 'b>(
 ) -> Vec<(&'b Entry<'a>, usize)> {
     let tables: BTreeSet<u8> = flows.iter().map(|entry| entry.flow.table).collect();
     let mut found = Vec::new();
-    // A frame keeps its protocol from table to table, whatever else the actions rewrite.
+    // Actions may rewrite other fields, but the protocol is preserved across tables.
     let mut pending = vec![(0, region.fields.protocol)];
     let mut seen = pending.clone();
     while let Some((table, protocol)) = pending.pop() {

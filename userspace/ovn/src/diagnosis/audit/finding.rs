@@ -1,4 +1,4 @@
-//! What an audit can find.
+//! The problems that `neighsteer audit` can report, and how they are formatted.
 
 use std::{collections::BTreeSet, fmt, net::IpAddr, sync::Arc};
 
@@ -15,22 +15,23 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "finding", rename_all = "kebab-case")]
 pub enum Finding {
-    /// The bridge has gateway routers and was left out: it is not steered, and no rule was checked.
+    /// The bridge has gateway routers but was excluded from the topology, so it is neither steered
+    /// nor checked.
     #[error("left out: {reason}")]
     LeftOut {
         /// Why the bridge was left out.
         reason: String,
     },
-    /// The bridge has no flow of priority 52: it is not steered, and few other rules were checked.
+    /// The bridge is not steered (there is no priority 52 flow), so most other checks were skipped.
     #[error("not steered: no flow of priority 52 is installed")]
     NotSteered,
-    /// A flow of the design is not installed.
+    /// A flow required by the design is not installed.
     #[error("missing flow: {}", brief(flow))]
     MissingFlow {
         /// The flow.
         flow: Flow,
     },
-    /// A steering flow outputs to something else than the source's patch port and `NORMAL`.
+    /// A steering flow does not output to exactly the source's patch port and `NORMAL`.
     #[error(
         "wrong source: the flow outputs to {} instead of {wanted} and NORMAL: {}",
         list(outputs),
@@ -45,15 +46,15 @@ pub enum Finding {
         #[serde(rename = "source")]
         wanted: Arc<str>,
     },
-    /// A planned flow that is no steering flow is installed with wrong actions.
+    /// A planned non-steering flow is installed with the wrong actions.
     #[error("wrong actions: {wanted} is expected of {}", brief(flow))]
     OtherActions {
         /// The installed flow.
         flow: Flow,
-        /// The right actions, as ovs-ofctl writes them.
+        /// The expected actions, in ovs-ofctl syntax.
         wanted: String,
     },
-    /// A steering flow that no frame reaches: one flow of a higher priority takes them all.
+    /// A steering flow is completely shadowed by a higher-priority flow.
     #[error(
         "no frame reaches the steering flow {}: it is below {}",
         brief(flow),
@@ -65,13 +66,13 @@ pub enum Finding {
         /// The flow with the higher priority.
         by: Flow,
     },
-    /// A flow of ours that is not wanted, for example of a port or a service that has gone.
+    /// One of our flows is no longer needed, for example because its port or service was removed.
     #[error("stray flow: {}", brief(flow))]
     StrayFlow {
         /// The installed flow.
         flow: Flow,
     },
-    /// A follower's patch port without no-flood: flooded frames reach the follower.
+    /// A follower's patch port lacks no-flood, so it receives flooded frames.
     #[error("no-flood is not set on {port} ({ofport}): flooded frames reach {router}")]
     FollowerFloods {
         /// The router.
@@ -81,7 +82,7 @@ pub enum Finding {
         /// The port's number.
         ofport: OfPort,
     },
-    /// The source's patch port with no-flood: flooded frames do not reach the source.
+    /// The source's patch port has no-flood set, so it misses flooded frames.
     #[error(
         "no-flood is set on {port} ({ofport}): flooded frames do not reach the source {router}"
     )]
@@ -93,7 +94,7 @@ pub enum Finding {
         /// The port's number.
         ofport: OfPort,
     },
-    /// The patch port of a secondary localnet network with no-flood.
+    /// A secondary localnet patch port has no-flood set.
     #[error("no-flood is set on {port} ({ofport}), the port of a secondary localnet network")]
     SecondaryNoFlood {
         /// The patch port.
@@ -101,7 +102,7 @@ pub enum Finding {
         /// The port's number.
         ofport: OfPort,
     },
-    /// A port that the databases name and the bridge does not have.
+    /// A port is listed in the databases but missing from the bridge.
     #[error("the bridge has no port {port} ({ofport})")]
     PortMissing {
         /// The port.
@@ -116,7 +117,7 @@ pub enum Finding {
         mac: Mac,
         /// The VLAN, 0 for none.
         vlan: u16,
-        /// The port that the entry should lead to.
+        /// The port the entry should point to.
         port: Arc<str>,
     },
     /// The static FDB entry for the shared MAC has the wrong port.
@@ -126,20 +127,20 @@ pub enum Finding {
         mac: Mac,
         /// The VLAN, 0 for none.
         vlan: u16,
-        /// The port that the entry should lead to.
+        /// The port the entry should point to.
         port: Arc<str>,
-        /// The port that the entry leads to.
+        /// The port the entry actually points to.
         leads_to: Arc<str>,
     },
-    /// The bridge's own port has another MAC than the gateway routers.
+    /// The bridge's local port and the gateway routers have different MACs.
     #[error("{trouble}; to do: {advice}")]
     OtherAddress {
-        /// A sentence that describes the difference and its effect.
+        /// A description of the mismatch and its impact.
         trouble: String,
-        /// How to repair the difference.
+        /// How to fix the mismatch.
         advice: String,
     },
-    /// A router's external port has another MAC than the source, so the router drops steered frames.
+    /// A router's external MAC differs from the source's, so the router drops steered frames.
     #[error("{port} of {router} has the MAC {mac}, the source has {bridge_mac}")]
     MacDiffers {
         /// The router.
@@ -151,25 +152,28 @@ pub enum Finding {
         /// The source router's MAC.
         bridge_mac: Mac,
     },
-    /// A flow that hands neighbour or multicast traffic to several gateway routers.
+    /// A flow copies neighbour or multicast traffic to multiple gateway routers.
     #[error(transparent)]
     FanOut(FanOut),
-    /// Another program mirrors, and a follower's rows are not what the source knows.
+    /// Another program is responsible for mirroring, and a follower's rows are out of sync with the
+    /// source.
     #[error(transparent)]
     Rows(RouterRows),
-    /// A traced frame misses the source or reaches followers, and no other finding explains that. A flow above the
-    /// steering flows takes the frame, or a flow with an unknown action.
+    /// A traced frame missed the source or reached followers, and no other finding explains why.
+    /// The frame matched either a flow that outranks the steering flows or a flow with an unknown
+    /// action.
     #[error("{frame} by the uplink {} the source and reaches {followers} followers: `neighsteer trace` shows its flows", if *is_seen { "reaches" } else { "misses" })]
     WrongReceivers {
         /// The frame.
         frame: TrafficKind,
-        /// Whether the source router gets the frame.
+        /// Whether the source received the frame.
         #[serde(rename = "source")]
         is_seen: bool,
-        /// The number of followers that get the frame.
+        /// The number of followers that received the frame.
         followers: usize,
     },
-    /// Open vSwitch reaches its resubmit limit in the trace of a frame, and skips the remaining actions.
+    /// Open vSwitch hit its resubmit limit while tracing a frame, and skipped the remaining
+    /// actions.
     #[error(
         "{frame} reaches the limit: Open vSwitch drops the rest of its actions after {lookups} \
          resubmits"
@@ -177,12 +181,12 @@ pub enum Finding {
     LookupLimit {
         /// The frame.
         frame: TrafficKind,
-        /// How many lookups there were.
+        /// The number of lookups performed.
         lookups: usize,
     },
 }
 
-/// A flow that hands neighbour or multicast traffic to several gateway routers.
+/// A flow that copies neighbour or multicast traffic to multiple gateway routers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error(
     "fan-out to {routers} gateway routers of {} from {}; flow: {}",
@@ -193,13 +197,14 @@ pub enum Finding {
 pub struct FanOut {
     /// The flow.
     pub flow: Flow,
-    /// The number of ports that the flow names in output actions; for `ALL` or only a flood, the number of routers' ports.
+    /// The number of explicit output ports. If the flow uses `ALL` or only floods, this is the
+    /// number of router ports instead.
     pub outputs: usize,
-    /// The highest number of gateway routers that get one frame by this flow.
+    /// The maximum number of gateway routers this flow delivers a single frame to.
     pub routers: usize,
-    /// The kinds of traffic that reach the flow, because no flow of a higher priority takes all their frames.
+    /// The kinds of traffic for which the flow is not fully shadowed.
     pub traffic: BTreeSet<TrafficKind>,
-    /// The ports by which that traffic comes in.
+    /// The ports that traffic arrives on.
     pub in_ports: BTreeSet<Arc<str>>,
 }
 
@@ -209,20 +214,21 @@ pub struct FanOut {
 pub struct RouterRows {
     /// The router.
     pub router: Arc<str>,
-    /// Neighbours without a row on this router, whose source row has a timestamp 1 to 10 s old. Packets may wait.
+    /// Neighbours not yet mirrored to this router, although the source row is 1 to 10 s old.
+    /// Packets to them may be delayed.
     pub late: BTreeSet<IpAddr>,
-    /// Neighbours without a row on this router, whose source row is older than for `late`; and node addresses for which
-    /// only other followers have a static binding.
+    /// Neighbours still not mirrored after the `late` window. Also includes node addresses that
+    /// have a static binding on other followers but not on this one.
     pub missing: BTreeSet<IpAddr>,
-    /// Neighbours whose row has the right MAC, but expires soon and before the source's.
+    /// Neighbours whose row has the correct MAC but is about to expire ahead of the source row.
     pub stale: BTreeSet<IpAddr>,
-    /// Neighbours whose row has another MAC than the source's. If the source has no row for a node's address, a static
-    /// row is compared with those of most followers.
+    /// Neighbours whose MAC differs from the source row. For node addresses without a source row,
+    /// the static binding is compared with the most common MAC among the followers.
     pub wrong: BTreeSet<IpAddr>,
 }
 
 impl RouterRows {
-    /// A verb phrase for each kind of wrong rows that the router has, with the affected neighbours.
+    /// Yields each non-empty category as a verb phrase and the affected neighbours.
     pub(super) fn kinds(&self) -> impl Iterator<Item = (&'static str, &BTreeSet<IpAddr>)> {
         let kinds = [
             ("waits for", &self.late),
@@ -240,7 +246,7 @@ impl RouterRows {
     }
 }
 
-/// How many resubmits one kind of frame takes, and which routers get the frame.
+/// The resubmit cost of one kind of frame, and the routers it reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Lookups {
     /// The kind of frame.
@@ -249,13 +255,14 @@ pub struct Lookups {
     pub lookups: usize,
     /// Whether Open vSwitch reached its resubmit limit.
     pub over_limit: bool,
-    /// The number of gateway routers that get the frame.
+    /// The number of gateway routers that received the frame.
     pub routers: usize,
-    /// Whether the source router gets the frame.
+    /// Whether the source received the frame.
     pub source: bool,
 }
 
-/// Lists ingress ports. Several patch ports are summed up: their names are long, and one follower stands for all.
+/// Formats a list of ingress ports. Multiple patch ports are collapsed into one item, since their
+/// names are long and one follower represents all the others.
 fn senders(ports: &BTreeSet<Arc<str>>) -> String {
     let (patches, mut others): (Vec<_>, Vec<_>) = ports
         .iter()
@@ -269,7 +276,7 @@ fn senders(ports: &BTreeSet<Arc<str>>) -> String {
     list(others)
 }
 
-/// Formats a flow, with a long list of actions cut short.
+/// Formats a flow, truncating long action lists.
 fn brief(flow: &Flow) -> String {
     const MAX_ACTIONS_LEN: usize = 60;
     let comma = if flow.matches.is_empty() { "" } else { ", " };

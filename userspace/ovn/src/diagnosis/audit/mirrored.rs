@@ -1,4 +1,5 @@
-//! Compares the followers' rows with the source's, on a bridge where another program mirrors.
+//! Checks that follower MAC bindings are in sync with the source on bridges where another program
+//! does the mirroring.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,11 +21,11 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// A source row that is younger than this may not have been mirrored yet, in ms.
+/// Grace period for a new source row to be mirrored, in ms.
 const IN_FLIGHT_MS: i64 = 1_000;
 
-/// Compares the rows of a bridge's followers with the source's. If one follower has a static binding for a node's address,
-/// all followers must have it.
+/// Compares each follower's rows against the source. If any follower has a static binding for a
+/// node address, all of them must have it.
 #[must_use]
 pub fn mirrored(
     group: &BridgeGroup,
@@ -34,7 +35,7 @@ pub fn mirrored(
 ) -> Vec<Finding> {
     let nodes = node_bindings(group, statics);
     let members = GroupMembers::of(group, Arc::new(nodes.keys().copied().collect()));
-    // The design lets a program refresh rows as late as it likes, if only they do not expire.
+    // The design allows rows to be refreshed at any time, as long as they do not expire.
     let settings = Settings {
         cooldown_ms: Some(u64::MAX),
         ..Settings::default()
@@ -43,12 +44,12 @@ pub fn mirrored(
     let source_rows = rows
         .iter()
         .filter(|row| row.port == group.source.external_port);
-    // The table distinguishes rows by their UUIDs, which callers need not have set.
-    let numbered = source_rows.zip(0..).map(|(row, number)| BindingRow {
+    // The table is keyed by UUID, which callers may not have set, so assign unique ones.
+    let unique_rows = source_rows.zip(0..).map(|(row, number)| BindingRow {
         uuid: Uuid(uuid::Uuid::from_u128(number)),
         ..(*row).clone()
     });
-    let table = BindingTable::of_rows(numbered);
+    let table = BindingTable::of_rows(unique_rows);
     let learnt = table.of_routers([&group.source]);
 
     let mut routers: BTreeMap<&str, RouterRows> = BTreeMap::new();
@@ -57,15 +58,15 @@ pub fn mirrored(
         rows.router = Arc::clone(&follower.name);
     }
 
-    for compared in compare_rows(rows, &members, &settings, now) {
-        let Some(router) = routers.get_mut(&*compared.follower.port) else {
+    for comparison in compare_rows(rows, &members, &settings, now) {
+        let Some(router) = routers.get_mut(&*comparison.follower.port) else {
             continue;
         };
         let learnt_ms = learnt
-            .of_source(compared.ip)
+            .of_source(comparison.ip)
             .map_or(0, |(_, timestamp)| timestamp);
         let age = now.wall_ms.saturating_sub(learnt_ms);
-        let category = match compared.state {
+        let category = match comparison.state {
             RowState::Right | RowState::Expiring | RowState::Unasked => continue,
             RowState::Stale => &mut router.stale,
             _ if age < IN_FLIGHT_MS => continue,
@@ -73,7 +74,7 @@ pub fn mirrored(
             _ if age < BUFFER_TIMEOUT_MS.cast_signed() => &mut router.late,
             _ => &mut router.missing,
         };
-        category.insert(compared.ip);
+        category.insert(comparison.ip);
     }
 
     for (ip, macs) in &nodes {
@@ -94,8 +95,8 @@ pub fn mirrored(
     wrong.map(Finding::Rows).collect()
 }
 
-/// The MACs in the followers' static bindings, by address and port. Every address but the masquerade addresses
-/// counts as a node's.
+/// Indexes the MACs in follower static bindings by address and port. Anything other than a
+/// masquerade address is assumed to belong to a node.
 fn node_bindings<'a>(
     group: &BridgeGroup,
     statics: &'a [StaticRow],

@@ -1,5 +1,5 @@
-//! Finds the differences between a bridge and the steering design (OKEP-6691). The inputs are a group, the bridge's
-//! flows, ports and FDB, and traces of frames.
+//! Audits a bridge against the steering design (OKEP-6691), using its router group, flows, ports
+//! and FDB, along with traces of sample frames.
 
 mod delivery;
 mod fan_outs;
@@ -47,7 +47,7 @@ use crate::{
     },
 };
 
-/// The sender MAC of the traced frames: a locally administered address that no host has.
+/// The sender MAC for traced frames. It is locally administered and not used by any host.
 pub(super) const PROBE_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 
 /// The audit result for one bridge.
@@ -57,14 +57,14 @@ pub struct BridgeAudit {
     pub bridge: Arc<str>,
     /// Whether a steering flow (table 0, priority 52) is installed, by any program.
     pub steered: bool,
-    /// The bridge's differences from the design.
+    /// The ways in which the bridge deviates from the design.
     pub findings: Vec<Finding>,
-    /// For each traced frame, its number of flow table lookups and of routers reached.
+    /// The lookup count and routers reached for each traced frame.
     pub lookups: Vec<Lookups>,
 }
 
-/// Compares one bridge with `plan`. A bridge without any steering flow gets `NotSteered`, and is checked only for
-/// differing MACs, fan-outs and the resubmit limit.
+/// Audits one bridge against `plan`. A bridge without steering flows is reported as `NotSteered`
+/// and only checked for MAC mismatches, fan-outs and the resubmit limit.
 #[must_use]
 pub fn audit(
     group: &BridgeGroup,
@@ -111,7 +111,8 @@ pub fn audit(
     }
 }
 
-/// An audit result with the reason, for each bridge that has gateway routers but was left out of the topology.
+/// Reports each bridge that has gateway routers but was excluded from the topology, along with the
+/// reason.
 #[must_use]
 pub fn left_out(topology: &Topology, rows: &Rows) -> Vec<BridgeAudit> {
     let is_bridge = |name: &str| rows.bridges.values().any(|bridge| *bridge.name == *name);
@@ -137,8 +138,9 @@ pub fn is_steered(observed: &Observed) -> bool {
     flows.any(|installed| is_steering(&installed.flow))
 }
 
-/// Whether no-flood on a follower's port would cut it off as soon as the steering flows are gone: ovnkube-node reaches
-/// the routers by floods, and there are no fallback flows, as with `--no-lasting-flows`.
+/// Whether setting no-flood would cut followers off if the steering flows were removed. This is the
+/// case when ovnkube-node relies on flooding to reach the routers and there are no fallback flows,
+/// as with `--no-lasting-flows`.
 #[doc(hidden)]
 #[must_use]
 pub fn needs_floods(observed: &Observed) -> bool {
@@ -149,16 +151,18 @@ pub fn needs_floods(observed: &Observed) -> bool {
             .all(|installed| installed.flow.cookie != FALLBACK_COOKIE)
 }
 
-/// Whether an agent holds the resolver's lease; `None` if the bridge has no flows of ours that depend on it.
+/// Whether an agent holds the resolver lease. Returns `None` if none of our flows on the bridge
+/// depend on it.
 #[doc(hidden)]
 #[must_use]
 pub fn resolver_lease(observed: &Observed) -> Option<bool> {
     let flows = || observed.flows.iter().map(|installed| &installed.flow);
-    // Earlier releases have no lease, and other flows at the resolver's priorities in table 0.
+    // Skip table 0: older releases, which predate the lease, use the resolver's priorities there
+    // for other flows.
     let is_resolver_flow =
         |flow: &Flow| flow.cookie == COOKIE && flow.table != 0 && rules::is_for_resolver(flow);
     let has_resolver = flows().any(is_resolver_flow);
-    // The bypass for a flood has the lease's cookie too, and names a port.
+    // The flood bypass shares the lease cookie, but also matches on an ingress port.
     let is_lease =
         |flow: &Flow| flow.cookie == RESOLVER_LEASE.cookie && flow.matches.in_port.is_none();
     if !has_resolver {
@@ -167,8 +171,9 @@ pub fn resolver_lease(observed: &Observed) -> Option<bool> {
     Some(flows().any(is_lease))
 }
 
-/// The frames that an audit traces, for the node's address families: a unicast ARP reply, a gratuitous ARP request, a
-/// unicast NA, and an NA to all nodes. They are never sent.
+/// Builds the frames to trace for each of the node's address families: a unicast ARP reply and a
+/// gratuitous ARP request for IPv4, and a unicast and an all-nodes NA for IPv6. They are never
+/// actually sent.
 #[must_use]
 pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
     let mut probes = Vec::new();
@@ -201,8 +206,8 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
     probes.into_iter().filter_map(frame).collect()
 }
 
-/// For each address family, a request for the service address whose ARP bypass reaches the most routers. Empty if
-/// `findings` has anything but fan-outs by such bypasses.
+/// Builds one request per address family, targeting the service address whose ARP bypass reaches
+/// the most routers. Returns nothing unless every finding is a fan-out caused by such a bypass.
 #[doc(hidden)]
 #[must_use]
 pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficKind, Vec<u8>)> {
@@ -235,7 +240,8 @@ pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficK
     requests.into_iter().filter_map(frame).collect()
 }
 
-/// The node's address with its lowest bit flipped, which is in any subnet that has room for a neighbour.
+/// Derives a neighbour address by flipping the lowest bit of the node's address. The result is in
+/// the same subnet, provided the subnet has room for a second host.
 pub(super) fn neighbour_of(node: IpAddr) -> IpAddr {
     match node {
         IpAddr::V4(address) => IpAddr::V4((address.to_bits() ^ 1).into()),

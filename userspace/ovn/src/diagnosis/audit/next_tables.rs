@@ -1,10 +1,11 @@
-//! Which tables a flow's actions hand a frame on to.
+//! Decodes a flow's actions to determine which tables a frame can be sent to next.
 
 use std::collections::BTreeSet;
 
 use crate::openflow::{Action, ExtraAction, Flow};
 
-/// The tables that a flow's frames may go on to; `None` if an action is unknown, and so may lead to any table.
+/// Returns the tables this flow can send frames to, or `None` if it has an unknown action, which
+/// could lead to any table.
 pub(super) fn next_tables(flow: &Flow) -> Option<BTreeSet<u8>> {
     let mut tables = BTreeSet::new();
     for action in &flow.actions {
@@ -20,7 +21,8 @@ pub(super) fn next_tables(flow: &Flow) -> Option<BTreeSet<u8>> {
     Some(tables)
 }
 
-/// Formats an action of a flow in `current_table`. A Nicira action that was read as bytes gets its name in ovs-actions(7).
+/// Formats an action from a flow in `current_table`. Raw Nicira actions are shown under their
+/// ovs-actions(7) name.
 pub(super) fn action_name(text: &str, current_table: u8) -> String {
     let Some(hex) = text.strip_prefix("action(65535,0x2320") else {
         return text.to_owned();
@@ -47,8 +49,8 @@ pub(super) fn action_name(text: &str, current_table: u8) -> String {
     }
 }
 
-/// The table in which an action of a flow in table `current_table` continues. `Some(None)` if there is no such table; `None` if
-/// the action is unknown.
+/// Returns the table that an action in `current_table` jumps to, `Some(None)` if it does not jump,
+/// or `None` if the action is unknown.
 fn next_table(text: &str, current_table: u8) -> Option<Option<u8>> {
     if let Some(experimenter) = text.strip_prefix("action(65535,0x2320") {
         return nicira_next_table(experimenter, current_table);
@@ -77,17 +79,19 @@ fn next_table(text: &str, current_table: u8) -> Option<Option<u8>> {
     }
 }
 
-/// Like [`next_table`], for a Nicira extension action (nicira-ext.h) that is given as hex digits from its subtype on.
+/// Like [`next_table`], but for a hex-encoded Nicira extension action (nicira-ext.h). `hex` starts
+/// at the subtype.
 fn nicira_next_table(hex: &str, current_table: u8) -> Option<Option<u8>> {
     let table = |offset: usize| u8::from_str_radix(hex.get(offset..offset + 2)?, 16).ok();
     match u16::from_str_radix(hex.get(..4)?, 16).ok()? {
         // resubmit
         1 => Some(Some(current_table)),
-        // resubmit with a table, behind the port (2 bytes), and the same with conntrack's fields
+        // resubmit to a table, and its conntrack variant. The table follows the 2-byte port.
         14 | 44 => {
             Some(Some(table(8)?).map(|table| if table == 0xff { current_table } else { table }))
         }
-        // ct: behind flags (2 bytes) and the zone (6 bytes); 0xff if it does not recirculate
+        // ct. The table follows the flags (2 bytes) and zone (6 bytes), and 0xff means no
+        // recirculation.
         35 => Some(table(20).filter(|table| *table != 0xff)),
         // move, load, note, learn, dec_ttl, controller, the newer load and controller, ct_clear, check_pkt_larger
         6 | 7 | 8 | 16 | 18 | 20 | 33 | 37 | 43 | 49 => Some(None),

@@ -1,4 +1,5 @@
-//! Finds followers with no-flood on a bridge that delivers NAs or announcements only by flooding them.
+//! Detects followers that miss NAs or announcements because their ports have no-flood set while the
+//! bridge relies on flooding to deliver them.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,8 +20,8 @@ use crate::{
     steering::plan::is_steering,
 };
 
-/// Followers that miss neighbour traffic because of their no-flood flags. The released [`Finding`](super::Finding)
-/// cannot take a variant for this.
+/// Followers that miss neighbour traffic because of their no-flood flags. This is a separate type
+/// because [`Finding`](super::Finding) is part of the released API and cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "finding", rename = "follower-no-flood")]
 #[error("{}; to do: {}", self.trouble(), self.advice())]
@@ -34,7 +35,8 @@ pub struct FollowerNoFlood {
 }
 
 impl FollowerNoFlood {
-    /// Finds the affected followers. Returns `None` if no follower is affected, or if the bridge is steered: followers then get their rows from a mirror.
+    /// Finds the affected followers. Returns `None` if there are none, or if the bridge is steered,
+    /// in which case a mirror supplies their rows.
     #[must_use]
     pub fn find(
         group: &BridgeGroup,
@@ -46,7 +48,7 @@ impl FollowerNoFlood {
         }
 
         let followers: BTreeSet<_> = group.followers.iter().map(|router| router.ofport).collect();
-        let flagged = ports
+        let no_flood_ports = ports
             .iter()
             .filter(|port| port.no_flood && followers.contains(&port.ofport));
 
@@ -62,7 +64,7 @@ impl FollowerNoFlood {
             if !has_family || !is_flooded || path.iter().copied().any(outputs_to_all) {
                 continue;
             }
-            for port in flagged.clone() {
+            for port in no_flood_ports.clone() {
                 let output = Action::Output(port.ofport.into());
                 if !path.iter().any(|flow| flow.actions.contains(&output)) {
                     ofports.insert(port.ofport);
@@ -81,7 +83,7 @@ impl FollowerNoFlood {
         })
     }
 
-    /// A sentence that names the flags and their effect.
+    /// Describes the affected ports and the impact.
     #[must_use]
     pub fn trouble(&self) -> String {
         let effect = if self.traffic.contains(&TrafficKind::UnicastNa) {
@@ -108,8 +110,9 @@ impl FollowerNoFlood {
     }
 }
 
-/// The flows that this traffic takes from the uplink; `None` if an action is unknown. Flows for a part of the traffic,
-/// such as one service address, are passed over.
+/// Returns the flows that this traffic matches when it arrives on the uplink, or `None` if one has
+/// an unknown action. Flows that match only a subset, such as a single service address, are
+/// ignored.
 fn flows_from_uplink<'a>(
     group: &BridgeGroup,
     flows: &'a [InstalledFlow],

@@ -1,4 +1,4 @@
-//! The flows, ports and FDB that were read from a bridge.
+//! The bridge state that an audit runs on, plus lookups between port names and numbers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,10 +12,10 @@ use crate::{
     openflow::{InstalledFlow, Port, PortDescription, unixctl::FdbEntry},
 };
 
-/// The flows, ports and FDB that were read from one bridge.
+/// A snapshot of one bridge's flows, ports and FDB.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
-    /// All flows of the bridge, with any cookie.
+    /// Every flow on the bridge, regardless of cookie.
     pub flows: Vec<InstalledFlow>,
     /// The bridge's OpenFlow port descriptions.
     pub ports: Vec<PortDescription>,
@@ -25,17 +25,17 @@ pub struct Observed {
     pub names: PortNames,
 }
 
-/// The full port names of all bridges by port number, and the patch ports of one bridge. OpenFlow itself truncates
-/// names.
+/// Maps port numbers to full names on every bridge, since OpenFlow truncates them. Also tracks the
+/// patch ports on the audited bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortNames {
     bridge: Arc<str>,
     names: BTreeMap<Arc<str>, BTreeMap<OfPort, Arc<str>>>,
-    /// The numbers of patch ports.
+    /// This bridge's patch ports.
     pub(super) patches: BTreeSet<OfPort>,
-    /// This bridge's VLAN access ports. Flows see their frames without a tag.
+    /// This bridge's VLAN access ports. Frames from these ports appear untagged to flows.
     pub(super) access: BTreeSet<Arc<str>>,
-    /// The port on this bridge, by the name of the other bridge's end of the same patch.
+    /// Maps the remote end of each patch to the local end, by name.
     peers: BTreeMap<Arc<str>, Arc<str>>,
 }
 
@@ -85,7 +85,7 @@ impl PortNames {
         found
     }
 
-    /// The name of a port of any bridge, `LOCAL` included, by its printed number.
+    /// Resolves a printed port number, or `LOCAL`, to the port's name on `bridge`.
     #[must_use]
     pub fn printed(&self, bridge: &str, port: &str) -> Option<Arc<str>> {
         if port == "LOCAL" {
@@ -95,7 +95,7 @@ impl PortNames {
         self.names.get(bridge)?.get(&number).cloned()
     }
 
-    /// The name of a port of this bridge, or its number if the name is unknown.
+    /// Returns the name of a port on this bridge, falling back to its number.
     #[must_use]
     pub fn name(&self, port: Port) -> Arc<str> {
         let Port::Number(number) = port else {
@@ -106,7 +106,8 @@ impl PortNames {
         name.unwrap_or_else(|| number.to_string().into())
     }
 
-    /// Looks up a port of this bridge by name or number. `LOCAL` and the bridge's name give the local port.
+    /// Looks up a port on this bridge by name or number. `LOCAL` and the bridge name both resolve
+    /// to the local port.
     #[must_use]
     pub fn port(&self, text: &str) -> Option<Port> {
         if *text == *self.bridge || text.eq_ignore_ascii_case("LOCAL") {
@@ -119,7 +120,7 @@ impl PortNames {
         Some(Port::Number(*port))
     }
 
-    /// The bridge and the number of the other end of a patch port of this bridge.
+    /// Returns the bridge and port number at the remote end of `patch`.
     pub(crate) fn peer_of(&self, patch: &str) -> Option<(Arc<str>, OfPort)> {
         let (peer, _) = self.peers.iter().find(|(_, own)| &***own == patch)?;
         self.names.iter().find_map(|(bridge, names)| {
@@ -128,7 +129,7 @@ impl PortNames {
         })
     }
 
-    /// The port on this bridge whose other end has this name on another bridge.
+    /// Returns the local patch port that is connected to `peer` on another bridge.
     #[must_use]
     pub fn behind(&self, peer: &str) -> Option<&Arc<str>> {
         self.peers.get(peer)

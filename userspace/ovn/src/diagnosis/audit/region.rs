@@ -1,25 +1,26 @@
-//! Sets of frames, and which of them a match takes.
+//! Represents sets of frames symbolically, so the audit can check whether a flow matches all, some
+//! or none of them.
 
 use crate::{
     ids::Mac,
     openflow::{Match, Protocol},
 };
 
-/// The `dl_vlan` of a region whose frames have no tag.
+/// The `dl_vlan` value that represents untagged frames.
 pub(super) const UNTAGGED: u16 = 0;
 
-/// Frames that have the same values in some fields. A field without a value may hold anything.
+/// A set of frames defined by fixed field values. Unset fields are wildcards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Region {
-    /// The fields that have a fixed value. `other` holds the fields that are only known as text.
+    /// The fixed fields. Any that were not parsed are kept as strings in `other`.
     pub(super) fields: Match,
-    /// Whether the destination MAC is multicast. `fields.dl_dst` may give the exact MAC.
+    /// Whether the destination MAC is multicast. `fields.dl_dst` may narrow it to an exact MAC.
     pub(super) multicast: bool,
 }
 
 impl Region {
-    /// The frames of the set that `matches` selects; `None` if there are none. A text field that cannot be evaluated is
-    /// assumed to match some frames, and is added to the result.
+    /// Returns the subset selected by `matches`, or `None` if it is empty. Unparsed fields that
+    /// cannot be evaluated are assumed to match some frames and are carried over to the result.
     pub(super) fn intersect(&self, matches: &Match) -> Option<Self> {
         let own = &self.fields;
         let dl_dst = intersect_field(own.dl_dst, matches.dl_dst)?;
@@ -60,15 +61,15 @@ impl Region {
         })
     }
 
-    /// Whether a match provably takes every frame of the set.
+    /// Whether `matches` is guaranteed to match every frame in the set.
     pub(super) fn is_covered_by(&self, matches: &Match) -> bool {
         self.intersect(matches).as_ref() == Some(self)
     }
 
-    /// Whether all frames of the set (`true`) or none (`false`) match a field that is given as text; `None` if that is
-    /// unknown.
+    /// Evaluates an unparsed match field. Returns `Some(true)` if every frame in the set matches,
+    /// `Some(false)` if none does, and `None` if this cannot be determined.
     fn matches_field(&self, text: &str) -> Option<bool> {
-        // Keywords of frames that are neither ARP nor ICMPv6 (ovs-fields(7)).
+        // Protocol keywords from ovs-fields(7) that rule out both ARP and ICMPv6.
         const OTHER_PROTOCOLS: [&str; 11] = [
             "tcp", "tcp6", "udp", "udp6", "sctp", "sctp6", "icmp", "rarp", "mpls", "mplsm", "nsh",
         ];
@@ -77,9 +78,9 @@ impl Region {
         let is_neighbour = matches!(protocol, Some(Protocol::Arp | Protocol::Icmp6));
         let matches_none = match name {
             "dl_dst" | "eth_dst" => return self.matches_destination(value),
-            // A port that no frame comes in by, such as CONTROLLER.
+            // A port that frames never arrive on, such as CONTROLLER.
             "in_port" => true,
-            // Without a tag.
+            // Only matches for untagged frames can be evaluated.
             "vlan_tci" => {
                 let is_untagged = matches!(value, "0x0000/0x1fff" | "0x0000/0x1000");
                 if !is_untagged {
@@ -124,8 +125,8 @@ impl Region {
     }
 }
 
-/// Intersects two values of a field, of which `None` is a wildcard. The outer `None` means that they contradict each
-/// other.
+/// Intersects two field values, treating `None` as a wildcard. The outer `Option` is `None` if they
+/// conflict.
 fn intersect_field<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<Option<T>> {
     match (one, other) {
         (Some(one), Some(other)) if one != other => None,

@@ -1,4 +1,5 @@
-//! The rules of the design, one by one.
+//! The individual audit checks. Each compares one aspect of a bridge (flows, no-flood flags, FDB,
+//! MACs or traces) against the steering design.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -12,13 +13,13 @@ use crate::{
     },
 };
 
-/// The priorities in table 0 of the flows for requests, and for ARP from inside the node.
+/// Table 0 priorities used by the flows that handle requests and node-internal ARP.
 const RESOLVER_PRIORITIES: RangeInclusive<u16> = 14..=16;
-/// The tables of the leases, and of the flows that depend on them.
+/// Tables that hold the leases and the flows that depend on them.
 const RESOLVER_TABLES: RangeInclusive<u8> = 54..=58;
 
-/// Whether a flow's table and priority are those of the resolver's flows, which OKEP-6691 does not have. The cookie is
-/// not checked.
+/// Whether a flow belongs to the resolver, judging by table and priority but not by cookie. The
+/// resolver is not part of OKEP-6691.
 pub(super) fn is_for_resolver(flow: &Flow) -> bool {
     match flow.table {
         0 => RESOLVER_PRIORITIES.contains(&flow.priority),
@@ -26,8 +27,9 @@ pub(super) fn is_for_resolver(flow: &Flow) -> bool {
     }
 }
 
-/// Findings for flows of the plan that are missing or have other actions, and for stray flows. A planned flow may have
-/// any cookie, because another program may install the steering flows.
+/// Reports planned flows that are missing or have the wrong actions, as well as stray flows.
+/// Cookies on planned flows are ignored, because another program may have installed the steering
+/// flows.
 pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed) -> Vec<Finding> {
     let installed = observed
         .flows
@@ -36,7 +38,8 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
     let mut installed: BTreeMap<FlowKey, &Flow> = installed.collect();
     let mut findings = Vec::new();
 
-    // Packet-ins and learnt flows are no part of the design, and neither are flows that are there for them alone.
+    // The design does not require packet-ins, learnt flows, or flows that exist only to support
+    // them.
     let has_other_manager = is_steered_by_others(&observed.flows);
     let is_agent_only =
         |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_for_followers);
@@ -48,7 +51,7 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
         actions.cloned().collect::<Vec<_>>()
     };
 
-    // An earlier release had a `learn` flow for each follower in the place of the resolver's flows.
+    // An earlier release used one `learn` flow per follower instead of the resolver flows.
     let mut resolver = plan.flows.iter().filter(|flow| is_for_resolver(flow));
     let learns = |flow: &&Flow| {
         flow.actions
@@ -60,7 +63,7 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
 
     let adapted = plan.beside(&ManagerSigns::of(&observed.flows));
     for (plain, adapted) in plan.flows.iter().zip(&adapted.flows) {
-        // Agents up to 0.2.0 and other programs do not adapt their flows.
+        // Other programs, and agents up to 0.2.0, do not adapt their flows to the manager.
         let legacy = without_clone(plain);
         let actual = installed.get(&legacy.key());
         let is_legacy =
@@ -87,7 +90,8 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
         findings.extend(finding);
     }
 
-    // A missing flow for a service address shows as the fan-out below it.
+    // A missing service flow is not reported here. The fan-out it should have shadowed is reported
+    // instead.
     for wanted in plan.service_flows(&observed.flows).flows {
         if let Some(actual) = installed.remove(&wanted.key())
             && design_actions(actual) != design_actions(&wanted)
@@ -123,7 +127,8 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
     findings
 }
 
-/// A planned flow as 0.2.0 wrote it: the resubmits of a clone come after `NORMAL` instead.
+/// Converts a planned flow to its 0.2.0 form, which resubmits after `NORMAL` instead of inside a
+/// clone.
 fn without_clone(planned: &Flow) -> Flow {
     let mut flow = planned.clone();
     if let [first, Action::Normal] = planned.actions.as_slice()
@@ -147,8 +152,8 @@ fn wrong_source(group: &BridgeGroup, flow: &Flow, observed: &Observed) -> Findin
     }
 }
 
-/// Checks that no-flood is set on every follower's port, and neither on the source's nor on a secondary network's. Also
-/// reports these ports and the uplink if the bridge lacks them.
+/// Checks that no-flood is set on all follower ports and clear on the source and secondary network
+/// ports. Also reports if any of these, or the uplink, is missing from the bridge.
 pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Finding> {
     let no_flood = |ofport| {
         let mut ports = observed.ports.iter();
@@ -192,7 +197,7 @@ pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Findi
     findings.collect()
 }
 
-/// Checks that the static FDB entry exists and leads to the planned port.
+/// Checks that the static FDB entry exists and points to the planned port.
 pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option<Finding> {
     let wanted = plan.missing_fdb(&observed.fdb)?;
     let mac = wanted.mac;
@@ -214,8 +219,8 @@ pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option
     })
 }
 
-/// Checks that all routers of the group and the bridge's own port have the same MAC. A router port without a readable
-/// MAC is skipped.
+/// Checks that the bridge's local port and all routers in the group share one MAC. Router ports
+/// without a readable MAC are skipped.
 pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some((trouble, advice)) = group.mac_trouble() {
@@ -236,8 +241,8 @@ pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
     findings
 }
 
-/// Findings for steering flows whose frames are all taken by one flow of a higher priority. A flow in `fan_outs` is not
-/// reported again.
+/// Reports steering flows that are fully shadowed by a single higher-priority flow, unless that
+/// flow is already in `fan_outs`.
 pub(super) fn shadowed(
     plan: &BridgePlan,
     observed: &Observed,
@@ -270,8 +275,8 @@ pub(super) fn shadowed(
     findings
 }
 
-/// Checks that each traced frame reaches the source and no other router. A difference that `findings` already explain
-/// is not reported again.
+/// Checks that each traced frame reaches the source and no other router. Mismatches already
+/// explained by `findings` are skipped.
 pub(super) fn receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Finding> {
     let explains = |finding: &Finding, frame| match finding {
         Finding::MissingFlow { flow } => is_steering(flow),
@@ -285,7 +290,8 @@ pub(super) fn receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Findin
         | Finding::FollowerFloods { .. }
         | Finding::SourceNoFlood { .. }
         | Finding::PortMissing { .. }
-        // `NORMAL` floods, or follows an entry that it learned from a follower.
+        // Without the correct static entry, `NORMAL` either floods or uses an entry learnt from a
+        // follower.
         | Finding::FdbMissing { .. }
         | Finding::FdbElsewhere { .. } => true,
         _ => false,

@@ -46,7 +46,7 @@ impl TrafficKind {
         matches!(self, Self::UnicastArp | Self::BroadcastArp)
     }
 
-    /// The set of frames of this kind that come in by `in_port`.
+    /// Returns the set of frames of this kind that arrive on `in_port`.
     pub(super) fn region(self, group: &BridgeGroup, in_port: Port) -> Region {
         let icmpv6_type = match self {
             Self::UnicastNs | Self::MulticastNs => Some(135),
@@ -57,7 +57,7 @@ impl TrafficKind {
         let dl_dst = match self {
             Self::BroadcastArp => Some(Mac::BROADCAST),
             Self::MulticastNa | Self::MulticastRa => Some(Mac::ALL_NODES),
-            // Solicited-node groups differ, and so do others.
+            // The destination MAC depends on the multicast group, so leave it as a wildcard.
             Self::MulticastNs | Self::OtherMulticast => None,
             _ => Some(group.bridge_mac),
         };

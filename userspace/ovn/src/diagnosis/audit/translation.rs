@@ -1,4 +1,4 @@
-//! The output of `ofproto/trace`: which flows a frame takes, bridge by bridge.
+//! Parses `ofproto/trace` output into the flows that a frame matched on each bridge.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use serde::{Serialize, Serializer};
 use super::PortNames;
 use crate::{openflow::Cookie, steering::plan::COOKIE};
 
-/// How many lookups in flow tables one translation may make, all bridges together (`MAX_RESUBMITS` in Open
-/// vSwitch); a frame that goes through conntrack is translated again after conntrack.
+/// The maximum number of flow table lookups per translation, across all bridges (`MAX_RESUBMITS` in
+/// Open vSwitch). Passing through conntrack starts a new translation.
 pub const RESUBMIT_LIMIT: usize = neighsteer_contract::audit::RESUBMIT_LIMIT as usize;
 
 /// The parsed output of `ofproto/trace` for one frame.
@@ -18,11 +18,11 @@ pub struct Translation {
     pub lookups: usize,
     /// Whether Open vSwitch reached its resubmit limit, and skipped the remaining actions.
     pub over_limit: bool,
-    /// The rest of each `Translation failed` line, including one for the resubmit limit.
+    /// The message from each `Translation failed` line, including resubmit limit failures.
     pub failures: Vec<String>,
-    /// The bridges that the frame went through, each as often as it did.
+    /// The bridges the frame passed through, with one entry per pass.
     pub visits: Vec<Visit>,
-    /// The datapath actions, as one string for each translation.
+    /// The datapath actions, one string per translation.
     pub datapath_actions: Vec<String>,
 }
 
@@ -33,7 +33,8 @@ pub struct Visit {
     pub bridge: String,
     /// The number of patch ports between the traced bridge and this one.
     pub depth: usize,
-    /// The `in_port` that the flow of the first lookup matches on; `None` if that flow has none, or no flow matched.
+    /// The `in_port` matched by the first flow. `None` if that flow does not match on a port, or if
+    /// no flow matched.
     pub in_port: Option<String>,
     /// The lookups in this bridge, in order.
     pub steps: Vec<Step>,
@@ -56,17 +57,17 @@ pub struct Step {
     /// The flow's match, as it was printed.
     #[serde(rename = "match")]
     pub matched: String,
-    /// The flow's actions, as far as they were carried out.
+    /// The actions that were actually executed.
     pub actions: Vec<String>,
 }
 
-/// The parser's state for a bridge whose section of the trace has not ended yet.
+/// Parser state for a bridge section that is still being read.
 struct OpenSection {
     visit: usize,
-    /// The text column of the first lookup, without the padding of its table number. Lines further left belong to an
-    /// outer bridge.
+    /// The indentation of the first lookup, ignoring table number padding. Lines with less
+    /// indentation belong to an outer bridge.
     indent: Option<usize>,
-    /// For each lookup, the text column of its actions.
+    /// The indentation of each lookup's actions.
     steps: Vec<Option<usize>>,
 }
 
@@ -92,12 +93,13 @@ impl Translation {
                 translation.failures.push(failure.to_owned());
                 continue;
             }
-            // Lines outside of bridges: the flow, the megaflow, rules.
+            // Skip top-level lines that do not belong to a bridge.
             if column == 0 && (trimmed.is_empty() || trimmed.starts_with("Flow: ")) {
                 continue;
             }
 
-            // Beyond the resubmit limit a bridge has no lookup, and so no column that would end its section.
+            // Bridges entered after the resubmit limit have no lookups, so indentation cannot be
+            // used to close their sections.
             open.pop_if(|last| last.indent.is_none() && parse_heading(trimmed).is_some());
             while let Some(OpenSection { indent, .. }) = open.last()
                 && indent.is_some_and(|indent| column < indent)
@@ -128,21 +130,23 @@ impl Translation {
         translation
     }
 
-    /// Whether the frame is a request that goes to the agent alone, which then sends it by `NORMAL`.
+    /// Whether the frame is a request delivered only to the agent, which then forwards it with
+    /// `NORMAL`.
     #[doc(hidden)]
     #[must_use]
     pub fn ends_at_resolver(&self) -> bool {
         let visits = self.visits.iter().filter(|visit| visit.depth == 0);
         visits.flat_map(|visit| &visit.steps).any(|step| {
-            // Packet-ins of frames that the bridge also forwards have a meter, or `NORMAL` after them.
+            // If the bridge also forwards the frame, the packet-in is either metered or followed by
+            // `NORMAL`.
             matches!(step.actions.as_slice(), [only] if step.cookie == COOKIE
                 && only.starts_with("controller(")
                 && !only.contains("meter_id="))
         })
     }
 
-    /// Replaces port numbers by names. `ofproto/trace --names` does that too, but takes seconds on a node with hundreds
-    /// of ports.
+    /// Replaces port numbers with names. `ofproto/trace --names` does the same, but takes seconds
+    /// on a node with hundreds of ports.
     #[must_use]
     pub fn with_names(mut self, names: &PortNames, datapath: &DatapathPorts) -> Self {
         for visit in &mut self.visits {
@@ -172,13 +176,13 @@ impl Translation {
     }
 }
 
-/// The port names by datapath port number (`dpif/show`). Datapath actions are printed with these numbers.
+/// Maps the port numbers used in datapath actions to port names (from `dpif/show`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DatapathPorts(BTreeMap<String, String>);
 
 impl DatapathPorts {
-    /// Reads the output of `dpif/show`: `name ofport/number: (type)`, a line a port. Patch ports have
-    /// no number.
+    /// Parses `dpif/show` output, which has one `name ofport/number: (type)` line per port. Patch
+    /// ports lack a datapath number and are skipped.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let ports = text.lines().filter_map(|line| {
@@ -190,7 +194,7 @@ impl DatapathPorts {
         Self(ports.collect())
     }
 
-    /// Replaces the port numbers in datapath actions by names.
+    /// Replaces the port numbers in datapath actions with names.
     fn name(&self, actions: &str) -> String {
         let mut depth = 0_usize;
         let parts = actions.split(|c: char| {
@@ -210,7 +214,7 @@ impl OpenSection {
     /// Parses one line of a bridge's section into `visit`, and returns whether the line is a lookup.
     fn parse_line(&mut self, visit: &mut Visit, column: usize, text: &str) -> bool {
         if let Some(step) = parse_lookup(text) {
-            // Numbers are padded to two digits.
+            // Table numbers are padded to two digits.
             let indent = column.saturating_sub(usize::from(step.table < 10));
             if self.indent.is_none() {
                 self.indent = Some(indent);

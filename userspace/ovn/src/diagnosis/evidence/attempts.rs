@@ -1,7 +1,8 @@
-//! Which unanswered TCP SYNs and echo requests are evidence of a silent host.
+//! Decides which unanswered TCP SYNs and echo requests indicate that a host has gone silent.
 //!
-//! A firewall drops some ports and some senders, and answers ARP; so does a switch for a host that has stopped. The two
-//! differ only in whether the same port answered the same sender before.
+//! A firewall answers ARP while dropping traffic for certain ports or senders, and a switch may
+//! likewise answer ARP on behalf of a dead host. The only way to distinguish the two is to check
+//! whether the same port previously answered the same sender.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,11 +16,12 @@ use crate::{
     model::gateway::{Gateway, Role},
 };
 
-/// A next hop counts as forwarding only if an answered attempt through it came more than this long after the first
-/// unanswered attempt, in ms.
+/// A next hop is only considered to be forwarding if an attempt through it succeeded more than this
+/// long after the first failed one, in ms.
 const IN_FLIGHT_MS: u64 = 1_000;
 
-/// This node's TCP SYNs and echo requests to one address since the last packet from it.
+/// The TCP SYNs and echo requests this node has sent to an address since last receiving a packet
+/// from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempts {
     /// The destination address.
@@ -32,10 +34,11 @@ pub struct Attempts {
     pub first: Millis,
     /// The time of the last packet.
     pub last: Millis,
-    /// In `Destination::all`: whether any packet from the address was seen. From `Destinations::evidence`: whether the
-    /// same sender got an answer before, from the same TCP port or to a ping.
+    /// In `Destination::all`, whether any packet has been received from the address. In the result
+    /// of `Destinations::evidence`, whether the same sender was previously answered on the same TCP
+    /// port or by ping.
     pub has_answered: bool,
-    /// Since when the MAC that sent the last answer has sent no packet; `None` if it still sends.
+    /// When the MAC that last answered went silent, or `None` if it is still active.
     pub silent_since: Option<Millis>,
 }
 
@@ -44,21 +47,22 @@ pub struct Attempts {
 pub struct Destination {
     /// All attempts since the last packet from the address. The count is 0 if the last attempt was answered.
     pub all: Attempts,
-    /// The unanswered SYNs and pings whose sender got an answer before, from the same TCP port or to a ping: their
-    /// number, and the times of the first and the last.
+    /// Unanswered attempts that were expected to succeed, as `(count, first, last)`. An answer is
+    /// expected if the sender previously received one on the same TCP port or by ping.
     pub expected: (u64, Millis, Millis),
     /// Whether any of the attempts in `all` is an echo request.
     pub has_echoes: bool,
-    /// The source MAC of the last packet from the address; `None` if none has come.
+    /// The source MAC of the last packet received from the address, if any.
     pub answered_by: Option<Mac>,
 }
 
-/// The latest answers to this node's TCP SYNs and pings. Only such an answer shows that IP traffic works.
+/// The latest answers to this node's TCP SYNs and pings, which are the only proof of IP
+/// connectivity.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
-    /// The answers of hosts on the bridge's network, by their address.
+    /// Answers from on-link hosts, keyed by address.
     direct: BTreeMap<IpAddr, Answer>,
-    /// The answers of remote hosts, by the MAC that the attempts were sent to, and by whether they are IPv4.
+    /// Answers from remote hosts, keyed by `(next hop MAC, is_ipv4)`.
     forwarded: BTreeMap<(Mac, bool), Answer>,
 }
 
@@ -67,12 +71,14 @@ pub(crate) struct Answers {
 pub(crate) struct Answer {
     /// The time of the latest attempt that was answered.
     pub(crate) last: Millis,
-    /// The answers' source MACs. VRRP routers and pairs of switches send from other MACs than they receive on.
+    /// The MACs the answers came from. VRRP routers and switch pairs use different MACs for sending
+    /// and receiving.
     pub(crate) from: BTreeSet<Mac>,
 }
 
 impl Answers {
-    /// The answers of a neighbour itself, and those of remote hosts to attempts that were sent to one of `macs`.
+    /// Returns answers from the neighbour itself, plus answers from remote hosts reached through
+    /// any of `macs`.
     pub(crate) fn of<'a>(
         &'a self,
         address: IpAddr,
@@ -88,32 +94,33 @@ impl Answers {
 #[derive(Clone, Debug, Default)]
 pub struct Destinations {
     entries: Vec<Destination>,
-    /// When the uplink last lacked a carrier.
+    /// The last time the uplink was seen without carrier.
     ignored_until: Millis,
-    /// The attempts that had been counted by `ignored_until`.
+    /// A snapshot of the attempts as of `ignored_until`.
     ignored: BTreeMap<IpAddr, Destination>,
 }
 
 impl Destinations {
-    /// Replaces the destinations by a new reading of the eBPF maps.
+    /// Replaces the destinations with a fresh reading from the eBPF maps.
     pub fn read(&mut self, destinations: Vec<Destination>) {
         self.entries = destinations;
     }
 
-    /// Excludes the attempts until `now` from all later evidence.
+    /// Excludes all attempts up to `now` from future evidence.
     pub fn ignore_until(&mut self, now: Millis) {
-        let counted = self.entries.iter().map(|entry| (entry.all.address, *entry));
-        self.ignored = counted.collect();
+        let snapshot = self.entries.iter().map(|entry| (entry.all.address, *entry));
+        self.ignored = snapshot.collect();
         self.ignored_until = now;
     }
 
-    /// The time of the latest attempt among the destinations that have no unanswered attempt; `None` if there is none.
+    /// Returns the time of the latest attempt to a destination that is currently answering, if any.
     #[must_use]
     pub fn last_answered(&self) -> Option<Millis> {
         self.answered().map(|entry| entry.all.last).max()
     }
 
-    /// Whether an attempt since `since`, to this address or through this MAC, was followed by a packet from there.
+    /// Whether any attempt made to `address` or through `mac` at or after `since` received a
+    /// response.
     pub(crate) fn has_answered(&self, address: IpAddr, mac: Mac, since: Millis) -> bool {
         self.entries.iter().any(|Destination { all, .. }| {
             all.last >= since
@@ -126,8 +133,8 @@ impl Destinations {
         self.entries.iter().filter(|entry| entry.all.count == 0)
     }
 
-    /// The answers of the destinations that have no unanswered attempt, grouped by the neighbour that sent or forwarded
-    /// them.
+    /// Groups the currently answering destinations by the neighbour that sent or forwarded the
+    /// answer.
     pub(crate) fn answers(&self, gateway: &Gateway) -> Answers {
         let mut answers = Answers::default();
         for Destination {
@@ -148,10 +155,12 @@ impl Destinations {
         answers
     }
 
-    /// The unanswered attempts that may show a silent host. An address can appear twice: with the attempts of a kind
-    /// that was answered before ([`Attempts::has_answered`]), and with all attempts.
+    /// Returns the unanswered attempts that may indicate a silent host. An address can appear
+    /// twice: once for attempts that used to succeed ([`Attempts::has_answered`]), and once for all
+    /// attempts.
     ///
-    /// An entry with the count 0 shows that a MAC is alive: the answer to the last attempt came from that attempt's MAC.
+    /// An entry with a zero count proves that a MAC is alive, because the last attempt was answered
+    /// from the MAC it was sent to.
     #[must_use]
     pub fn evidence(
         &self,
@@ -195,7 +204,8 @@ impl Destinations {
         evidence
     }
 
-    /// `attempts` minus those in `before`, which were sent without a carrier; `None` if none remains.
+    /// Subtracts the attempts in `before`, which were sent while the carrier was down. Returns
+    /// `None` if none are left.
     fn without_ignored(&self, attempts: Attempts, before: Option<Attempts>) -> Option<Attempts> {
         let since = self.ignored_until;
         let before = before.filter(|before| before.first == attempts.first);

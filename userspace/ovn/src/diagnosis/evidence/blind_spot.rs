@@ -1,4 +1,5 @@
-//! Uplinks on which the eBPF program does not see all traffic. There, a missing answer is no evidence of a fault.
+//! Identifies uplinks where the eBPF program cannot see all traffic, so a missing answer does not
+//! imply a fault.
 
 use std::fmt;
 
@@ -7,16 +8,17 @@ use crate::model::topology::{BridgeGroup, Topology};
 /// Why the eBPF program on an uplink may miss the answers to this node's TCP SYNs, pings, ARP requests or NS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlindSpot {
-    /// Open vSwitch has hardware offload on, so packets can bypass the eBPF program.
+    /// Hardware offload is enabled in Open vSwitch, so packets can bypass the eBPF program.
     Offload,
     /// The uplink is an Open vSwitch bond: a TCP SYN or ping and its answer may use different members.
     Bond,
-    /// No tc program runs on the uplink: by the settings, or since the kernel has refused it.
+    /// No tc program is attached to the uplink, either because it is disabled or because the kernel
+    /// rejected it.
     NoProgram,
 }
 
 impl BlindSpot {
-    /// The blind spot of a group's uplink, if the Open vSwitch database shows one.
+    /// Determines from the Open vSwitch database whether the group's uplink has a blind spot.
     #[must_use]
     pub fn of(topology: &Topology, group: &BridgeGroup) -> Option<Self> {
         match group.counted_interfaces().count() {
@@ -27,7 +29,7 @@ impl BlindSpot {
         }
     }
 
-    /// Whether the blind spot also hides ARP replies and NAs, and not only the answers to TCP SYNs and pings.
+    /// Whether ARP replies and NAs are hidden too, in addition to answers to TCP SYNs and pings.
     #[must_use]
     pub const fn hides_replies(self) -> bool {
         !matches!(self, Self::Bond)

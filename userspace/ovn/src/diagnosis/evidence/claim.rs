@@ -1,25 +1,26 @@
-//! One MAC's claim of a neighbour's address.
+//! Tracks the ARP and NDP frames in which one MAC claims an IP address, turning the eBPF program's
+//! running counters into per-reading deltas.
 
 use std::ops::Deref;
 
 use super::SenderCounts;
 use crate::base::time::Millis;
 
-/// How long after its last frame a host counts as present, in ms.
+/// How long a host is considered present after its last frame, in ms.
 pub(crate) const RECENT_MS: u64 = 10_000;
 
 /// A MAC address that claims a neighbour's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The totals over all readings. They keep growing if the eBPF program restarts its counts.
+    /// Totals across all readings. These survive a reset of the eBPF counters.
     total: SenderCounts,
-    /// The eBPF program's counts of requests, replies and announcements at the last reading.
-    counted: [u64; 3],
-    /// The requests, replies and announcements that are new in the current reading.
+    /// The raw eBPF counters at the last reading, as `[requests, replies, announcements]`.
+    last_counts: [u64; 3],
+    /// The increase in the current reading, as `[requests, replies, announcements]`.
     pub(super) new: [u64; 3],
-    /// The time of the last frame in the latest reading that had an announcement.
+    /// The last frame time from the most recent reading that included an announcement.
     pub(super) announced: Option<Millis>,
-    /// Whether a frame with this claim has left by the uplink: sent by this node, or forwarded from `port`.
+    /// Whether this claim was sent out on the uplink, either by this node or forwarded from `port`.
     pub(super) has_left: bool,
 }
 
@@ -32,25 +33,25 @@ impl Deref for Claim {
 }
 
 impl Claim {
-    /// Creates the claim of a new MAC. If the MAC already sent before the last reading, `before`, at most one of its
-    /// replies counts as new.
-    pub(super) fn of(claimed: &SenderCounts, before: Option<Millis>) -> Self {
-        let is_old = before.is_some_and(|before| claimed.first < before);
-        let [requests, mut replies, announcements] = claimed.frames;
+    /// Creates a claim for a newly tracked MAC. `before` is the time of the previous reading. If
+    /// the MAC was already active then, at most one reply is treated as new.
+    pub(super) fn of(sender: &SenderCounts, before: Option<Millis>) -> Self {
+        let is_old = before.is_some_and(|before| sender.first < before);
+        let [requests, mut replies, announcements] = sender.frames;
         if is_old {
-            replies = u64::from(claimed.last_answer >= before);
+            replies = u64::from(sender.last_answer >= before);
         }
         let announced = if announcements > 0 {
-            Some(claimed.last)
+            Some(sender.last)
         } else {
             None
         };
         Self {
-            total: claimed.clone(),
-            counted: claimed.frames,
+            total: sender.clone(),
+            last_counts: sender.frames,
             new: [requests, replies, announcements],
             announced,
-            has_left: claimed.port.is_none(),
+            has_left: sender.port.is_none(),
         }
     }
 
@@ -58,26 +59,27 @@ impl Claim {
         now.since(self.last) < RECENT_MS
     }
 
-    /// Whether a frame with this claim has left by the uplink: sent by this node, or forwarded from `port`.
+    /// Whether this claim was sent out on the uplink, either by this node or forwarded from `port`.
     pub(crate) const fn has_left(&self) -> bool {
         self.has_left
     }
 
-    /// The number of new replies in the current reading; 0 once `Neighbour::follow` has run.
+    /// The number of new replies in the current reading. Reset to 0 by `Neighbour::follow`.
     pub(crate) const fn new_replies(&self) -> u64 {
-        self.new[1]
+        let [_, replies, _] = self.new;
+        replies
     }
 
-    /// When this MAC last sent an announcement, to within a reading.
+    /// When this MAC last sent an announcement, accurate to one reading interval.
     pub(crate) const fn last_announcement(&self) -> Option<Millis> {
         self.announced
     }
 
-    /// Updates the claim from a new reading, and returns the numbers of new requests, replies and announcements. The
-    /// eBPF program may have evicted the sender in between, and counted from zero.
-    pub(super) fn update(&mut self, claimed: &SenderCounts) -> [u64; 3] {
-        let mut new = claimed.frames;
-        let before = std::mem::replace(&mut self.counted, new);
+    /// Applies a new reading and returns the increase as `[requests, replies, announcements]`. The
+    /// counters restart from zero if the eBPF program evicted the sender in the meantime.
+    pub(super) fn update(&mut self, sender: &SenderCounts) -> [u64; 3] {
+        let mut new = sender.frames;
+        let before = std::mem::replace(&mut self.last_counts, new);
         if new.iter().zip(&before).all(|(new, before)| new >= before) {
             for (new, before) in new.iter_mut().zip(before) {
                 *new -= before;
@@ -86,10 +88,11 @@ impl Claim {
         for (total, new) in self.total.frames.iter_mut().zip(new) {
             *total += new;
         }
-        self.total.last = claimed.last;
-        self.total.last_answer = claimed.last_answer.or(self.last_answer);
-        if new[2] > 0 {
-            self.announced = Some(claimed.last);
+        self.total.last = sender.last;
+        self.total.last_answer = sender.last_answer.or(self.last_answer);
+        let [_, _, announcements] = new;
+        if announcements > 0 {
+            self.announced = Some(sender.last);
         }
         self.new = new;
         new

@@ -1,33 +1,35 @@
-//! How long the evidence lasts that several hosts have one address, and what shows the repair.
+//! Tracks a dispute (multiple hosts using the same address) until it is repaired or the evidence
+//! expires.
 //!
-//! Such hosts are quiet until the address is resolved again, so silence is no repair. Neither is one reply to one
-//! request: OVN and the kernel probe a known MAC by unicast.
+//! Silence does not prove that the conflict is fixed, because the hosts stay quiet until the
+//! address is resolved again. A single reply to a request does not prove it either, because OVN and
+//! the kernel probe a known MAC by unicast.
 
 use std::collections::BTreeSet;
 
 use super::{Claim, reply_balance::REPLY_TIMEOUT_MS};
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 
-/// Hosts count as quiet after this time without a conflicting frame, in ms.
+/// How long after the last conflicting frame a dispute is considered quiet, in ms.
 pub(super) const SETTLED_MS: u64 = 12_000;
 
-/// What shows that several MACs have an address.
+/// How a dispute was detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DisputeKind {
     /// Several MACs reply to one request.
     TwoReplies,
-    /// Several MACs send with the address at the same time.
+    /// Several MACs use the address at the same time.
     Concurrent,
-    /// One MAC after another announces the address.
+    /// Several MACs take turns announcing the address.
     Flapping,
 }
 
-/// The latest evidence that several MACs have an address.
+/// The latest evidence that several MACs are using the same address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Dispute {
     pub(crate) kind: DisputeKind,
     pub(crate) macs: BTreeSet<Mac>,
-    /// A lower bound for how often the MAC has changed, and the time span in seconds.
+    /// The minimum number of MAC changes, and the period they span in seconds.
     pub(crate) changes: (usize, u64),
     /// The last reading with a conflicting frame.
     pub(super) at: Millis,
@@ -39,7 +41,7 @@ impl Dispute {
         now.since(self.at) >= SETTLED_MS
     }
 
-    /// Whether only a repair or the age of the evidence ends the dispute.
+    /// Whether the dispute stays open after going quiet, until it is repaired or expires.
     pub(super) fn awaits_repair(&self) -> bool {
         self.kind != DisputeKind::Flapping && !self.is_repaired
     }
@@ -48,7 +50,8 @@ impl Dispute {
         !self.is_quiet(now) || self.awaits_repair() && now.since(self.at) < BINDING_AGE_MS
     }
 
-    /// Looks for the repair in the frames since a broadcast request. Returns false while replies may still come.
+    /// Checks whether the frames seen since a broadcast request show that the conflict is fixed.
+    /// Returns `false` if replies may still be in flight.
     pub(super) fn check_repair(
         &mut self,
         claims: &[Claim],
@@ -64,13 +67,13 @@ impl Dispute {
             has_replied(claim) || claim.last >= request.after && self.macs.contains(&claim.mac)
         });
         let present: BTreeSet<_> = present.map(|claim| claim.mac).collect();
-        // At most one host may be left. If no host has replied, none may be sending.
+        // At most one host may remain active, or none at all if the request went unanswered.
         self.is_repaired |= present.len() <= usize::from(claims.iter().any(has_replied));
         true
     }
 }
 
-/// The period in which a broadcast ARP request or a multicast NS has left.
+/// The time window in which a broadcast ARP request or multicast NS was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Broadcast {
     pub(super) after: Millis,

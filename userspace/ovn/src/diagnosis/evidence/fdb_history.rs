@@ -1,4 +1,5 @@
-//! A bridge's forwarding table: by which port Open vSwitch sends to a MAC address.
+//! Compares successive snapshots of a bridge's forwarding table (FDB) to detect MACs that flap
+//! between ports or are never learnt.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,11 +9,12 @@ use std::{
 use super::{FdbKey, NeighborTable};
 use crate::{base::time::Millis, ids::Mac};
 
-/// Number of FDB reads that must show a MAC at two ports for `mac-moves`. A single move shows in two at most.
+/// How many FDB reads must show a MAC on two ports before `mac-moves` is reported. A single move
+/// appears in at most two.
 const MIN_READS: usize = 3;
-/// Maximum time between two FDB reads that count for the same series of moves, in ms.
+/// Maximum gap between FDB reads in the same series of moves, in ms.
 const MOVE_TIMEOUT_MS: u64 = 8_000;
-/// Maximum number of moving MACs, and of missing MACs, that are tracked.
+/// How many MACs to track. Applies separately to moving and missing MACs.
 const MAX_TRACKED: usize = 64;
 
 /// A bridge's forwarding table (FDB) as `fdb/stats-show` and `fdb/show` report it.
@@ -22,7 +24,8 @@ pub struct FdbSnapshot {
     pub entries: u64,
     /// The maximum number of entries.
     pub most: u64,
-    /// The port of each MAC; `None` if only the size was read, as for a table that is too large to list.
+    /// Maps each MAC to its port. `None` if only the size was read, for example because the table
+    /// is too large to list.
     pub ports: Option<BTreeMap<FdbKey, Arc<str>>>,
 }
 
@@ -30,33 +33,36 @@ pub struct FdbSnapshot {
 #[derive(Clone, Debug, Default)]
 pub struct Forwarding {
     last: FdbSnapshot,
-    /// Whether the latest FDB read listed the entries. If not, `last.ports` is left from an earlier read.
+    /// Whether the latest FDB read listed the entries. If not, `last.ports` is carried over from an
+    /// earlier read.
     is_listed: bool,
-    /// The MACs that have sent frames and are not in the table. Each has the time at which it was first missing, and
-    /// whether it had sent since then, as of the last listing and of the one before.
+    /// Active MACs that are absent from the table, as `(since, [has_sent, had_sent])`. The flags
+    /// record whether the MAC has sent a frame since it went missing, as of the latest and the
+    /// previous listing respectively.
     missing: BTreeMap<FdbKey, (Millis, [bool; 2])>,
     moving: BTreeMap<FdbKey, Moves>,
 }
 
-/// The moves of one MAC between ports.
+/// Tracks how one MAC moves between ports.
 #[derive(Clone, Debug, Default)]
 struct Moves {
     ports: BTreeSet<Arc<str>>,
     /// The number of FDB reads that showed a move.
     reads: usize,
     last: Millis,
-    /// The latest time at which the eBPF programs saw the MAC at two ports.
+    /// When the eBPF programs last saw the MAC on two ports.
     last_at_two_ports: Millis,
 }
 
 impl Forwarding {
-    /// Stores a new FDB snapshot, and updates which MACs move between ports, and which send frames but have no entry.
+    /// Stores a new FDB snapshot and updates the sets of moving and missing MACs.
     pub fn take(&mut self, mut snapshot: FdbSnapshot, neighbors: &NeighborTable, now: Millis) {
         self.moving
             .retain(|_, moves| now.since(moves.last) <= MOVE_TIMEOUT_MS);
-        // Open vSwitch follows a host that sends at two ports seldom or never: its flows are cached.
+        // Because of flow caching, Open vSwitch rarely or never updates the entry for a host that
+        // sends on two ports, so use the eBPF data as well.
         for (key, ports, seen_at_both) in neighbors.at_two_ports(now).take(MAX_TRACKED) {
-            // One move counts once, however many reads fall into this time.
+            // Record each move only once, even if several reads observe it.
             let known = self.moving.get(&key);
             if known.is_none_or(|moves| seen_at_both > moves.last_at_two_ports) {
                 self.record_move(key, ports, now);
@@ -77,7 +83,8 @@ impl Forwarding {
                     let (since, [had_sent, _]) = known.copied().unwrap_or((now, [false; 2]));
                     let (_, [has_sent, _]) =
                         missing.entry(key).or_insert((since, [false, had_sent]));
-                    // After a flush of the table, a MAC is missing until its next frame.
+                    // After a table flush, a MAC is expected to be missing until it next sends a
+                    // frame.
                     *has_sent |= last > since;
                 }
             }
@@ -95,7 +102,7 @@ impl Forwarding {
         self.last = snapshot;
     }
 
-    /// Records that a MAC was seen at both ports.
+    /// Records that a MAC was seen on both ports.
     fn record_move(&mut self, key: FdbKey, ports: [&Arc<str>; 2], now: Millis) {
         if self.moving.len() < MAX_TRACKED || self.moving.contains_key(&key) {
             let moves = self.moving.entry(key).or_default();
@@ -112,18 +119,19 @@ impl Forwarding {
         !self.moving.is_empty() || !self.missing.is_empty() || self.last.is_nearly_full()
     }
 
-    /// The number of entries, and the maximum.
+    /// Returns `(entries, capacity)`.
     #[must_use]
     pub const fn size(&self) -> (u64, u64) {
         (self.last.entries, self.last.most)
     }
 
-    /// The latest snapshot of the table. Its `ports` are those of the latest listing, which may be older.
+    /// The latest snapshot. Its `ports` come from the last full listing, which may be older.
     pub(crate) const fn last(&self) -> &FdbSnapshot {
         &self.last
     }
 
-    /// The port with most entries, and their number; `None` if the table has grown too large to be listed.
+    /// Returns the port with the most entries and its entry count, or `None` if the table is too
+    /// large to list.
     pub(crate) fn busiest_port(&self) -> Option<(&Arc<str>, usize)> {
         if !self.is_listed {
             return None;
@@ -135,7 +143,8 @@ impl Forwarding {
         counts.into_iter().max_by_key(|(_, count)| *count)
     }
 
-    /// The port of a MAC in the latest listing of the FDB. That listing is outdated while the FDB is too large to list.
+    /// Looks up a MAC's port in the latest FDB listing. The result is stale while the FDB is too
+    /// large to list.
     #[must_use]
     pub fn port(&self, key: FdbKey) -> Option<&Arc<str>> {
         self.last.ports.as_ref()?.get(&key)
@@ -150,8 +159,9 @@ impl Forwarding {
             .is_some_and(|ports| ports.range(all).next().is_some())
     }
 
-    /// The MACs that the bridge does not learn: they were missing, have sent a frame since, and are missing in two more
-    /// listings. Two, because the frame may be newer than the first of them.
+    /// Returns the MACs that the bridge fails to learn. A missing MAC qualifies if it sends a frame
+    /// and is still absent from two more listings. One is not enough, because the frame may have
+    /// arrived just after it was taken.
     pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
         let missing = self
             .missing
@@ -160,7 +170,7 @@ impl Forwarding {
         missing.map(|(key, _)| *key)
     }
 
-    /// The MACs that go back and forth between ports, with these ports.
+    /// Returns each flapping MAC and the ports it moves between.
     pub fn moving(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
         let moving = self.moving.iter();
         let moving = moving.filter(|(_, moves)| moves.reads >= MIN_READS);
@@ -174,20 +184,20 @@ mod tests {
 
     use crate::diagnosis::evidence::{SenderCounts, VlanAddress};
 
-    const ONE: FdbKey = (0, Mac([2, 0, 0, 0, 0, 1]));
-    const OTHER: FdbKey = (0, Mac([2, 0, 0, 0, 0, 2]));
+    const MAC_A: FdbKey = (0, Mac([2, 0, 0, 0, 0, 1]));
+    const MAC_B: FdbKey = (0, Mac([2, 0, 0, 0, 0, 2]));
 
-    /// A snapshot, with a list if there is a port.
+    /// Builds a snapshot with `MAC_A` on `port`, or without a listing if `port` is `None`.
     fn snapshot(port: Option<&str>) -> FdbSnapshot {
         FdbSnapshot {
             entries: 1,
             most: 8192,
-            ports: port.map(|port| [(ONE, port.into())].into()),
+            ports: port.map(|port| [(MAC_A, port.into())].into()),
         }
     }
 
     #[test]
-    fn a_mac_is_reported_only_if_it_keeps_moving() {
+    fn mac_is_reported_only_after_repeated_moves() {
         let mut table = Forwarding::default();
         let moving = |table: &mut Forwarding, port, second: u64| {
             table.take(
@@ -205,14 +215,14 @@ mod tests {
         }
         assert_eq!(moving(&mut table, "eth1", 20), []);
         assert_eq!(moving(&mut table, "veth2", 22), []);
-        assert_eq!(moving(&mut table, "eth1", 24), [(ONE, 2)]);
+        assert_eq!(moving(&mut table, "eth1", 24), [(MAC_A, 2)]);
         assert_eq!(moving(&mut table, "eth1", 37), []);
     }
 
-    /// A table in which hosts were last seen at ports at these seconds.
-    fn table_of(hosts: &[(FdbKey, &str, u64)]) -> NeighborTable {
+    /// Builds a neighbour table from `(MAC, port, last seen in seconds)` tuples.
+    fn neighbor_table(hosts: &[(FdbKey, &str, u64)]) -> NeighborTable {
         let mut neighbors = NeighborTable::default();
-        let claimed = hosts
+        let senders = hosts
             .iter()
             .map(|((vlan, mac), port, second)| SenderCounts {
                 place: VlanAddress {
@@ -227,15 +237,15 @@ mod tests {
                 last: Millis(second * 1_000),
                 last_answer: None,
             });
-        neighbors.read(claimed, 1, Millis(0));
+        neighbors.read(senders, 1, Millis(0));
         neighbors
     }
 
     #[test]
-    fn a_host_that_sends_at_two_ports_moves_also_if_open_vswitch_does_not_follow() {
+    fn flapping_is_detected_even_if_fdb_is_unchanged() {
         let mut table = Forwarding::default();
         let mut is_moving = |at_eth1, at_veth2, second: u64| {
-            let neighbors = table_of(&[(ONE, "eth1", at_eth1), (ONE, "veth2", at_veth2)]);
+            let neighbors = neighbor_table(&[(MAC_A, "eth1", at_eth1), (MAC_A, "veth2", at_veth2)]);
             table.take(snapshot(Some("eth1")), &neighbors, Millis(second * 1_000));
             table.moving().count() > 0
         };
@@ -247,16 +257,16 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_move_once_one_after_the_other_do_not_go_back_and_forth() {
+    fn consecutive_moves_by_different_hosts_are_not_flapping() {
         let mut table = Forwarding::default();
         for second in [2, 4, 6, 8, 10] {
-            let mut hosts = vec![(ONE, "eth1", 1), (ONE, "veth2", second)];
+            let mut hosts = vec![(MAC_A, "eth1", 1), (MAC_A, "veth2", second)];
             if second > 5 {
-                hosts.extend([(OTHER, "eth1", 5), (OTHER, "veth2", second)]);
+                hosts.extend([(MAC_B, "eth1", 5), (MAC_B, "veth2", second)]);
             }
             table.take(
                 snapshot(Some("eth1")),
-                &table_of(&hosts),
+                &neighbor_table(&hosts),
                 Millis(second * 1_000),
             );
             assert_eq!(table.moving().count(), 0);
@@ -264,24 +274,25 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_moves_once_does_not_go_back_and_forth_if_open_vswitch_answers_late() {
+    fn single_move_is_not_flapping_when_fdb_read_is_delayed() {
         let mut table = Forwarding::default();
         for ms in [3_900, 4_050, 6_050] {
-            let neighbors = table_of(&[(ONE, "eth1", 3), (ONE, "veth2", ms / 1_000)]);
+            let neighbors = neighbor_table(&[(MAC_A, "eth1", 3), (MAC_A, "veth2", ms / 1_000)]);
             table.take(snapshot(Some("eth1")), &neighbors, Millis(ms));
             assert_eq!(table.moving().count(), 0, "{ms}");
         }
     }
 
     #[test]
-    fn a_host_that_sends_just_after_the_table_was_listed_is_learnt() {
+    fn frame_just_after_listing_is_not_reported_as_unlearnt() {
         let mut table = Forwarding::default();
         let mut not_learnt = |port, seen: u64, now: u64| {
-            let neighbors = table_of(&[(OTHER, "eth1", seen)]);
+            let neighbors = neighbor_table(&[(MAC_B, "eth1", seen)]);
             table.take(snapshot(Some(port)), &neighbors, Millis(now * 1_000));
             table.not_learnt().count()
         };
-        // The table was emptied, and the host sends between the list and the reading.
+        // The table was flushed, and the host sends a frame between the FDB listing and the eBPF
+        // reading.
         assert_eq!(
             [(1, 2), (4, 4)].map(|(seen, now)| not_learnt("eth1", seen, now)),
             [0, 0]
@@ -289,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_sends_only_unicast_ndp_need_not_be_learnt() {
+    fn unicast_ndp_sender_is_not_expected_in_fdb() {
         for (frames, missing) in [([1, 1, 0], 0), ([0, 0, 1], 1)] {
             let mut table = Forwarding::default();
             for now in [2_000, 4_000, 6_000].map(Millis) {
@@ -298,7 +309,7 @@ mod tests {
                         vlan: 0,
                         address: "fd00::2".parse().unwrap(),
                     },
-                    mac: OTHER.1,
+                    mac: MAC_B.1,
                     is_proxied: false,
                     port: Some("eth1".into()),
                     frames,
@@ -315,20 +326,20 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_sends_while_it_is_missing_is_not_learnt() {
+    fn active_host_missing_from_fdb_is_reported() {
         let mut table = Forwarding::default();
         let mut not_learnt = |port, seen: u64, now: u64| {
-            let neighbors = table_of(&[ONE, OTHER].map(|key| (key, "eth1", seen)));
+            let neighbors = neighbor_table(&[MAC_A, MAC_B].map(|key| (key, "eth1", seen)));
             table.take(snapshot(port), &neighbors, Millis(now * 1_000));
             table.not_learnt().collect::<Vec<_>>()
         };
         assert_eq!(not_learnt(Some("eth1"), 1, 2), []);
-        // It has been silent since: the table may have been emptied.
+        // The host has been silent since it went missing, so the table may just have been flushed.
         assert_eq!(not_learnt(Some("eth1"), 1, 4), []);
-        // The table may have been listed before it sent.
+        // The listing may predate the host's frame.
         assert_eq!(not_learnt(Some("eth1"), 5, 6), []);
-        assert_eq!(not_learnt(Some("eth1"), 5, 8), [OTHER]);
+        assert_eq!(not_learnt(Some("eth1"), 5, 8), [MAC_B]);
         // A table with too many entries is not listed.
-        assert_eq!(not_learnt(None, 9, 10), [OTHER]);
+        assert_eq!(not_learnt(None, 9, 10), [MAC_B]);
     }
 }

@@ -1,4 +1,5 @@
-//! The eBPF program's counts of ARP and NDP frames, as the rest of the evidence reads them.
+//! Userspace representations of the eBPF program's ARP and NDP counters. These are the input to the
+//! other evidence modules.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -7,7 +8,7 @@ use crate::{base::time::Millis, ids::Mac};
 /// An IP address with its VLAN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VlanAddress {
-    /// The VLAN ID, 0 for none.
+    /// The VLAN ID, or 0 if untagged.
     pub vlan: u16,
     /// The address.
     pub address: IpAddr,
@@ -22,9 +23,9 @@ pub struct SenderCounts {
     pub mac: Mac,
     /// Whether the frames' Ethernet source, which the bridge learns, differs from the claimed MAC.
     pub is_proxied: bool,
-    /// The port that the frames came in by; `None` if they left by the uplink.
+    /// The ingress port, or `None` for frames sent out on the uplink.
     pub port: Option<Arc<str>>,
-    /// The numbers of requests, unicast replies and announcements.
+    /// Frame counts, as `[requests, unicast replies, announcements]`.
     pub frames: [u64; 3],
     /// The time of the first frame.
     pub first: Millis,
@@ -39,11 +40,11 @@ pub struct SenderCounts {
 pub struct RequestCounts {
     /// The requested address.
     pub target: VlanAddress,
-    /// The number of requests that have left by the uplink.
+    /// The number of requests sent on the uplink.
     pub requests: u64,
     /// The time of the last request.
     pub last: Millis,
 }
 
-/// A VLAN ID, 0 for none, and a MAC address.
+/// A VLAN ID (0 if untagged) and a MAC address.
 pub type FdbKey = (u16, Mac);

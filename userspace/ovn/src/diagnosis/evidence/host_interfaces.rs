@@ -1,5 +1,5 @@
-//! The host's interfaces other than the bridge. The eBPF program on the uplink also counts their frames, which are no
-//! evidence about the bridge or its neighbours.
+//! Filters out traffic that belongs to the host's other interfaces. The eBPF program on the uplink
+//! counts these frames too, but they are irrelevant to the bridge and its neighbours.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,14 +10,14 @@ use std::{
 use super::{InterfaceSenders, SenderCounts, VlanAddress};
 use crate::{ids::Mac, model::topology::BridgeGroup};
 
-/// The host's interfaces, except the bridge's own.
+/// The host's interfaces, excluding the bridge itself.
 #[derive(Clone, Debug, Default)]
 pub struct HostInterfaces {
-    /// An interface's name for each MAC.
+    /// Interface names, keyed by MAC.
     pub macs: BTreeMap<Mac, Arc<str>>,
     /// The addresses of these interfaces.
     pub addresses: BTreeSet<IpAddr>,
-    /// The parent and the ID of each VLAN interface on a port of the bridge, or behind its uplink.
+    /// The `(parent, VLAN ID)` of each VLAN interface on a bridge port or behind the uplink.
     pub vlans: BTreeSet<(Arc<str>, u16)>,
     /// The interfaces in the node's subnet that answer ARP requests for the node's address.
     pub responders: Vec<ArpResponder>,
@@ -35,8 +35,9 @@ pub struct ArpResponder {
 }
 
 impl HostInterfaces {
-    /// Whether a VLAN interface takes these frames before the kernel's datapath gets them. The routers' VLAN does not
-    /// count: its frames show why the routers learn nothing.
+    /// Whether a VLAN interface intercepts these frames before they reach the kernel datapath. The
+    /// routers' VLAN is exempt, because its frames are needed to diagnose why the routers are not
+    /// learning.
     fn intercepts(&self, group: &BridgeGroup, interface: &Arc<str>, vlan: u16) -> bool {
         vlan != 0
             && group.has_kernel_datapath()
@@ -45,16 +46,18 @@ impl HostInterfaces {
     }
 }
 
-/// Removes the senders that do not concern a bridge from each reading.
+/// Filters each reading down to the senders that are relevant to a bridge.
 #[derive(Clone, Debug, Default)]
 pub struct HostTraffic {
-    /// The incoming frames of each sender on the host's VLANs at the last reading. The eBPF maps bound the size.
-    counted: BTreeMap<(Arc<str>, VlanAddress, Mac, bool), u64>,
+    /// Incoming frame counts per sender on the host's VLANs, as of the last reading. Bounded by the
+    /// size of the eBPF maps.
+    last_counts: BTreeMap<(Arc<str>, VlanAddress, Mac, bool), u64>,
 }
 
 impl HostTraffic {
-    /// Removes the senders on the host's VLANs, and the frames that another interface of the host has sent by the
-    /// uplink, as a bond does when it fails over. Returns the new incoming frames on those VLANs, by interface.
+    /// Removes senders on the host's VLANs, along with frames that another host interface sent on
+    /// the uplink (during a bond failover, for example). Returns the number of new incoming frames
+    /// on those VLANs per interface.
     pub fn remove(
         &mut self,
         group: &BridgeGroup,
@@ -72,10 +75,10 @@ impl HostTraffic {
         let sent = uplink_reading
             .flat_map(|(_, senders)| senders)
             .filter(is_from_host);
-        // A switch may send these frames back, so the direction does not matter below.
+        // A switch may reflect these frames, so they are removed below regardless of direction.
         let sent: BTreeSet<_> = sent.map(|sender| (sender.place, sender.mac)).collect();
 
-        let previous = std::mem::take(&mut self.counted);
+        let previous = std::mem::take(&mut self.last_counts);
         let mut frames = BTreeMap::new();
         for (interface, senders) in reading {
             let intercepted = senders.extract_if(.., |sender| {
@@ -89,10 +92,10 @@ impl HostTraffic {
                     sender.is_proxied,
                 );
                 let total: u64 = sender.frames.iter().sum();
-                // The program may have evicted the sender in between.
+                // The counter restarts if the eBPF program evicted the sender in the meantime.
                 let before = previous.get(&key).filter(|before| **before <= total);
                 *frames.entry(Arc::clone(interface)).or_default() += total - before.unwrap_or(&0);
-                self.counted.insert(key, total);
+                self.last_counts.insert(key, total);
             }
             senders.retain(|sender| !sent.contains(&(sender.place, sender.mac)));
         }
@@ -124,7 +127,7 @@ mod tests {
         }
     }
 
-    /// The senders that remain, and the new frames on the host's VLAN 300.
+    /// Runs the filter. Returns the remaining senders and the new frame count on host VLAN 300.
     fn read(
         traffic: &mut HostTraffic,
         datapath: &str,
@@ -147,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_on_a_vlan_of_the_host_reach_only_a_bridge_in_userspace() {
+    fn host_vlan_frames_only_reach_userspace_datapath() {
         let mut traffic = HostTraffic::default();
         for (requests, new) in [(5, 5), (8, 3), (2, 2)] {
             let senders = [200, 300].map(|vlan| sender(vlan, PEER, true, requests));
@@ -161,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_from_a_bond_member_are_removed_but_not_those_from_a_pod_or_a_second_nic() {
+    fn filter_drops_bond_member_but_keeps_pod_and_second_nic() {
         let remaining =
             |senders: &[_]| read(&mut HostTraffic::default(), "system", senders).0.len();
         let sent = sender(0, MEMBER, false, 1);

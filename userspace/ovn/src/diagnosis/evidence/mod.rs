@@ -1,8 +1,9 @@
-//! What is known about a bridge's neighbours, with each kind of evidence apart. Incidents, `neighbors`, `why` and `audit`
-//! read it.
+//! Collects observations about a bridge's neighbours for use by incident detection and the
+//! `neighbors`, `why` and `audit` commands. Each kind of evidence is stored separately.
 //!
-//! [`NeighborTable`] has the ARP and NDP frames that hosts send, [`RequestTable`] this node's requests, [`Destinations`] the
-//! answers to pods' packets, and [`Bindings`] the MACs that routers send to.
+//! [`NeighborTable`] tracks the ARP and NDP frames that hosts send, and [`RequestTable`] tracks
+//! this node's requests. [`Destinations`] records whether pod traffic is answered, and [`Bindings`]
+//! exposes the MACs that the routers use.
 
 mod attempts;
 mod blind_spot;

@@ -1,4 +1,5 @@
-//! Which MACs claim which addresses on the wire.
+//! A bounded table that records which MACs claim which IP addresses, built from periodic readings
+//! of the eBPF program's ARP and NDP counters.
 
 use std::{
     cell::LazyCell,
@@ -13,22 +14,23 @@ use super::{
 };
 use crate::{base::time::Millis, ids::Mac};
 
-/// Maximum number of neighbours. Beyond it, those with the least time from first frame to last are evicted.
+/// Maximum number of neighbours. When it is exceeded, the shortest-lived ones are evicted.
 pub(crate) const MAX_NEIGHBOURS: usize = 10_000;
-/// Two frames of a MAC within this time count as simultaneous, in ms. It is no longer than two FDB reads, so a single
-/// move counts at most twice.
+/// Two frames from one MAC within this many ms are considered simultaneous. The window spans at
+/// most two FDB reads, so a single move is counted at most twice.
 const SIMULTANEOUS_MS: u64 = 4_000;
 
 /// The rate of incoming ARP and NDP frames between the last two readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rate {
-    /// ARP and NDP frames a second.
+    /// ARP and NDP frames per second.
     pub frames: u64,
-    /// The MAC that sent the most frames, and its frames a second.
+    /// The busiest MAC and its rate in frames per second.
     pub most: Option<(Mac, u64)>,
 }
 
-/// The neighbours on one bridge's external network. Its size is bounded, whatever hosts send.
+/// The neighbours on one bridge's external network. The table stays bounded regardless of what
+/// hosts send.
 #[derive(Clone, Debug, Default)]
 pub struct NeighborTable {
     neighbours: BTreeMap<VlanAddress, Neighbour>,
@@ -36,15 +38,16 @@ pub struct NeighborTable {
     read_at: Option<Millis>,
     rate: Rate,
     solicited: u64,
-    /// The values of `solicited` at the two readings before.
+    /// The previous two values of `solicited`, newest first.
     solicited_before: [u64; 2],
-    /// The VLANs of all ARP and NDP frames so far, incoming or outgoing. The 4,096 VLAN IDs bound the set.
+    /// Every VLAN on which ARP or NDP has been seen, in either direction. Holds at most 4,096 IDs.
     vlans: BTreeSet<u16>,
 }
 
 impl NeighborTable {
-    /// Stores the counts of outgoing requests for the next [`read`](Self::read). With `None` (not counted), replies
-    /// from changing MACs are a dispute, except for the virtual MACs of load-sharing routers.
+    /// Stores the outgoing request counts for the next [`read`](Self::read). Pass `None` if they
+    /// are unavailable. Replies from varying MACs are then treated as a dispute, unless they are
+    /// the virtual MACs of load-sharing routers.
     #[doc(hidden)]
     pub fn read_requests(&mut self, counts: Option<&[RequestCounts]>) {
         self.requests.read(counts, self.read_at);
@@ -64,7 +67,8 @@ impl NeighborTable {
         let mut requests_out = 0;
         let mut replies_in = 0;
 
-        // A sender without frames since the last reading is already in the table, or was evicted.
+        // Skip senders that have been idle since the last reading. They are either already in the
+        // table or were evicted.
         let claimed = claimed.into_iter();
         for claimed in claimed.filter(|sender| before.is_none_or(|before| sender.last >= before)) {
             self.vlans.insert(claimed.place.vlan);
@@ -85,7 +89,8 @@ impl NeighborTable {
 
         for place in active {
             if let Some(neighbour) = self.neighbours.get_mut(&place) {
-                // All hosts without an address send from the unspecified one, which is no dispute.
+                // Every unconfigured host sends from the unspecified address, so that is not a
+                // dispute.
                 let before = if place.address.is_unspecified() {
                     None
                 } else {
@@ -110,7 +115,8 @@ impl NeighborTable {
         self.evict_excess();
     }
 
-    /// Notes that a broadcast ARP request or a multicast NS for an address has left between these times.
+    /// Records that a broadcast ARP request or multicast NS for an address was sent between `after`
+    /// and `before`.
     #[doc(hidden)]
     pub fn note_broadcast(&mut self, place: VlanAddress, after: Millis, before: Millis) {
         if let Some(neighbour) = self.neighbours.get_mut(&place) {
@@ -118,7 +124,8 @@ impl NeighborTable {
         }
     }
 
-    /// Ends the disputes in which at most one host has replied to a broadcast request. `host` is the kernel's neighbour table.
+    /// Closes disputes where at most one host replied to a broadcast request. `host` is the
+    /// kernel's neighbour table.
     #[doc(hidden)]
     pub fn follow_repairs(
         &mut self,
@@ -133,7 +140,8 @@ impl NeighborTable {
             let has_row = rows
                 .as_ref()
                 .is_none_or(|rows| !rows.macs(address).is_empty());
-            // `host` lacks stale entries, which the kernel probes by unicast. They are back after the probe.
+            // `host` omits stale entries, but they reappear once the kernel has probed them by
+            // unicast.
             let is_in_host_table = host.contains_key(&address);
             let request = if is_in_host_table {
                 None
@@ -144,8 +152,9 @@ impl NeighborTable {
         }
     }
 
-    /// If the table exceeds `MAX_NEIGHBOURS`, shrinks it to 90 % of that. The neighbours with the least time from first
-    /// frame to last go first, so that forged ones do not displace real ones.
+    /// Shrinks the table to 90% of `MAX_NEIGHBOURS` once it exceeds the limit. The shortest-lived
+    /// neighbours (first frame to last) are evicted first, so spoofed entries cannot displace real
+    /// ones.
     fn evict_excess(&mut self) {
         if self.neighbours.len() <= MAX_NEIGHBOURS {
             return;
@@ -155,7 +164,7 @@ impl NeighborTable {
             .map(|(at, neighbour)| (neighbour.lifetime(), neighbour.last(), *at))
             .collect();
         places.sort_unstable();
-        // Evict down to 90 %, so that not every reading has to sort.
+        // Leave some headroom to avoid sorting on every reading.
         let excess = places.len() - MAX_NEIGHBOURS * 9 / 10;
         for (_, _, place) in places.iter().take(excess) {
             self.neighbours.remove(place);
@@ -180,8 +189,8 @@ impl NeighborTable {
         self.neighbours.get(&place)
     }
 
-    /// The source MACs of the incoming ARP and NDP of the last 10 s, each with the time of its last frame. A MAC
-    /// appears once for each address and port. Proxied claims are left out.
+    /// Returns the source MAC and last-seen time for ARP and NDP received in the last 10 s,
+    /// excluding proxied claims. A MAC appears once per address and port.
     pub fn heard(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let claims = self
             .neighbours
@@ -192,8 +201,9 @@ impl NeighborTable {
             .map(|claim| ((claim.place.vlan, claim.mac), claim.last))
     }
 
-    /// Like [`heard`](Self::heard), but only for frames that the bridge learns from. OVN-Kubernetes' flows pass unicast
-    /// NDP without the action `NORMAL`, so of NDP only announcements count.
+    /// Like [`heard`](Self::heard), but limited to frames that the bridge learns from. For NDP that
+    /// means announcements only, because OVN-Kubernetes forwards unicast NDP without using
+    /// `NORMAL`.
     pub(crate) fn switched(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let claims = self
             .neighbours
@@ -214,8 +224,8 @@ impl NeighborTable {
         })
     }
 
-    /// For each address, the MAC of its latest incoming frame, if that MAC claimed it at two ports in the last 4 s.
-    /// Each comes with both ports, and the older of their last frame times.
+    /// Finds addresses whose most recent incoming MAC was seen on two ports within the last 4 s.
+    /// Yields the MAC, both ports, and the earlier of the two last-seen times.
     pub fn at_two_ports(
         &self,
         now: Millis,
@@ -240,8 +250,8 @@ impl NeighborTable {
         self.rate
     }
 
-    /// An estimate of the replies a second to this node's requests: the lower of the rates of outgoing requests and of
-    /// incoming replies.
+    /// Estimates solicited replies per second as the minimum of the outgoing request rate and the
+    /// incoming reply rate.
     pub(crate) const fn solicited(&self) -> u64 {
         self.solicited
     }

@@ -1,4 +1,5 @@
-//! What the wire shows of one neighbour: which MACs claim its address, and whether they belong together or conflict.
+//! Tracks the MACs that claim a single IP address, and distinguishes address conflicts from
+//! failovers and load sharing.
 
 use std::{
     cmp::Reverse,
@@ -14,85 +15,94 @@ use super::{
 };
 use crate::{base::time::Millis, ids::Mac};
 
-/// Maximum number of MACs that are kept for one neighbour. A group of routers that share load has up to eight.
+// Indices into a claim's frame counters.
+const REQUESTS: usize = 0;
+const REPLIES: usize = 1;
+const ANNOUNCEMENTS: usize = 2;
+
+/// Maximum number of MACs stored per neighbour. A load-sharing router group uses up to eight.
 const MAX_CLAIMS: usize = 8;
-/// Number of MAC changes within [`DISPUTE_MS`] from which an address is disputed.
+/// An address is disputed after this many MAC changes within [`DISPUTE_MS`].
 const DISPUTE_CHANGES: usize = 5;
 const DISPUTE_MS: u64 = 60_000;
-/// Number of MAC changes within [`RECENT_MS`] from which an address is disputed, if both MACs keep sending.
+/// If both MACs stay active, an address is disputed after this many changes within [`RECENT_MS`].
 const OVERLAPPING_CHANGES: usize = 3;
-/// A frame that leaves by the uplink within this time after a frame of the same MAC came in by another port is a copy,
-/// in ms.
+/// A frame sent on the uplink is treated as a forwarded copy if the same MAC was received on
+/// another port within this many ms.
 const FORWARDED_MS: u64 = 2_000;
 /// Maximum time between two hosts' replies to the same request, in ms.
 const SAME_REQUEST_MS: u64 = 200;
-/// Two claims within this time count as simultaneous, in ms.
+/// Two claims within this many ms are considered simultaneous.
 const SIMULTANEOUS_MS: u64 = 1_000;
-/// Time after which a sender repeats a request, in ms. A reading may fall between the two.
+/// The request retransmission interval, in ms. A reading may fall between a request and its retry.
 const REPEAT_MS: u64 = 1_000;
 
-/// Number of MAC changes in replies from which routers count as sharing load. A failover and a failback are two
-/// changes.
+/// How often the replying MAC must change before we assume load sharing. A failover followed by a
+/// failback only causes two changes.
 const SHARING_CHANGES: usize = 3;
-/// How long a reply counts as evidence, in ms: twice the time after which OVN-Kubernetes lets a row expire.
+/// How long a reply remains valid as evidence, in ms. This is twice the row lifetime in
+/// OVN-Kubernetes.
 const REPLY_VALID_MS: u64 = 600_000;
 
 /// The MACs that have claimed one IP address in ARP or NDP frames, and whether they share the address or conflict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
-    /// The claims of the address, the latest first. One MAC can have several, such as one for each port.
+    /// The claims on this address, newest first. A MAC can have more than one, for example one per
+    /// port.
     pub claims: Vec<Claim>,
-    /// The time of the last reading at which the address had a new MAC. Its first MAC counts too, except in the table's
-    /// first reading.
+    /// The last reading in which the MAC changed. A newly seen address is also treated as a change,
+    /// except in the table's first reading.
     pub changed: Option<Millis>,
-    /// Which MAC last sent a request or an announcement, and which a reply. A host with several ports may use one for
-    /// each (`balance-alb` bonds do).
+    /// The last MAC to send a request or announcement, followed by the last MAC to reply. These can
+    /// differ on a multi-port host, such as a `balance-alb` bond.
     senders: [Option<Mac>; 2],
     /// The MAC that `senders` last changed to, and the time of that reading.
-    moved: Option<(Mac, Millis)>,
-    /// The times of the MAC changes within [`DISPUTE_MS`]. A reading that shows a duplicate address counts as at least
-    /// one change.
+    last_move: Option<(Mac, Millis)>,
+    /// When the MAC changed during the last [`DISPUTE_MS`]. A reading that reveals a duplicate
+    /// address adds at least one entry.
     mac_changes: VecDeque<Millis>,
-    /// The times of the MAC changes within `RECENT_MS` at which the former MAC kept sending.
+    /// When the MAC changed during the last `RECENT_MS` while the previous MAC stayed active.
     overlaps: VecDeque<Millis>,
-    /// The current series of replies from changing MACs, with one reply for each request.
+    /// The current run of requests that each received a single reply, but from varying MACs.
     sharing: Option<Sharing>,
-    /// The last reading at which several MACs had replied to one request.
-    duplicated: Option<Millis>,
+    /// The last reading in which several MACs replied to the same request.
+    duplicate_at: Option<Millis>,
     dispute: Option<Box<Dispute>>,
-    /// A request to all hosts during the dispute, whose replies are not judged yet.
+    /// A request broadcast during the dispute whose replies have not been evaluated yet.
     broadcast: Option<Broadcast>,
-    /// The last reading, if the address was disputed, and neither a router nor the host had its MAC.
-    unresolved: Option<Millis>,
+    /// The time of the last reading. Only set if the address was disputed and neither the host nor
+    /// any router had resolved it.
+    unresolved_at: Option<Millis>,
 }
 
-/// A series of replies from changing MACs.
+/// A run of replies from varying MACs, which suggests load sharing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Sharing {
-    /// The time of the last reply from the first MAC of the series.
+    /// When the first MAC in the run last replied.
     since: Millis,
     changes: usize,
-    /// The time of the reading with the last change.
+    /// The reading in which the MAC last changed.
     last: Millis,
 }
 
-/// How the sender of one kind of frames has changed within a reading.
+/// How the sending MAC changed during one reading, for one kind of frame.
 #[derive(Clone, Copy, Debug, Default)]
 struct Changes {
-    /// A lower bound for how often the sending MAC has changed.
+    /// A lower bound on the number of changes.
     count: usize,
-    /// Whether the former host went on sending.
+    /// Whether the previous host kept sending.
     is_overlap: bool,
 }
 
 impl Neighbour {
-    /// The MAC address that claimed the address last.
+    /// The MAC that most recently claimed the address.
     #[must_use]
     pub fn mac(&self) -> Option<Mac> {
         self.claims.first().map(|claim| claim.mac)
     }
 
-    /// Whether several hosts have the address: they claim it in turn, or reply to one request.
+    /// Whether several hosts are using the address, either claiming it in turn or replying to the
+    /// same request.
     #[must_use]
     pub fn is_disputed(&self, now: Millis) -> bool {
         self.dispute(now).is_some()
@@ -104,26 +114,27 @@ impl Neighbour {
             .filter(|dispute| dispute.is_open(now))
     }
 
-    /// Notes that a request for the address has gone to all hosts between these times.
+    /// Records that a request for the address was broadcast between `after` and `before`.
     pub(super) fn note_broadcast(&mut self, after: Millis, before: Millis) {
         if self.is_disputed(before) {
             self.broadcast.get_or_insert(Broadcast { after, before });
         }
     }
 
-    /// Looks for the repair of a dispute. `is_resolved` is whether a router or the host has the address's MAC. If none had
-    /// it at the last reading, `last_request` was no unicast probe.
+    /// Checks whether the dispute has been repaired. `is_resolved` indicates that the host or a
+    /// router has a MAC for the address. If none did at the last reading, `last_request` cannot
+    /// have been a unicast probe.
     pub(super) fn follow_repair(
         &mut self,
         is_resolved: bool,
         last_request: Option<Millis>,
         now: Millis,
     ) {
-        let unresolved = self.unresolved.take();
+        let unresolved_at = self.unresolved_at.take();
         if !is_resolved {
-            self.unresolved = Some(now);
+            self.unresolved_at = Some(now);
         }
-        if let Some((after, last)) = unresolved.zip(last_request)
+        if let Some((after, last)) = unresolved_at.zip(last_request)
             && last >= after
         {
             self.note_broadcast(after, last);
@@ -134,16 +145,18 @@ impl Neighbour {
         }
     }
 
-    /// Starts or renews the dispute. Without `is_conclusive`, the reading has only one more change of the MAC.
+    /// Opens or extends the dispute. `is_conclusive` is false if the reading merely shows another
+    /// MAC change.
     fn note_dispute(&mut self, is_conclusive: bool, now: Millis) {
-        let former = self.dispute.take().filter(|former| former.is_open(now));
+        let previous = self.dispute.take().filter(|previous| previous.is_open(now));
         let is_flapping = |macs: &BTreeSet<Mac>| {
             let announcers = self.macs(|claim| {
                 claim
                     .announced
                     .is_some_and(|at| now.since(at) <= DISPUTE_MS)
             });
-            // Hosts that send at the same time change the MAC several times in a reading. So does one long reading.
+            // Concurrent senders cause several MAC changes per reading, but so can a single long
+            // reading.
             let readings = self.mac_changes.iter().collect::<BTreeSet<_>>().len();
             readings >= OVERLAPPING_CHANGES
                 && readings + 1 >= self.mac_changes.len()
@@ -158,13 +171,16 @@ impl Neighbour {
         };
 
         let rivals = self.rivals(now);
-        let dispute = match former {
-            _ if self.duplicated == Some(now) => new(DisputeKind::TwoReplies, self.duplicates()),
-            Some(former)
+        let dispute = match previous {
+            _ if self.duplicate_at == Some(now) => new(DisputeKind::TwoReplies, self.duplicates()),
+            Some(previous)
                 if !is_conclusive
-                    || former.kind == DisputeKind::TwoReplies && former.awaits_repair() =>
+                    || previous.kind == DisputeKind::TwoReplies && previous.awaits_repair() =>
             {
-                Dispute { at: now, ..*former }
+                Dispute {
+                    at: now,
+                    ..*previous
+                }
             }
             _ if is_flapping(&rivals) => new(DisputeKind::Flapping, rivals),
             _ => new(DisputeKind::Concurrent, rivals),
@@ -180,7 +196,7 @@ impl Neighbour {
     /// The MACs whose last reply is at most `RECENT_MS` older than the last duplicate reply.
     fn duplicates(&self) -> BTreeSet<Mac> {
         let last = self.claims.iter().map(|claim| claim.last_answer).max();
-        let last = last.flatten().min(self.duplicated).unwrap_or_default();
+        let last = last.flatten().min(self.duplicate_at).unwrap_or_default();
         self.macs(|claim| {
             claim
                 .last_answer
@@ -188,13 +204,14 @@ impl Neighbour {
         })
     }
 
-    /// A lower bound for the MAC changes within `DISPUTE_MS`, and the seconds since the first, plus 2 for its reading.
+    /// Returns a lower bound on the number of MAC changes within `DISPUTE_MS`, and the period they
+    /// span up to `now`, in seconds.
     pub(crate) fn changes(&self, now: Millis) -> (usize, u64) {
         let first = self
             .mac_changes
             .front()
             .map_or(0, |first| now.since(*first));
-        // A change is noted at the end of its reading.
+        // Changes are timestamped at the end of a reading, so add 2 s to cover the first one.
         (self.mac_changes.len(), first.div_ceil(1_000) + 2)
     }
 
@@ -205,16 +222,18 @@ impl Neighbour {
         replies.max().flatten()
     }
 
-    /// The MACs that serve the address together, if there are several: routers that reply in turn, or a pair of
-    /// switches or a bond that replies with one MAC and sends requests from others.
+    /// Returns the MACs that jointly serve the address, if there are several. These are either
+    /// routers that take turns replying, or a switch pair or bond that replies from one MAC and
+    /// sends requests from others.
     pub(crate) fn same_host_macs(&self, now: Millis) -> BTreeSet<Mac> {
         let mut macs = self.sharing_macs(now);
         if let Some((replier, requesters)) = self.requesters(now) {
             let overlaps_replier = |claim: &Claim| {
                 Some(claim.first) < replier.last_answer && claim.last > replier.first
             };
-            // A host that has appeared after the last reply may have taken the address over, and one that has been
-            // silent since the first reply may have lost it.
+            // A lone requester must overlap with the replier. If it appeared after the last reply
+            // it may have taken over the address, and if it went silent before the first it may
+            // have lost it.
             if requesters.len() > 1 || !self.macs(overlaps_replier).is_disjoint(&requesters) {
                 macs.extend(requesters.into_iter().chain([replier.mac]));
             }
@@ -222,15 +241,15 @@ impl Neighbour {
         macs
     }
 
-    /// The latest claim that routers can learn from. A multicast MAC counts only if it is not the Ethernet source,
-    /// since Open vSwitch and OVN drop such frames.
+    /// Returns the latest claim that routers can learn from. Frames with a multicast Ethernet
+    /// source are ignored, since Open vSwitch and OVN drop them.
     pub(crate) fn holder(&self) -> Option<&Claim> {
         let mut claims = self.claims.iter();
         claims.find(|claim| claim.is_proxied || !claim.mac.is_multicast())
     }
 
-    /// The MACs that are not known to be old: that of [`holder`](Self::holder), those that serve the address with it,
-    /// and those that claimed the address at nearly the same time.
+    /// Returns the MACs that may still be valid: the [`holder`](Self::holder), any MACs that share
+    /// the address with it, and any that claimed it at about the same time.
     pub(crate) fn current_macs(&self, now: Millis) -> BTreeSet<Mac> {
         let Some(holder) = self.holder() else {
             return BTreeSet::new();
@@ -250,7 +269,7 @@ impl Neighbour {
         claims.map(|claim| claim.mac).collect()
     }
 
-    /// The MACs that reply in turn.
+    /// Returns the MACs that take turns replying.
     fn sharing_macs(&self, now: Millis) -> BTreeSet<Mac> {
         let Some(sharing) = self
             .sharing
@@ -267,20 +286,21 @@ impl Neighbour {
         }
     }
 
-    /// The claim that replied last, and the MACs that send only requests. `None` if the replier sends requests too, or
-    /// there is no reply within `REPLY_VALID_MS`.
+    /// Returns the most recent replier and the MACs that only send requests. Returns `None` if the
+    /// replier also sends requests, or if nothing replied within `REPLY_VALID_MS`.
     fn requesters(&self, now: Millis) -> Option<(&Claim, BTreeSet<Mac>)> {
         let replier = self.claims.iter().max_by_key(|claim| claim.last_answer)?;
-        let requesting = self.macs(|claim| claim.frames[0] > 0);
-        if now.since(replier.last_answer?) >= REPLY_VALID_MS || requesting.contains(&replier.mac) {
+        let request_macs = self.macs(|claim| claim.frames[REQUESTS] > 0);
+        if now.since(replier.last_answer?) >= REPLY_VALID_MS || request_macs.contains(&replier.mac)
+        {
             return None;
         }
-        let owners = self.macs(|claim| claim.frames[1] + claim.frames[2] > 0);
-        Some((replier, &requesting - &owners))
+        let owners = self.macs(|claim| claim.frames[REPLIES] + claim.frames[ANNOUNCEMENTS] > 0);
+        Some((replier, &request_macs - &owners))
     }
 
-    /// Whether a new MAC, first seen around `before` or later, and an older MAC have replied to the same request. In a
-    /// failover the older MAC is silent.
+    /// Whether an existing MAC and a new one (first seen around `before` or later) replied to the
+    /// same request. In a failover, the old MAC would be silent.
     fn has_two_answers(&self, before: Millis) -> bool {
         let mut answers = self
             .claims
@@ -296,45 +316,46 @@ impl Neighbour {
         })
     }
 
-    /// Adds one sender's counts, and returns its requests, replies and announcements since the last reading, `before`.
-    pub(crate) fn note(&mut self, claimed: &SenderCounts, before: Option<Millis>) -> [u64; 3] {
-        // A frame that came in by one port and left by the uplink counts once.
+    /// Records one sender's counters. Returns the new `[requests, replies, announcements]` since
+    /// the previous reading at `before`.
+    pub(crate) fn note(&mut self, sender: &SenderCounts, before: Option<Millis>) -> [u64; 3] {
+        // Don't double-count a frame that arrived on one port and was forwarded to the uplink.
         let is_forwarded = |claim: &&mut Claim| {
-            (claim.mac == claimed.mac && claim.port.is_some() && claimed.port.is_none())
-                && claimed.last.since(claim.last) < FORWARDED_MS
+            (claim.mac == sender.mac && claim.port.is_some() && sender.port.is_none())
+                && sender.last.since(claim.last) < FORWARDED_MS
         };
         if let Some(claim) = self.claims.iter_mut().find(is_forwarded) {
             claim.has_left = true;
             return [0; 3];
         }
         let is_same = |claim: &&mut Claim| {
-            (claim.mac, claim.is_proxied) == (claimed.mac, claimed.is_proxied)
-                && claim.port == claimed.port
+            (claim.mac, claim.is_proxied) == (sender.mac, sender.is_proxied)
+                && claim.port == sender.port
         };
         if let Some(claim) = self.claims.iter_mut().find(is_same) {
-            return claim.update(claimed);
+            return claim.update(sender);
         }
         if self.claims.len() < MAX_CLAIMS {
-            self.claims.push(Claim::of(claimed, before));
+            self.claims.push(Claim::of(sender, before));
         } else if let Some(oldest) = self.claims.iter_mut().min_by_key(|claim| claim.last)
-            && oldest.last <= claimed.last
+            && oldest.last <= sender.last
         {
-            *oldest = Claim::of(claimed, before);
+            *oldest = Claim::of(sender, before);
         }
-        claimed.frames
+        sender.frames
     }
 
-    /// Detects MAC changes, load sharing and disputes in the frames since the last reading, `before`. Also sorts
-    /// `claims`, and resets their counts of new frames.
+    /// Detects MAC changes, load sharing and disputes since the previous reading at `before`. Also
+    /// sorts `claims` and resets their new-frame counters.
     pub(crate) fn follow(&mut self, replies: Replies, before: Option<Millis>, now: Millis) {
-        let former = self.mac();
+        let previous = self.mac();
         self.claims
             .sort_by_key(|claim| Reverse((claim.last, claim.first)));
         let senders = self.macs(|claim| claim.new != [0; 3]);
-        let announcers = self.macs(|claim| claim.new[2] > 0);
-        let [former_announcer, former_replier] = self.senders;
+        let announcers = self.macs(|claim| claim.new[ANNOUNCEMENTS] > 0);
+        let [previous_announcer, previous_replier] = self.senders;
 
-        // Requests of routers that serve the address together are no claims against each other.
+        // Requests from routers that share the address do not conflict with each other.
         let mut shared_macs = self.sharing_macs(now);
         if let Some((_, requesters)) = self.requesters(now)
             && requesters.len() > 1
@@ -342,39 +363,47 @@ impl Neighbour {
             shared_macs.extend(requesters);
         }
         let unsolicited = self.update_sender(false, before, now, |claim| {
-            claim.new[2] > 0 || claim.new[0] > 0 && !shared_macs.contains(&claim.mac)
+            claim.new[ANNOUNCEMENTS] > 0
+                || claim.new[REQUESTS] > 0 && !shared_macs.contains(&claim.mac)
         });
-        let mut replied = self.update_sender(true, before, now, |claim| claim.new[1] > 0);
+        let mut reply_changes =
+            self.update_sender(true, before, now, |claim| claim.new[REPLIES] > 0);
         for claim in &mut self.claims {
             claim.new = [0; 3];
         }
 
-        // The first reading has frames of unknown order.
+        // The order of frames in the first reading is unknown.
         let Some(before) = before else { return };
-        if former != self.mac() || senders.len() > 1 && unsolicited.count + replied.count > 0 {
+        if previous != self.mac()
+            || senders.len() > 1 && unsolicited.count + reply_changes.count > 0
+        {
             self.changed = Some(now);
         }
 
         let was_duplicate = self
-            .duplicated
+            .duplicate_at
             .is_some_and(|at| now.since(at) < REPLY_VALID_MS);
         let mut is_duplicate = false;
         match replies {
             Replies::OneEach => {
-                self.note_sharing(std::mem::take(&mut replied).count, former_replier, now);
+                self.note_sharing(
+                    std::mem::take(&mut reply_changes).count,
+                    previous_replier,
+                    now,
+                );
             }
-            Replies::Early => replied = Changes::default(),
+            Replies::Early => reply_changes = Changes::default(),
             Replies::TwoForOne { is_prompt } => {
-                self.duplicated = Some(now);
+                self.duplicate_at = Some(now);
                 is_duplicate = is_prompt || was_duplicate || self.has_two_answers(before);
             }
             Replies::Unsolicited => is_duplicate = self.has_two_answers(before),
         }
 
-        let both = [unsolicited, replied];
+        let both = [unsolicited, reply_changes];
         let mac_changes = unsolicited
             .count
-            .max(replied.count)
+            .max(reply_changes.count)
             .max(usize::from(is_duplicate));
         let overlaps = both.iter().filter(|changes| changes.is_overlap);
         let overlaps = overlaps.map(|changes| changes.count).max().unwrap_or(0);
@@ -389,15 +418,18 @@ impl Neighbour {
             self.note_dispute(is_duplicate || is_frequent, now);
         }
 
-        // Unicast probes of two hosts with one address get one reply each, too.
-        let is_failover = announcers.iter().any(|mac| Some(*mac) != former_announcer);
+        // A duplicate address can look like load sharing, since unicast probes also receive one
+        // reply each.
+        let is_failover = announcers
+            .iter()
+            .any(|mac| Some(*mac) != previous_announcer);
         if is_failover || was_duplicate || self.is_disputed(now) {
             self.sharing = None;
         }
     }
 
-    /// Stores the MAC of the last reply if `is_reply`, or else of the last request or announcement, and returns how
-    /// often that MAC has changed. `has_sent` selects the claims with such a frame.
+    /// Updates the last replier (if `is_reply`) or the last requester or announcer (otherwise), and
+    /// returns how often it changed. `has_sent` selects the claims that sent that kind of frame.
     fn update_sender(
         &mut self,
         is_reply: bool,
@@ -412,35 +444,36 @@ impl Neighbour {
         let other = senders.find(|claim| claim.mac != last.mac);
         let [announcer, replier] = &mut self.senders;
         let slot = if is_reply { replier } else { announcer };
-        let former = slot.replace(last.mac);
+        let previous = slot.replace(last.mac);
 
-        // In a failover the old host has stopped before the new one begins.
+        // In a failover, the old host stops before the new one starts.
         let is_failover = other.is_some_and(|other| other.last < last.first);
         let is_new = before.is_some_and(|before| last.first >= before);
-        // One move shows in the announcements, and again in the next reply.
-        let is_counted = self.moved.is_some_and(|(to, at)| {
+        // A single move appears first in the announcements and again in the next reply. Only count
+        // it once.
+        let already_counted = self.last_move.is_some_and(|(to, at)| {
             let mut others = self.claims.iter().filter(|claim| claim.mac != to);
             to == last.mac && others.all(|claim| claim.last < at)
         });
 
         let count = match other {
-            _ if is_counted && other.is_none() => 0,
+            _ if already_counted && other.is_none() => 0,
             // The order was old MAC, new MAC, old MAC, new MAC.
             Some(other)
                 if is_new
-                    && former == Some(other.mac)
+                    && previous == Some(other.mac)
                     && other.last.since(last.first) >= SAME_REQUEST_MS =>
             {
                 3
             }
-            _ if is_failover || former.is_some_and(|former| former != last.mac) => 1,
+            _ if is_failover || previous.is_some_and(|previous| previous != last.mac) => 1,
             // The address moved to another MAC and back.
-            Some(other) if former.is_some() || is_new && other.last > last.first => 2,
+            Some(other) if previous.is_some() || is_new && other.last > last.first => 2,
             Some(_) => 1,
             None => 0,
         };
         if count > 0 {
-            self.moved = Some((last.mac, now));
+            self.last_move = Some((last.mac, now));
         }
         Changes {
             count,
@@ -448,14 +481,16 @@ impl Neighbour {
         }
     }
 
-    /// Adds `changes` of the replying MAC to the load-sharing series. `former` is the MAC that replied before them.
-    fn note_sharing(&mut self, changes: usize, former: Option<Mac>, now: Millis) {
+    /// Adds `changes` to the current load-sharing run. `previous` is the MAC that was replying
+    /// beforehand.
+    fn note_sharing(&mut self, changes: usize, previous: Option<Mac>, now: Millis) {
         if changes == 0 {
             return;
         }
         let new_series = || {
             let claims = self.claims.iter();
-            let claims = claims.filter(|claim| former.is_none_or(|former| former == claim.mac));
+            let claims =
+                claims.filter(|claim| previous.is_none_or(|previous| previous == claim.mac));
             Sharing {
                 since: claims
                     .filter_map(|claim| claim.last_answer)

@@ -1,4 +1,5 @@
-//! The Node objects on a bridge's network, and how this node's object, host and routers differ from each other.
+//! Collects the Node objects on a bridge's network, and checks that this node's object, host and
+//! routers agree on its MAC and addresses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -60,14 +61,15 @@ impl NodeObjects {
             uplinks.collect()
         };
 
-        // A clone may have this node's chassis too, so the addresses decide before the name.
+        // A cloned node may share our chassis ID, so match by address first and fall back to the
+        // name.
         let has_address = |node: &NodeObject| {
             let mut addresses = node.addresses.iter();
             node.mac == group.bridge_mac && addresses.any(|ip| group.node_addresses.contains(ip))
         };
-        let is_named = |node: &NodeObject| Some(&node.name) == own;
+        let has_own_name = |node: &NodeObject| Some(&node.name) == own;
         let position = others.iter().position(has_address);
-        let position = position.or_else(|| others.iter().position(is_named));
+        let position = position.or_else(|| others.iter().position(has_own_name));
         let own = position.map(|position| others.remove(position));
         others.retain(|node| node.addresses.iter().any(|ip| group.on_link.contains(*ip)));
         Self { own, others }
@@ -82,15 +84,16 @@ impl NodeObjects {
     }
 }
 
-/// A MAC or address in which the host, a router or the Node object differs from the source router.
+/// A MAC or address mismatch between the source router and the host, another router or the Node
+/// object.
 pub(crate) struct Disagreement {
     pub(crate) what: String,
     pub(crate) effect: &'static str,
     pub(crate) mac: Option<Mac>,
 }
 
-/// All differences between the source router and the host, the other routers and the Node object, the most harmful
-/// first.
+/// Compares the host, the followers and the Node object against the source router. Returns the
+/// mismatches, most harmful first.
 pub(crate) fn disagreements(
     group: &BridgeGroup,
     gateway: &Gateway,
@@ -120,7 +123,7 @@ pub(crate) fn disagreements(
         mac: Some(mac),
     }));
 
-    // A host or Node object without any address of a family is not compared for that family.
+    // Skip address families in which the host or Node object has no addresses.
     let differing_addresses = |addresses: &[IpAddr]| {
         let missing = group.node_addresses.iter();
         let missing = missing.filter(|own| !addresses.contains(own));

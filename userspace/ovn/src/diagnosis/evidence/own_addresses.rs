@@ -1,4 +1,5 @@
-//! This node's MACs and addresses over time, and since when other hosts have claimed them.
+//! Tracks this node's MACs and addresses, and detects when another host claims one of those
+//! addresses.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -18,29 +19,31 @@ use crate::{
     },
 };
 
-/// How long this node and another host may both claim a VIP or EgressIP, as in a failover, without an incident, in ms.
+/// How long this node and another host may both claim a VIP or EgressIP before an incident is
+/// raised, in ms. This allows for failovers.
 const FAILOVER_MS: u64 = 6_000;
 
-/// This node's own MACs and addresses on one bridge, and the conflicts about them.
+/// This node's MACs and addresses on one bridge, and any conflicts involving them.
 #[derive(Clone, Debug, Default)]
 pub struct OwnAddresses {
-    /// Since when both this node and another host have claimed a VIP or EgressIP, by address.
+    /// When each VIP or EgressIP started being claimed by both this node and another host.
     contested: BTreeMap<IpAddr, Millis>,
-    /// The last claim by another host of each address that it has taken from this node.
+    /// The latest rival claim for each address that was taken from this node.
     taken: BTreeMap<IpAddr, Claim>,
-    /// The MACs that the host or a router has had within the last 20 s, each with the last reading that showed it.
+    /// MACs used by the host or a router in the last 20 s, and when each was last seen.
     macs: BTreeMap<Mac, Millis>,
     /// The host's other interfaces.
     #[doc(hidden)]
     pub interfaces: HostInterfaces,
     pub(crate) objects: NodeObjects,
-    /// Since when the host, a follower or the Node object has differed from the source router in MAC or addresses.
+    /// When the host, a follower or the Node object started to disagree with the source router
+    /// about the MAC or addresses.
     pub(crate) disagreed: Option<Millis>,
 }
 
 impl OwnAddresses {
-    /// Updates this node's MACs from the host and the routers, stores the Node objects, and notes whether they
-    /// disagree. `nodes` includes this node's name if known. Call this before [`read`](Self::read).
+    /// Refreshes this node's MACs and the Node objects, and records whether they disagree. `nodes`
+    /// includes this node's name, if known. Call this before [`read`](Self::read).
     #[doc(hidden)]
     pub fn read_identity(
         &mut self,
@@ -65,13 +68,15 @@ impl OwnAddresses {
         }
     }
 
-    /// Updates which of this node's addresses another host claims. `mac` is this node's MAC.
+    /// Updates the set of local addresses that are claimed by another host. `mac` is this node's
+    /// MAC.
     pub fn read(&mut self, neighbors: &NeighborTable, gateway: &Gateway, mac: Mac, now: Millis) {
         let contested = neighbors.neighbours().filter(|(place, neighbour)| {
             let mut claims = neighbour.claims.iter();
             let is_own = match gateway.role(place.address) {
                 Role::Host => true,
-                // Every node has a load balancer's VIP in its NAT addresses, and one of them answers.
+                // A load balancer VIP is a NAT address on every node, but only one node answers for
+                // it.
                 Role::Nat => claims.any(|claim| claim.mac == mac && claim.is_recent(now)),
                 _ => false,
             };
@@ -91,39 +96,40 @@ impl OwnAddresses {
             let recent = self
                 .rival(neighbour, mac, now)
                 .filter(|claim| role == Role::Node || self.is_conflict(address, claim.last));
-            // Neighbours keep the other MAC until this node announces the address. A NAT address may have moved for good.
-            let former = self.taken.get(&address).filter(|claim| {
+            // Neighbours keep using the rival MAC until this node announces the address. NAT
+            // addresses are excluded because they may have moved permanently.
+            let previous = self.taken.get(&address).filter(|claim| {
                 let mut own = neighbour.claims.iter().filter(|own| own.mac == mac);
                 matches!(role, Role::Node | Role::Host)
                     && !self.is_own_mac(claim.mac)
                     && now.since(claim.last) < BINDING_AGE_MS
                     && !own.any(|own| own.announced > Some(claim.last))
             });
-            Some((address, recent.or(former)?.clone()))
+            Some((address, recent.or(previous)?.clone()))
         });
         self.taken = taken.collect();
     }
 
-    /// The claim of another host that has taken this address of the node.
+    /// Returns the rival claim if another host has taken `address` from this node.
     pub(crate) fn taken_by(&self, address: IpAddr) -> Option<&Claim> {
         self.taken.get(&address)
     }
 
-    /// Whether the host or a router has had this MAC within 20 s before the last reading.
+    /// Whether the host or a router used this MAC in the 20 s before the last reading.
     pub(crate) fn is_own_mac(&self, mac: Mac) -> bool {
         self.macs.contains_key(&mac)
     }
 
-    /// A claim of the neighbour's address in the last 10 s by a MAC that is not this node's. `mac` is the routers' MAC.
+    /// Finds a claim made by a foreign MAC in the last 10 s. `mac` is the routers' MAC.
     fn rival<'a>(&self, neighbour: &'a Neighbour, mac: Mac, now: Millis) -> Option<&'a Claim> {
         let mut recent = neighbour.claims.iter().filter(|claim| claim.is_recent(now));
         recent.find(|claim| claim.mac != mac && !self.is_own_mac(claim.mac))
     }
 
-    /// Whether the address had been contested for at least `FAILOVER_MS` at `claimed`, the time of another host's
-    /// claim.
-    fn is_conflict(&self, address: IpAddr, claimed: Millis) -> bool {
+    /// Whether the address had already been contested for `FAILOVER_MS` when another host claimed
+    /// it at `claimed_at`.
+    fn is_conflict(&self, address: IpAddr, claimed_at: Millis) -> bool {
         let since = self.contested.get(&address);
-        since.is_some_and(|since| claimed.since(*since) >= FAILOVER_MS)
+        since.is_some_and(|since| claimed_at.since(*since) >= FAILOVER_MS)
     }
 }

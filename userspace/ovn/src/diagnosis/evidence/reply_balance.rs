@@ -1,6 +1,7 @@
 //! Compares the replies for an address with this node's requests for it.
 //!
-//! Routers that share load (GLBP) give one reply for each request, from changing MACs. Two hosts with one address give two.
+//! Load-sharing routers (GLBP) send one reply per request, from varying MACs, whereas two hosts
+//! with the same address send two.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,28 +15,30 @@ use crate::{
 
 /// Maximum time from a request to its replies, in ms. Linux delays proxy ARP replies by up to 800 ms.
 pub(super) const REPLY_TIMEOUT_MS: u64 = 1_000;
-/// A host's kernel replies within this time, ms. No failover falls between two such replies.
+/// How quickly a host's kernel replies, in ms. This is too short for a failover to occur between
+/// two replies.
 const PROMPT_MS: u64 = 100;
-/// Surplus replies count only if there is one for every this many requests, because the eBPF program may miss a request
-/// of a burst.
+/// Surplus replies are ignored below a ratio of one per this many requests, because the eBPF
+/// program may miss a request during a burst.
 const REQUESTS_PER_SURPLUS: u64 = 4;
-/// Maximum number of pairs of MAC and interface whose replies a probe counts.
+/// Maximum number of (MAC, interface) pairs tracked during a probe.
 const MAX_REPLIERS: usize = 16;
 
 /// How the new ARP replies or NAs for one address compare with this node's requests, in one reading of the eBPF maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
-    /// There are no more replies than requests, apart from the surplus that `REQUESTS_PER_SURPLUS` tolerates. If
-    /// requests are not counted: all repliers are virtual forwarders of one group.
+    /// Replies do not outnumber requests, within the `REQUESTS_PER_SURPLUS` tolerance. If request
+    /// counts are unavailable, this means all repliers are virtual forwarders in the same group.
     OneEach,
     /// Several MACs have replied to the last request.
     TwoForOne {
         /// Whether two MACs replied within [`PROMPT_MS`].
         is_prompt: bool,
     },
-    /// The replies came while the maps were read, so their requests may be in the next reading.
+    /// The replies arrived while the maps were being read, so the matching requests may appear in
+    /// the next reading.
     Early,
-    /// The replies answer no request of this node, or requests are not counted.
+    /// The replies do not match any request from this node, or request counts are unavailable.
     Unsolicited,
 }
 
@@ -47,13 +50,13 @@ struct Balance {
     last: Millis,
     /// The number of new requests in the last reading.
     new: u64,
-    /// The number of requests that may still get a reply.
+    /// The number of requests still awaiting a reply.
     open: u64,
-    /// Replies of the last reading that may belong to requests of this one.
+    /// Replies from the previous reading that may match requests in this one.
     early: u64,
 }
 
-/// This node's requests that may still get a reply, by address. The eBPF program's map bounds the addresses.
+/// This node's outstanding requests, per address. Bounded by the size of the eBPF map.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenRequests {
     /// The request counts by address; `None` if no eBPF program counts outgoing requests.
@@ -63,18 +66,19 @@ pub(crate) struct OpenRequests {
 impl OpenRequests {
     /// Updates the open requests from the eBPF program's counts. `before` is the time of the last reading.
     pub(crate) fn read(&mut self, counts: Option<&[RequestCounts]>, before: Option<Millis>) {
-        let former = self.balances.take().unwrap_or_default();
+        let previous = self.balances.take().unwrap_or_default();
         let balance = |counts: &RequestCounts| {
-            let known = former.get(&counts.target).copied().unwrap_or_default();
+            let known = previous.get(&counts.target).copied().unwrap_or_default();
             let new = match counts.requests.checked_sub(known.total) {
                 _ if before.is_none_or(|before| counts.last < before) => 0,
                 Some(new) if new > 0 || counts.last == known.last => new,
-                // The program has evicted the address in between.
+                // The eBPF program evicted the address in the meantime, resetting its counter.
                 _ => counts.requests,
             };
             let is_pending =
                 before.is_some_and(|before| before.since(known.last) < REPLY_TIMEOUT_MS);
-            // A silent host that pods keep requesting must not save up requests for a later duplicate.
+            // Don't let requests for a silent host accumulate, or they would mask duplicate replies
+            // later.
             let pending = known.open.min(known.new);
             let balance = Balance {
                 total: counts.requests,
@@ -88,7 +92,7 @@ impl OpenRequests {
         self.balances = counts.map(|counts| counts.iter().map(balance).collect());
     }
 
-    /// When the last request for an address left.
+    /// When the last request for an address was sent.
     pub(crate) fn last(&self, place: VlanAddress) -> Option<Millis> {
         Some(self.balances.as_ref()?.get(&place)?.last)
     }
@@ -133,7 +137,8 @@ impl OpenRequests {
         }
 
         let several_replied_within = |ms: u64| {
-            // The last of several requests may be the agent's unicast probe, which only one of the hosts gets.
+            // If there were several requests, the last may have been the agent's unicast probe,
+            // which only reaches one host. Extend the window backwards.
             let earlier = if requests > 1 {
                 ms.min(REPLY_TIMEOUT_MS / 2)
             } else {
@@ -157,22 +162,24 @@ impl OpenRequests {
     }
 }
 
-/// The requests and replies for one address during a probe of `why`, which needs no agent. They are counted over the
-/// whole probe, because a reply may come after the next request has left.
+/// Counts requests and replies for one address during a `why` probe, which works without an agent.
+/// The counts cover the whole probe, because a reply may arrive after the next request is sent.
 #[derive(Debug, Default)]
 pub struct ProbeReplies {
-    /// The number of requests that have left by the uplink. Routers and the host may send some too.
+    /// The number of requests sent on the uplink, including any from the routers or the host.
     pub requests: usize,
-    /// Whether a frame has come from which a router would learn the address.
+    /// Whether a frame arrived that a router would learn the address from.
     pub is_resolved: bool,
-    /// The number of such frames, with the copies on other interfaces.
+    /// The number of such frames, including copies on other interfaces.
     pub frames: usize,
-    /// The number of replies by MAC and interface index. The bridge's own port gets a copy of each reply.
+    /// Reply counts by MAC and interface index. The bridge's local port receives a copy of each
+    /// reply.
     replies: BTreeMap<(Mac, usize), usize>,
 }
 
 impl ProbeReplies {
-    /// Sets `is_resolved` for a frame that came in by the interface with this index. Only a unicast reply is counted.
+    /// Records a frame received on `interface` and sets `is_resolved`. Only unicast replies add to
+    /// the reply count.
     pub fn note(&mut self, received: &Received, interface: usize) {
         self.is_resolved = true;
         self.frames += 1;
@@ -190,8 +197,8 @@ impl ProbeReplies {
         self.replies.keys().map(|(mac, _)| *mac).collect()
     }
 
-    /// The number of replies minus the number of requests. Each MAC counts only on the interface with most of its
-    /// replies, because the others get copies.
+    /// Returns replies minus requests. To exclude copies, each MAC is only counted on the interface
+    /// that received the most replies from it.
     #[must_use]
     pub fn surplus(&self) -> isize {
         let replies_from = |mac: &Mac| {

@@ -1,4 +1,5 @@
-//! The ARP requests and NS that have left this node, and which of them got a reply.
+//! Tracks the ARP requests and NS that this node sends, whether they are answered, and whether the
+//! routers learn from the replies.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -9,12 +10,12 @@ use crate::{
     model::gateway::{Gateway, Role},
 };
 
-/// Time within which a sender repeats a request or a TCP SYN, in ms.
+/// How soon a sender is expected to retry a request or TCP SYN, in ms.
 pub(crate) const RETRY_MS: u64 = 1_500;
-/// Maximum number of tracked addresses. Next hops are tracked beyond it.
+/// Maximum number of tracked addresses. Next hops are exempt from the limit.
 const MAX_TARGETS: usize = 4_096;
-/// How long an unanswered next hop with rows stays tracked, in ms. This spans two of OVN's probes, which are 56 s apart
-/// in OVN-Kubernetes.
+/// How long to keep tracking an unresponsive next hop that still has rows, in ms. This covers two
+/// OVN probes, which are 56 s apart in OVN-Kubernetes.
 const PROBE_TIMEOUT_MS: u64 = 130_000;
 
 /// Consecutive requests for one address.
@@ -26,9 +27,11 @@ pub(crate) struct Series {
     pub(crate) requests: u64,
     /// The number of requests in the first reading. After a stall they can be many seconds older than `since`.
     pub(crate) untimed: u64,
-    /// The number of readings with new requests. A stall makes one long reading, so it cannot make a series.
+    /// The number of readings that contained new requests. A stall produces a single long reading,
+    /// so it cannot be mistaken for a series.
     pub(crate) readings: u32,
-    /// The highest number of routers that had a row during the series, and so may have sent probes.
+    /// The peak number of routers that had a row during the series and could therefore have sent
+    /// probes.
     pub(crate) max_rows: usize,
 }
 
@@ -55,30 +58,31 @@ impl Series {
     }
 }
 
-/// An address that this node resolves.
+/// Request history for an address that this node is resolving.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Target {
     /// The requests since the last reply.
     pub(crate) unanswered: Option<Series>,
-    /// The requests that were answered, while no router had a row.
+    /// Requests that were answered while no router had a row.
     pub(crate) unlearnt: Option<Series>,
-    /// The requests that were answered, while only the source router had a row.
+    /// Requests that were answered while only the source had a row.
     pub(crate) unmirrored: Option<Series>,
-    /// The requests that were answered, whatever the rows.
+    /// All answered requests, regardless of rows.
     pub(crate) answered: Option<Series>,
     last: Millis,
 }
 
-/// The addresses that this node has sent requests for within the last 10 s, or longer for an unanswered next
-/// hop. Its size is bounded, whatever pods send.
+/// The addresses this node tried to resolve in the last 10 s. Unresponsive next hops are kept
+/// longer. The table stays bounded regardless of what pods send.
 #[derive(Clone, Debug, Default)]
 pub struct RequestTable {
-    /// The number of requests and the time of the last one, by address, at the last reading; `None` before the first.
-    counted: Option<BTreeMap<IpAddr, (u64, Millis)>>,
+    /// Each address's request count and last request time, as of the last reading. `None` until the
+    /// first reading.
+    last_counts: Option<BTreeMap<IpAddr, (u64, Millis)>>,
     targets: BTreeMap<IpAddr, Target>,
-    /// How many of the binding table's deletions have been read.
+    /// Our position in the binding table's deletion log.
     deletions_read: usize,
-    /// The start of each probe of `why` that has ended since the last reading.
+    /// Start times for `why` probes that finished since the last reading.
     probes: BTreeMap<IpAddr, Millis>,
     /// The last reading with more than `MAX_UNANSWERED` unanswered addresses that no router has a row for.
     pub(crate) last_sweep: Option<Millis>,
@@ -88,16 +92,17 @@ impl RequestTable {
     /// A sender with more unanswered addresses than this is reported as a scan.
     pub(crate) const MAX_UNANSWERED: usize = 8;
 
-    /// Notes the end of a probe of `why`. Its last requests may have gone to a former MAC, so any reply since `began`
-    /// answers all of them.
+    /// Records that a `why` probe finished. Its final requests may have been sent to an old MAC, so
+    /// any reply since `started_at` is treated as answering all of them.
     #[doc(hidden)]
-    pub fn note_probe(&mut self, address: IpAddr, began: Millis) {
+    pub fn note_probe(&mut self, address: IpAddr, started_at: Millis) {
         if self.probes.len() < MAX_TARGETS {
-            self.probes.insert(address, began);
+            self.probes.insert(address, started_at);
         }
     }
 
-    /// Updates the table from the eBPF program's counts. Read `neighbors` after `counts`, or replies are missed.
+    /// Updates the table from the eBPF counters. `neighbors` must be read after `counts` to avoid
+    /// missing replies.
     pub fn read(
         &mut self,
         counts: impl IntoIterator<Item = RequestCounts>,
@@ -131,12 +136,14 @@ impl RequestTable {
         };
 
         for (&address, &(requests, last)) in &counts {
-            // The first reading has requests of unknown age.
-            let Some(counted) = &self.counted else { break };
-            let new = match counted.get(&address) {
+            // Skip the first reading, since the age of its requests is unknown.
+            let Some(last_counts) = &self.last_counts else {
+                break;
+            };
+            let new = match last_counts.get(&address) {
                 Some(&before) if before == (requests, last) => continue,
                 Some(&(before, _)) if before < requests => requests - before,
-                // The program has evicted the address in between.
+                // The eBPF program evicted the address in the meantime, resetting its counter.
                 _ => requests,
             };
             let has_room = self.targets.len() < MAX_TARGETS || is_next_hop(address);
@@ -153,7 +160,7 @@ impl RequestTable {
                 target.unanswered = Some(Series::extended(target.unanswered, new, last));
             }
         }
-        self.counted = Some(counts);
+        self.last_counts = Some(counts);
 
         let unread_routers = bindings.map_or(0, Bindings::routers_not_read);
         let index = bindings.map(Bindings::index);
@@ -163,12 +170,13 @@ impl RequestTable {
             let reply = last_reply(address);
             let is_probe_answered = probes
                 .get(&address)
-                .is_some_and(|began| reply >= Some(*began));
+                .is_some_and(|started_at| reply >= Some(*started_at));
             target
                 .unanswered
                 .take_if(|series| is_probe_answered || reply >= Some(series.since));
 
-            // Any frame shows that a next hop is back, and its request may give the routers their rows.
+            // Any frame proves that a next hop is back, and the routers may learn their rows from
+            // one of its requests.
             let neighbour = neighbors.get(VlanAddress {
                 vlan: gateway.vlan(),
                 address,
@@ -180,7 +188,7 @@ impl RequestTable {
                 .take_if(|series| is_idle && has_sent && series.max_rows == 0);
 
             if let Some(series) = &mut target.unanswered {
-                // Routers whose rows are not read may have one, if a router that is read does.
+                // If any monitored router has a row, assume the unmonitored ones may have one too.
                 let rows = match rows {
                     None | Some(0) => 0,
                     Some(rows) => rows + unread_routers,
@@ -212,13 +220,13 @@ impl RequestTable {
         }
     }
 
-    /// Whether the ARP requests or NS for an address have had no reply for at least `RETRY_MS`.
+    /// Whether requests for an address have gone unanswered for at least `RETRY_MS`.
     pub(crate) fn is_unanswered(&self, address: IpAddr, now: Millis) -> bool {
         let series = self.target(address).and_then(|target| target.unanswered);
         series.is_some_and(|series| now.since(series.since) >= RETRY_MS)
     }
 
-    /// The addresses whose request is still without a reply.
+    /// The addresses that are still awaiting a reply.
     pub(crate) fn unanswered_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let targets = self.targets.iter();
         targets
@@ -226,9 +234,9 @@ impl RequestTable {
             .map(|(address, _)| *address)
     }
 
-    /// When the last request for an address left.
+    /// When the last request for an address was sent.
     pub(crate) fn last_request(&self, address: IpAddr) -> Option<Millis> {
-        Some(self.counted.as_ref()?.get(&address)?.1)
+        Some(self.last_counts.as_ref()?.get(&address)?.1)
     }
 
     pub(crate) fn target(&self, address: IpAddr) -> Option<&Target> {

@@ -1,4 +1,5 @@
-//! Read access to the routers' MAC bindings, from a mirror's table or from a read-only copy of the same type.
+//! A read-only view of the routers' MAC bindings, backed by either a mirror's table or a standalone
+//! copy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,16 +15,16 @@ use crate::{
     steering::redirect::Redirect,
 };
 
-/// Rows of `MAC_Binding` by IP address. The caller limits how many it adds.
+/// `MAC_Binding` rows, indexed by IP address. The caller is responsible for bounding its size.
 #[derive(Clone, Debug, Default)]
 pub struct BindingTable {
     table: Table,
-    /// The routers' external ports for which the table has all rows.
+    /// The external router ports whose rows are fully loaded.
     pub ports: BTreeSet<Arc<str>>,
 }
 
 impl BindingTable {
-    /// A table of these rows.
+    /// Builds a table from `rows`.
     #[doc(hidden)]
     #[must_use]
     pub fn of_rows(rows: impl IntoIterator<Item = BindingRow>) -> Self {
@@ -42,12 +43,12 @@ impl BindingTable {
         }
     }
 
-    /// Removes a row, if the table has it.
+    /// Removes a row if it is present.
     pub fn remove(&mut self, uuid: Uuid) {
         self.table.remove(uuid);
     }
 
-    /// How many rows there are.
+    /// Returns the number of rows.
     #[must_use]
     pub fn rows(&self) -> usize {
         self.table.len()
@@ -59,14 +60,14 @@ impl BindingTable {
         self.table.ips().count()
     }
 
-    /// How many rows each port has.
+    /// Returns the number of rows per port.
     #[doc(hidden)]
     #[must_use]
     pub fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize> {
         self.table.rows_by_port()
     }
 
-    /// The MAC that a router has for an address.
+    /// Looks up `address` in the router's bindings.
     #[doc(hidden)]
     #[must_use]
     pub fn mac(&self, router: &GatewayRouter, address: IpAddr) -> Option<Mac> {
@@ -74,7 +75,7 @@ impl BindingTable {
         Some(mac)
     }
 
-    /// The bindings of a group's routers; `None` unless the table has the source router's rows.
+    /// Returns the bindings for a group's routers, or `None` if the source's rows are not loaded.
     #[must_use]
     pub fn of_group<'a>(&'a self, group: &'a BridgeGroup) -> Option<Bindings<'a>> {
         let has_source = self.ports.contains(&group.source.external_port);
@@ -124,14 +125,14 @@ impl<'a> Bindings<'a> {
         }
     }
 
-    /// Adds the bridge's redirects, which deliver the packets that routers send to an old MAC.
+    /// Attaches the bridge's redirects, which rewrite packets that routers send to an old MAC.
     #[doc(hidden)]
     #[must_use]
     pub const fn with_redirects(self, redirects: &'a [Redirect]) -> Self {
         Self { redirects, ..self }
     }
 
-    /// The number of routers whose rows are not read, because the table would grow too large.
+    /// The number of routers whose rows were skipped to keep the table from growing too large.
     #[must_use]
     pub fn routers_not_read(self) -> usize {
         let Origin::Table(table, group) = self.origin else {
@@ -141,14 +142,14 @@ impl<'a> Bindings<'a> {
         group.routers().filter(is_left_out).count()
     }
 
-    /// How many rows each port has, of this bridge or another. This takes a pass over all rows.
+    /// Returns the number of rows per port, including ports on other bridges. This scans every row.
     #[doc(hidden)]
     #[must_use]
     pub fn rows_by_port(self) -> BTreeMap<Arc<str>, usize> {
         self.table().rows_by_port()
     }
 
-    /// The rows of this bridge, and possibly of others.
+    /// The underlying table, which may also contain rows for other bridges.
     pub(super) const fn table(self) -> &'a Table {
         match self.origin {
             Origin::Mirror(mirror) => mirror.table(),
@@ -156,14 +157,14 @@ impl<'a> Bindings<'a> {
         }
     }
 
-    /// The distinct MACs in the rows for an address. These may include rows of another bridge.
+    /// Returns the distinct MACs bound to an address, possibly including bindings on other bridges.
     #[doc(hidden)]
     #[must_use]
     pub fn macs(self, address: IpAddr) -> BTreeSet<Mac> {
         self.table().macs(address)
     }
 
-    /// The MAC that each router of `group` has for an address, by the router's port on the bridge.
+    /// Returns each router's MAC for `address`, keyed by its port on the bridge.
     #[doc(hidden)]
     #[must_use]
     pub fn macs_by_port(self, group: &BridgeGroup, address: IpAddr) -> BTreeMap<OfPort, Mac> {
@@ -174,7 +175,8 @@ impl<'a> Bindings<'a> {
             .collect()
     }
 
-    /// Builds a lookup by address. This takes a pass over the routers, so build it once for many addresses.
+    /// Builds an index for lookups by address. This iterates over all routers, so reuse it across
+    /// lookups.
     pub(crate) fn index(self) -> BindingIndex<'a> {
         let rows = match self.origin {
             Origin::Mirror(mirror) => mirror.router_rows(),
@@ -198,13 +200,13 @@ impl<'a> BindingIndex<'a> {
         self.rows.addresses().take(max).collect()
     }
 
-    /// The MAC that each router has for an address, by its external port.
+    /// Returns each router's external port and its MAC for `address`.
     pub(crate) fn macs(&self, address: IpAddr) -> Vec<(&'a Arc<str>, Mac)> {
         self.rows.macs(address)
     }
 
-    /// The MAC to which each router's packets leave the bridge: that of its row, unless a redirect rewrites it. For a next
-    /// hop, the redirect must also cover the packets that are routed through it.
+    /// Returns the destination MAC that each router's packets carry on the wire, after applying
+    /// redirects. For a next hop, a redirect only applies if it also covers routed traffic.
     pub(crate) fn macs_on_wire(
         &self,
         address: IpAddr,
@@ -228,7 +230,7 @@ impl<'a> BindingIndex<'a> {
         macs
     }
 
-    /// The timestamp of the source router's row for an address, in ms since the epoch; `None` without a row.
+    /// Returns the timestamp of the source row for `address`, if any, in ms since the epoch.
     pub(crate) fn source_learnt(&self, address: IpAddr) -> Option<i64> {
         self.rows.of_source(address).map(|(_, timestamp)| timestamp)
     }

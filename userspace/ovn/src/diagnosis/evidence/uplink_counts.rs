@@ -1,7 +1,9 @@
-//! Merges the counts of the interfaces in a bond, or behind a patch port, into counts for one uplink.
+//! Merges per-interface counters into a single set when the uplink is a bond or sits behind a patch
+//! port.
 //!
-//! A switch that knows nothing of a bond (balance-slb, active-backup) floods a frame to every member, also one that
-//! has left by another member. Open vSwitch drops these copies, but the eBPF programs run before it.
+//! A switch that is unaware of the bond (balance-slb, active-backup) floods frames to every member,
+//! including frames sent by another member. Open vSwitch drops these copies, but only after the
+//! eBPF programs have counted them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,8 +13,8 @@ use std::{
 use super::{RequestCounts, SenderCounts, VlanAddress};
 use crate::{base::time::Millis, ids::Mac, model::topology::BridgeGroup};
 
-/// On a bond, an incoming frame within this time after an outgoing one with the same MAC and address counts as a copy
-/// that the physical switch has flooded back, in ms.
+/// On a bond, an incoming frame is treated as reflected by the switch if we sent one with the same
+/// MAC and address within this many ms.
 const REFLECTION_MS: u64 = 1_000;
 
 /// Identifies a sender: whether its frames are outgoing, the claimed address and MAC, and whether the Ethernet source
@@ -25,17 +27,17 @@ pub type InterfaceSenders = (Arc<str>, Vec<SenderCounts>);
 /// One sender's counts, merged over all interfaces.
 #[derive(Clone, Debug, Default)]
 struct Merged {
-    /// The merged counts; `None` while all frames were this node's own, flooded back by the switch.
+    /// The merged counts, or `None` if every frame so far was one of ours reflected by the switch.
     total: Option<SenderCounts>,
-    /// What each interface had counted at the last reading.
-    counted: Vec<(Arc<str>, [u64; 3])>,
+    /// Each interface's counters at the last reading.
+    last_counts: Vec<(Arc<str>, [u64; 3])>,
 }
 
-/// The merged ARP and NDP senders of an uplink's interfaces. The eBPF programs' maps bound their number.
+/// ARP and NDP senders, merged across an uplink's interfaces. Bounded by the size of the eBPF maps.
 #[derive(Clone, Debug, Default)]
 pub struct UplinkCounts {
     senders: BTreeMap<Key, Merged>,
-    /// The interfaces of the last reading.
+    /// The interfaces present in the last reading.
     interfaces: BTreeSet<Arc<str>>,
 }
 
@@ -48,39 +50,39 @@ impl UplinkCounts {
         reading: Vec<InterfaceSenders>,
     ) -> (Vec<SenderCounts>, u64) {
         let interfaces = reading.iter().map(|(name, _)| Arc::clone(name)).collect();
-        let former_interfaces = std::mem::replace(&mut self.interfaces, interfaces);
+        let previous_interfaces = std::mem::replace(&mut self.interfaces, interfaces);
         let copies = group_by_sender(group, reading);
         let is_bond = group
             .uplink_path
             .as_ref()
             .is_some_and(|path| path.bond.is_some());
-        let is_reflected = |(is_leaving, place, mac, is_proxied): Key, last: Millis| {
+        let is_reflected = |(is_outgoing, place, mac, is_proxied): Key, last: Millis| {
             let sent = copies.get(&(true, place, mac, is_proxied));
             let mut sent = sent.into_iter().flatten();
             is_bond
-                && !is_leaving
+                && !is_outgoing
                 && (mac == group.bridge_mac
                     || sent.any(|(_, copy)| last.since(copy.last) < REFLECTION_MS))
         };
 
-        let mut former = std::mem::take(&mut self.senders);
+        let mut previous = std::mem::take(&mut self.senders);
         let mut frames = 0;
         for (&key, copies) in &copies {
-            let mut merged = former.remove(&key).unwrap_or_default();
-            let is_leaving = key.0;
+            let mut merged = previous.remove(&key).unwrap_or_default();
+            let (is_outgoing, ..) = key;
             let is_known = merged.total.is_some();
             let mut new = [0; 3];
             for (interface, copy) in copies.iter().filter(|copy| !is_reflected(key, copy.1.last)) {
-                // What an interface had counted before its first reading is of unknown age.
-                if is_known && !former_interfaces.contains(interface) {
+                // Skip an interface's first reading, since the age of those frames is unknown.
+                if is_known && !previous_interfaces.contains(interface) {
                     continue;
                 }
                 for (new, increase) in new
                     .iter_mut()
                     .zip(merged.new_frames(interface, copy.frames))
                 {
-                    // A frame leaves by one member, and may come in by all.
-                    *new = if is_leaving {
+                    // A frame is sent on only one member, but may be received on all of them.
+                    *new = if is_outgoing {
                         *new + increase
                     } else {
                         increase.max(*new)
@@ -94,13 +96,13 @@ impl UplinkCounts {
                     *total += new;
                 }
             }
-            if !is_leaving && self.interfaces.is_subset(&former_interfaces) {
+            if !is_outgoing && self.interfaces.is_subset(&previous_interfaces) {
                 frames += new.iter().sum::<u64>();
             }
-            let counted = copies
+            let last_counts = copies
                 .iter()
                 .map(|(name, copy)| (Arc::clone(name), copy.frames));
-            merged.counted = counted.collect();
+            merged.last_counts = last_counts.collect();
             self.senders.insert(key, merged);
         }
 
@@ -111,7 +113,8 @@ impl UplinkCounts {
         (totals.collect(), frames)
     }
 
-    /// Adds up the requests that have left by the interfaces, each for its VLAN on the group's bridge.
+    /// Sums outgoing requests across interfaces, translating each VLAN to the one used on the
+    /// group's bridge.
     #[must_use]
     pub fn requests(group: &BridgeGroup, counts: Vec<RequestCounts>) -> Vec<RequestCounts> {
         let mut sums = BTreeMap::<VlanAddress, (u64, Millis)>::new();
@@ -133,9 +136,10 @@ impl UplinkCounts {
 }
 
 impl Merged {
-    /// The sender's new frames on an interface since the last reading. The eBPF program may have restarted its counts.
+    /// Returns the sender's new frames on an interface since the last reading, allowing for eBPF
+    /// counter resets.
     fn new_frames(&self, interface: &Arc<str>, mut frames: [u64; 3]) -> [u64; 3] {
-        let before = self.counted.iter().find(|(name, _)| name == interface);
+        let before = self.last_counts.iter().find(|(name, _)| name == interface);
         let before = before.map_or([0; 3], |(_, before)| *before);
         if frames
             .iter()
@@ -160,7 +164,7 @@ impl Merged {
     }
 }
 
-/// The senders of the VLANs that reach the group's bridge, each with its counts by interface.
+/// Groups per-interface counts by sender, skipping VLANs that do not reach the group's bridge.
 fn group_by_sender(
     group: &BridgeGroup,
     reading: Vec<InterfaceSenders>,
@@ -229,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broadcast_on_both_members_counts_once_and_counting_goes_on_if_one_fails() {
+    fn broadcasts_are_counted_once_even_after_member_failure() {
         let group = group();
         let mut counts = UplinkCounts::default();
         let mut read = |eth0, eth1, second| {
@@ -243,19 +247,19 @@ mod tests {
         assert_eq!(read(100, 5, 1), (100, 0), "the first reading has no rate");
         assert_eq!(read(103, 8, 3), (103, 3));
         assert_eq!(read(103, 10, 5), (105, 2), "eth0 has failed");
-        assert_eq!(read(103, 1, 7), (106, 1), "eth1 counts from zero again");
+        assert_eq!(read(103, 1, 7), (106, 1), "the eth1 counter was reset");
     }
 
     #[test]
-    fn frames_of_this_node_that_the_switch_floods_back_are_no_neighbours() {
+    fn reflected_frames_are_ignored() {
         let group = group();
         let mut counts = UplinkCounts::default();
-        let leaving = SenderCounts {
+        let outgoing = SenderCounts {
             port: None,
             ..incoming(HOST, 4, 1)
         };
         let reflected = [incoming(HOST, 4, 1), incoming(group.bridge_mac, 9, 1)];
-        let sent = std::slice::from_ref(&leaving);
+        let sent = std::slice::from_ref(&outgoing);
         let (senders, _) = counts.read(&group, reading(sent, &reflected));
         assert!(matches!(&senders[..], [only] if only.port.is_none()));
         // The virtual machine has moved to another node.
@@ -266,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn vlans_that_do_not_reach_the_bridge_are_left_out() {
+    fn unrelated_vlans_are_ignored() {
         let group = group();
         let mut other = incoming(HOST, 1, 1);
         let request = |vlan, requests, last| RequestCounts {
@@ -277,8 +281,11 @@ mod tests {
             requests,
             last: Millis(last),
         };
-        let counted = vec![request(100, 2, 7), request(0, 9, 9), request(100, 3, 5)];
-        assert_eq!(UplinkCounts::requests(&group, counted), [request(0, 5, 7)]);
+        let last_counts = vec![request(100, 2, 7), request(0, 9, 9), request(100, 3, 5)];
+        assert_eq!(
+            UplinkCounts::requests(&group, last_counts),
+            [request(0, 5, 7)]
+        );
         other.place.vlan = 200;
         let (senders, _) = UplinkCounts::default().read(&group, reading(&[other], &[]));
         assert_eq!(senders, []);

@@ -1,4 +1,5 @@
-//! Addresses with more than one MAC: `node-address-taken` and `address-disputed`.
+//! Detects addresses claimed by more than one MAC, and reports them as `node-address-taken` or
+//! `address-disputed`.
 
 use std::{
     cell::LazyCell,
@@ -60,12 +61,13 @@ impl Inspection<'_> {
                 Role::NextHop | Role::Neighbor => {
                     found.extend(self.old_mac(address, neighbour, bindings.as_ref()))
                 }
-                // No router has a use for a binding of these. Every node sends OVN's probes from masquerade addresses.
+                // Routers never need bindings for these addresses, and every node sends its OVN
+                // probes from the masquerade addresses.
                 Role::Masquerade | Role::NoHost | Role::Remote => {}
             }
         }
 
-        // Without a program that counts, only the source's row shows a dispute.
+        // Without eBPF counters, changes to the source row are the only sign of a dispute.
         let moving = self.evidence.mirror.map(|mirror| mirror.moving(now));
         for Moving { ip, macs, .. } in moving.unwrap_or_default() {
             if self.neighbour(ip).is_none()
@@ -82,7 +84,7 @@ impl Inspection<'_> {
         }
     }
 
-    /// Builds `node-address-taken`: another host claims an address of this node.
+    /// Builds a `node-address-taken` finding for a local address that another host claims.
     fn address_taken(&self, address: IpAddr, role: Role, other: &Claim) -> Finding {
         let own = self.evidence.group.bridge_mac;
         let mac = other.mac;
@@ -138,8 +140,8 @@ impl Inspection<'_> {
         })
     }
 
-    /// Builds `address-disputed`: several hosts have one address. Without `dispute`, the MAC in the source's row keeps
-    /// changing.
+    /// Builds an `address-disputed` finding for an address used by several hosts. `dispute` is
+    /// `None` if the only evidence is that the MAC in the source row keeps changing.
     fn address_disputed(
         &self,
         address: IpAddr,

@@ -1,11 +1,11 @@
-//! Advice texts that depend on the address family and on the kind of MAC.
+//! Builds remediation advice tailored to the address family and the kind of MAC involved.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::ids::Mac;
 
-/// The command with which a Linux host announces an address. Unless routers learn from its requests, it must send a
-/// reply.
+/// Returns the Linux command for announcing an address. If the routers do not learn from the host's
+/// requests, the announcement must be sent as a reply.
 pub(super) fn announce_command(address: IpAddr, are_requests_learnt: bool) -> String {
     match address {
         IpAddr::V4(_) if !are_requests_learnt => format!(
@@ -17,8 +17,8 @@ pub(super) fn announce_command(address: IpAddr, are_requests_learnt: bool) -> St
     }
 }
 
-/// The advice for an address that several MACs claim. `proxy` is a MAC among them that claims many addresses, with
-/// their number.
+/// Returns advice for an address claimed by several MACs. If one of them claims many addresses,
+/// `proxy` holds the address count and that MAC.
 pub(super) fn for_dispute(
     address: IpAddr,
     macs: &BTreeSet<Mac>,
@@ -46,7 +46,7 @@ pub(super) fn for_dispute(
              otherwise remove the address from the other host"
         );
     }
-    if are_ports_of_one_card(macs) {
+    if look_like_same_nic(macs) {
         return format!(
             "these MACs are consecutive, as those of one network card: a host with several ports \
              {multihoming_rule}; for MetalLB, name the interface in the L2Advertisement"
@@ -59,11 +59,12 @@ pub(super) fn for_dispute(
     )
 }
 
-/// Whether there are several MACs, universally administered and at most 3 apart, like those of a four-port NIC.
-fn are_ports_of_one_card(macs: &BTreeSet<Mac>) -> bool {
-    let number = |Mac([a, b, c, d, e, f]): Mac| u64::from_be_bytes([0, 0, a, b, c, d, e, f]);
+/// Whether the MACs look like ports on one quad-port NIC: at least two, universally administered,
+/// and at most 3 apart.
+fn look_like_same_nic(macs: &BTreeSet<Mac>) -> bool {
+    let to_u64 = |Mac([a, b, c, d, e, f]): Mac| u64::from_be_bytes([0, 0, a, b, c, d, e, f]);
     macs.first().zip(macs.last()).is_some_and(|(first, last)| {
         let is_local = first.0[0] & 2 != 0;
-        !is_local && (1..4).contains(&(number(*last) - number(*first)))
+        !is_local && (1..4).contains(&(to_u64(*last) - to_u64(*first)))
     })
 }

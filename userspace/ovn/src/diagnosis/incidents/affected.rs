@@ -1,4 +1,4 @@
-//! The subject of an incident: the address, MAC, router or table that has the fault.
+//! Identifies the address, MAC, router or table that an incident is about.
 
 use std::{fmt, net::IpAddr, ops::Deref};
 
@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::Mac;
 
-/// A subject that is no single address, MAC, router or table.
+/// A subject that is broader than a single address, MAC, router or table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     /// The node's own addresses or requests.
     ThisNode,
-    /// The frames from the bridge's uplink.
+    /// Traffic arriving on the bridge's uplink.
     Uplink,
-    /// The subjects of several merged findings.
+    /// Multiple subjects whose findings were merged.
     Many,
 }
 
 impl Scope {
     const ALL: [Self; 3] = [Self::ThisNode, Self::Uplink, Self::Many];
 
-    /// The subject in JSON, which is a released interface.
+    /// The name used in JSON output. This is part of the released interface.
     const fn name(self) -> &'static str {
         match self {
             Self::ThisNode => "this node",
@@ -30,7 +30,7 @@ impl Scope {
     }
 }
 
-/// The subject of an incident. JSON has only its name.
+/// The subject of an incident. Serialises as just its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Affected {
@@ -87,7 +87,7 @@ impl From<Mac> for Affected {
 }
 
 impl From<String> for Affected {
-    /// Text from JSON or from a released type may be an address, a MAC or a scope.
+    /// Recovers the address, MAC or scope from a name stored in JSON or in a released type.
     fn from(name: String) -> Self {
         Self {
             address: name.parse().ok(),
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scope_has_its_released_name_in_json_and_is_read_back() {
+    fn scope_round_trips_through_json_with_stable_name() {
         let names = [r#""this node""#, r#""uplink""#, r#""many""#];
         for (scope, json) in Scope::ALL.into_iter().zip(names) {
             let subject = Affected::from(scope);

@@ -1,4 +1,5 @@
-//! Adjusts findings about next hops to the routes through them, and finds `bfd-down`.
+//! Detects `bfd-down`, and refines other next hop findings using the routes that depend on each
+//! hop.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -8,16 +9,18 @@ use crate::{
     model::routes::{NextHop, Outage},
 };
 
-/// Time that a new BFD session may stay down for its handshake, at one packet a second, in ms.
+/// Grace period for a new BFD session to complete its handshake at one packet per second, in ms.
 pub(super) const BFD_START_MS: u64 = 6_000;
-const REROUTED: &str =
+const REROUTE_EFFECT: &str =
     "these packets take a less specific route, such as the default one, or are dropped";
 
 impl Inspection<'_> {
-    /// Adds the `bfd-down` findings, and adjusts `no-answer` and `silent-host` to the routes.
+    /// Adds `bfd-down` findings, and refines `no-answer` and `silent-host` findings using the
+    /// routes.
     ///
-    /// Removes these two for other nodes, and for next hops that BFD has withdrawn. Rewords them for ECMP next hops,
-    /// and if BFD has left a route without any next hop.
+    /// The latter two are dropped if the address belongs to another node or to a next hop withdrawn
+    /// by BFD. They are reworded for ECMP next hops, and when BFD has removed a route's last next
+    /// hop.
     pub(super) fn routes(&self, found: &mut Vec<Finding>) {
         let mut dead = BTreeSet::new();
         found.retain_mut(|Finding { diagnosis, .. }| {
@@ -28,7 +31,8 @@ impl Inspection<'_> {
             };
             dead.insert(address);
             match self.gateway.routes.get(address) {
-                // Kubernetes reports a node that is down. To a withdrawn next hop, OVN sends only BFD.
+                // Kubernetes already reports nodes that are down, and OVN sends nothing but BFD to
+                // a withdrawn next hop.
                 Some(NextHop::Node | NextHop::Withdrawn) => return false,
                 Some(NextHop::Ecmp) => {
                     diagnosis.effect = format!(
@@ -41,13 +45,13 @@ impl Inspection<'_> {
                 }
                 Some(NextHop::Lost) => {
                     diagnosis.effect =
-                        format!("BFD has taken out the routes for its packets: {REROUTED}");
+                        format!("BFD has taken out the routes for its packets: {REROUTE_EFFECT}");
                 }
                 Some(NextHop::Gateway) | None => {}
             }
             true
         });
-        // If none of the next hops answers, that is the cause.
+        // If every next hop is unresponsive, the BFD outage is only a symptom.
         let outages = self.gateway.routes.outages().filter(|(hops, outage)| {
             self.has_lasted(outage.since, BFD_START_MS) && !hops.is_subset(&dead)
         });
@@ -66,7 +70,7 @@ impl Inspection<'_> {
                 names(hops),
                 outage.example
             ),
-            effect: REROUTED.to_owned(),
+            effect: REROUTE_EFFECT.to_owned(),
             advice: "check the BFD daemon of each next hop, and that UDP port 3784 \
                 passes; `ovn-nbctl list BFD` shows the sessions"
                 .to_owned(),

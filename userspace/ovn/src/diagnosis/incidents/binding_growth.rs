@@ -1,4 +1,5 @@
-//! Options of gateway routers that let `MAC_Binding` grow with the network, not with what pods use: `binding-table-grows`.
+//! Detects `binding-table-grows`. Certain gateway router options cause `MAC_Binding` to grow with
+//! the size of the network, rather than with the number of neighbours that pods actually use.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,21 +18,21 @@ use crate::{
 };
 
 const ALWAYS_LEARN: &str = "always_learn_from_arp_request";
-/// Total `MAC_Binding` rows of the routers with the same wrong option from which `binding-table-grows` is reported. OVN
-/// has no limit.
+/// Report `binding-table-grows` once the routers sharing a misconfigured option have this many rows
+/// in total. OVN itself imposes no limit.
 const MANY_ROWS: usize = 1_000;
 
-/// The number of `MAC_Binding` rows of each gateway router.
+/// `MAC_Binding` row counts per gateway router.
 #[derive(Clone, Debug, Default)]
 pub struct RowCounts {
-    /// The number of rows, by the router's external port.
+    /// Row counts, keyed by the router's external port.
     pub by_port: BTreeMap<Arc<str>, usize>,
-    /// Whether some routers' rows are not read, since there would be too many.
+    /// Whether some routers were skipped because there are too many rows to read.
     pub is_partial: bool,
 }
 
 impl RowCounts {
-    /// The number of rows of a router; 0 if they were not counted.
+    /// Returns a router's row count, or 0 if its rows were not counted.
     #[must_use]
     pub fn of(&self, router: &GatewayRouter) -> usize {
         self.by_port
@@ -41,11 +42,11 @@ impl RowCounts {
     }
 }
 
-/// The routers of one bridge whose `MAC_Binding` rows accumulate, because `always_learn_from_arp_request` is on, or no
-/// `mac_binding_age_threshold` applies.
+/// The routers on a bridge that accumulate `MAC_Binding` rows, because either
+/// `always_learn_from_arp_request` is enabled or no `mac_binding_age_threshold` applies.
 #[derive(Clone, Debug, Default)]
 pub struct BindingGrowth {
-    /// The names of the routers that have an option wrong, by option. No set is empty.
+    /// Router names, grouped by misconfigured option. The sets are never empty.
     routers: BTreeMap<WrongOption, BTreeSet<Arc<str>>>,
 }
 
@@ -56,10 +57,10 @@ enum WrongOption {
 }
 
 impl BindingGrowth {
-    /// Finds the routers of a group whose options let rows accumulate.
+    /// Finds the routers in `group` whose options allow rows to accumulate.
     #[must_use]
     pub fn of(group: &BridgeGroup, rows: &Rows) -> Self {
-        // OVN's default is true, and it takes any other text than `false` for that.
+        // OVN defaults to true, and treats any value other than `false` as true.
         let always_learning = rows.routers.values().filter(|router| {
             let option = router.options.get(ALWAYS_LEARN);
             option.is_none_or(|value| !value.eq_ignore_ascii_case("false"))
@@ -67,7 +68,8 @@ impl BindingGrowth {
         let always_learning: BTreeSet<_> = always_learning.map(|router| &router.name).collect();
         let mut routers = BTreeMap::<_, BTreeSet<_>>::new();
         for router in group.routers() {
-            // The threshold may differ by prefix. The node's addresses stand for those of its neighbours.
+            // The threshold can vary by prefix, so use the node's own addresses as a proxy for its
+            // neighbours.
             let never_ages = |address| router.mac_binding_age_threshold.of(address).is_none();
             let mut record = |option| {
                 routers
@@ -85,7 +87,7 @@ impl BindingGrowth {
         Self { routers }
     }
 
-    /// A finding for each wrong option, however few rows its routers have.
+    /// Returns a finding for each misconfigured option, regardless of row count.
     #[must_use]
     pub fn warnings(&self, group: &BridgeGroup, counts: &RowCounts) -> Vec<Finding> {
         let options = self.routers.iter();
@@ -94,8 +96,8 @@ impl BindingGrowth {
             .collect()
     }
 
-    /// A finding for each wrong option whose routers together have at least 1,000 rows. `count` is called only if an
-    /// option is wrong.
+    /// Returns a finding for each misconfigured option whose routers have at least 1,000 rows in
+    /// total. `count` is only called if something is misconfigured.
     #[must_use]
     pub fn findings(&self, group: &BridgeGroup, count: impl FnOnce() -> RowCounts) -> Vec<Finding> {
         if self.routers.is_empty() {
@@ -178,7 +180,8 @@ mod tests {
         model::topology::{Incumbents, build},
     };
 
-    /// The findings on a node with 20 UDNs, whose routers have `option` set to `value`, and `rows_each` rows each.
+    /// Runs the check on a node with 20 UDN routers, each with `option` set to `value` and
+    /// `rows_each` rows.
     fn findings_with(option: &str, value: Option<&str>, rows_each: usize) -> Vec<Finding> {
         let udns =
             (0..20).map(|number| Network::user_defined(&format!("net{number}"), 10 + number));
@@ -203,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn routers_that_learn_from_every_request_are_named_with_the_option_once_they_have_many_rows() {
+    fn always_learn_is_reported_above_row_threshold() {
         for value in [Some("true"), Some("no"), None] {
             let [finding] = &*findings_with(ALWAYS_LEARN, value, 250) else {
                 panic!("{value:?}");
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn routers_whose_rows_never_age_are_named_too() {
+    fn ineffective_age_threshold_is_reported() {
         for value in [None, Some("0"), Some("5m"), Some("10.0.0.0/8:300")] {
             let findings = findings_with(AGE_THRESHOLD_OPTION, value, 250);
             assert_eq!(
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_routers_of_ovn_kubernetes_have_no_wrong_option() {
+    fn ovn_kubernetes_defaults_produce_no_warnings() {
         for node in [Recorded::STEERED, Recorded::LOCAL_GATEWAY, Recorded::VLAN] {
             for group in &node.topology().groups {
                 let growth = BindingGrowth::of(group, &node.rows());

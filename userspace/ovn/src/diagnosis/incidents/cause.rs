@@ -1,4 +1,5 @@
-//! The causes of incidents, by the names that JSON, metrics and logs have for them.
+//! Defines the possible causes of an incident and the names used for them in JSON, metrics and
+//! logs.
 
 use std::fmt;
 
@@ -94,7 +95,7 @@ impl Cause {
 }
 
 impl fmt::Display for Cause {
-    /// Writes the name that JSON has for the cause.
+    /// Writes the same name that is used in JSON.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
@@ -109,7 +110,7 @@ mod tests {
     };
 
     #[test]
-    fn an_incident_of_each_cause_keeps_its_name_through_json() {
+    fn every_cause_round_trips_through_json() {
         let now = Now {
             at: Millis(0),
             wall_ms: 0,
@@ -121,9 +122,9 @@ mod tests {
             })
         };
         let mut incidents = Incidents::default();
-        let begun = incidents.update(Cause::all().map(finding), now);
-        assert_eq!(begun.len(), Cause::all().count());
-        for (incident, cause) in begun.iter().zip(Cause::all()) {
+        let new_incidents = incidents.update(Cause::all().map(finding), now);
+        assert_eq!(new_incidents.len(), Cause::all().count());
+        for (incident, cause) in new_incidents.iter().zip(Cause::all()) {
             let json = serde_json::to_value(incident).unwrap();
             assert_eq!(json["cause"], cause.to_string());
             assert!(incident.runbook.ends_with(&format!("#{cause}")));

@@ -1,4 +1,5 @@
-//! One `no-answer` for routers that reach no host at all, as on a wrong VLAN, in place of an incident for each.
+//! Detects routers that cannot reach any host, for example because they are on the wrong VLAN, and
+//! reports a single `no-answer` instead of one incident per host.
 
 use std::net::IpAddr;
 
@@ -13,23 +14,25 @@ use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 const EFFECTS: [Cause; 3] = [Cause::NoAnswer, Cause::SilentHost, Cause::Scan];
 
 impl Inspection<'_> {
-    /// If a next hop does not answer or a host is on another VLAN, and no neighbour has sent anything since, merges all
-    /// findings about missing answers into that one.
+    /// Collapses all findings about missing answers into one if the routers appear to be cut off.
+    /// That requires an unresponsive next hop or a host on another VLAN, and no traffic from any
+    /// neighbour since.
     pub(super) fn cut_off(&self, found: &mut Vec<Finding>) {
         let is_effect = |finding: &Finding| EFFECTS.contains(&finding.cause());
         let address_of = |finding: &Finding| finding.diagnosis.subject.address();
-        // Without an eBPF program, nothing shows whether other hosts send.
+        // Without an eBPF program, we cannot see whether other hosts are sending.
         let Some(requests) = self.requests else {
             return;
         };
 
-        // `scan` needs one reading less than `no-answer`, so it waits for a next hop's verdict.
+        // `scan` triggers one reading earlier than `no-answer`, so hold it back while a next hop is
+        // still undecided.
         let is_undecided = |hop| {
             let series = requests.target(hop).and_then(|target| target.unanswered);
             series.is_some_and(|series| {
                 self.now.at.since(series.since) < 2 * REPLY_TIMEOUT_MS
                     && series.span_ms() < REPLY_TIMEOUT_MS
-                    && self.last_frame_of_a_neighbour() < Some(series.since)
+                    && self.last_neighbour_activity() < Some(series.since)
             })
         };
         if self.gateway.next_hops().any(is_undecided) {
@@ -52,7 +55,7 @@ impl Inspection<'_> {
             .and_then(|target| target.unanswered);
         let window_start = Millis(self.now.at.0.saturating_sub(BUFFER_TIMEOUT_MS));
         let since = series.map_or(window_start, |series| series.since.max(window_start));
-        let last_frame = self.last_frame_of_a_neighbour();
+        let last_frame = self.last_neighbour_activity();
         let mut addresses = effects.iter().map(|finding| address_of(finding));
         let on_other_vlan = addresses
             .clone()
@@ -62,7 +65,8 @@ impl Inspection<'_> {
             .clone()
             .flatten()
             .all(|ip| ip.is_ipv4() == address.is_ipv4());
-        // Next hops alone show only that gateways are down, unless nothing has ever worked in either family.
+        // If only next hops are affected, assume the gateways are down, unless neither address
+        // family has ever worked.
         let only_gateways_down = (last_frame.is_some() || is_one_family)
             && on_other_vlan.is_none()
             && addresses.all(|ip| ip.is_some_and(|ip| self.is_next_hop(ip)));
@@ -89,8 +93,8 @@ impl Inspection<'_> {
         }
     }
 
-    /// The time of the last ARP or NDP frame or answer that has come in by the uplink from the routers' subnets.
-    fn last_frame_of_a_neighbour(&self) -> Option<Millis> {
+    /// When the uplink last received ARP, NDP or an answer from a host in the routers' subnets.
+    fn last_neighbour_activity(&self) -> Option<Millis> {
         let uplink = self.evidence.group.uplink_name();
         let neighbours = self.evidence.book.neighbours();
         let neighbours =

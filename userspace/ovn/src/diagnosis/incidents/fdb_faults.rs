@@ -1,15 +1,17 @@
-//! Faults of a bridge's FDB: `forwarding-table-full`, `mac-moves` and `not-learnt`.
+//! Checks a bridge's forwarding table (FDB) and reports `forwarding-table-full`, `mac-moves` and
+//! `not-learnt`.
 
 use super::{Cause, Diagnosis, Evidence, FdbSnapshot, Figures, Finding, Inspection};
 use crate::base::{text::names, time::Millis};
 
-/// Usage of the FDB from which `forwarding-table-full` is reported, in percent.
+/// FDB utilisation threshold for `forwarding-table-full`, in percent.
 const FULL_PERCENT: u64 = 90;
-/// How long `not-learnt` is suppressed after the agent or ovs-vswitchd has stalled, so that the FDB catches up, in ms.
+/// How long to suppress `not-learnt` after an agent or ovs-vswitchd stall so the FDB can catch up,
+/// in ms.
 const SETTLE_MS: u64 = 4_000;
 
 impl FdbSnapshot {
-    /// Whether the FDB is at least 90 % full; false if its maximum is 0.
+    /// Whether the FDB is at least 90% full. Always false if its capacity is 0.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_nearly_full(&self) -> bool {
@@ -18,7 +20,7 @@ impl FdbSnapshot {
 }
 
 impl Inspection<'_> {
-    /// Adds a finding for each fault of the bridge's FDB.
+    /// Adds a finding for each problem with the bridge's FDB.
     pub(super) fn forwarding(&self, found: &mut Vec<Finding>) {
         let Evidence {
             group, forwarding, ..
@@ -53,7 +55,8 @@ impl Inspection<'_> {
             found.push(diagnosis.with(Figures::of_table(entries, max)));
         }
 
-        // Until the bridge is steered, all gateway routers send with the node's own address.
+        // Ignore the node's own MAC, which every gateway router sends from until the bridge is
+        // steered.
         for ((_, mac), ports) in forwarding
             .moving()
             .filter(|((_, mac), _)| *mac != group.bridge_mac)
@@ -75,12 +78,14 @@ impl Inspection<'_> {
             }));
         }
 
-        // A full table evicts hosts that send, and a stalled switch learns nothing.
-        let is_evidence = !is_full && self.has_lasted(Millis(0), SETTLE_MS);
-        // Another VLAN may end before the bridge: at a pod's VLAN interface, or at a port that does not trunk it.
+        // Missing entries are expected if the table is full and evicting active hosts, or if the
+        // switch has stalled.
+        let is_fdb_reliable = !is_full && self.has_lasted(Millis(0), SETTLE_MS);
+        // Other VLANs may never reach the bridge, because a pod's VLAN interface terminates them or
+        // the port does not trunk them.
         let is_switched = |vlan: u16| vlan == self.gateway.vlan() || forwarding.has_vlan(vlan);
         let missing = forwarding.not_learnt();
-        for (_, mac) in missing.filter(|(vlan, _)| is_evidence && is_switched(*vlan)) {
+        for (_, mac) in missing.filter(|(vlan, _)| is_fdb_reliable && is_switched(*vlan)) {
             let diagnosis = Diagnosis {
                 what: format!("{mac} sends to {bridge}, which does not learn its port"),
                 effect: format!("{bridge} floods frames for this host to all ports"),

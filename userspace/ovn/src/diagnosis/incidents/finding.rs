@@ -1,4 +1,5 @@
-//! A finding: one fault at one moment, in words and in numbers.
+//! Defines [`Finding`], a point-in-time report of one fault that pairs a human-readable diagnosis
+//! with machine-readable figures.
 
 use std::{fmt::Display, net::IpAddr, sync::Arc};
 
@@ -7,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::{Affected, Cause};
 use crate::ids::Mac;
 
-/// Maximum length of the lists of addresses and MACs in [`Figures`].
+/// Maximum number of addresses or MACs listed in [`Figures`].
 pub(super) const MAX_LISTED: usize = 1_000;
 
-/// The description of one fault, for people.
+/// A human-readable description of a fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Diagnosis {
@@ -20,48 +21,50 @@ pub struct Diagnosis {
     pub bridge: Option<Arc<str>>,
     /// The affected address, router or table. Cause, bridge and subject together identify an incident.
     pub subject: Affected,
-    /// A sentence that says what is wrong.
+    /// What is wrong.
     pub what: String,
-    /// A sentence that says how pods are affected.
+    /// How pods are affected.
     pub effect: String,
-    /// A sentence that says how to repair the fault.
+    /// How to fix the fault.
     pub advice: String,
 }
 
-/// The numbers and names of a [`Diagnosis`], for programs. Fields that do not apply to the cause are left out of JSON.
+/// Machine-readable details for a [`Diagnosis`]. Fields that do not apply to the cause are omitted
+/// from JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Figures {
-    /// How many there are of what [`unit`](Self::unit) names.
+    /// The measured quantity, expressed in [`unit`](Self::unit).
     pub count: u64,
     /// What is counted, such as `requests` or `entries`.
     pub unit: String,
-    /// The time in which `count` was reached, in seconds.
+    /// The period over which `count` was measured, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
-    /// The value to compare `count` with: a table's size, a threshold, a meter's packets a second, or the number of
-    /// routers (for `old-mac`, of those with a row).
+    /// The value to compare `count` against: a table capacity, a threshold, a meter rate in packets
+    /// per second, or the number of routers. For `old-mac`, only routers with a row are included.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
     /// The MACs involved.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub macs: Vec<Mac>,
-    /// The networks that are known to be involved, by their names in Kubernetes.
+    /// The Kubernetes names of the networks known to be involved.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<String>,
     /// Whether the subject is a next hop of the gateway routers.
     pub is_next_hop: bool,
-    /// The first 1,000 addresses of an incident that is about many.
+    /// The first 1,000 addresses, if the incident covers more than one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
-    /// Whether the incident rests on earlier frames alone, so that a new probe is better evidence.
+    /// Whether the incident is based only on past frames, in which case a fresh probe is better
+    /// evidence.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_past: bool,
 }
 
 impl Figures {
-    /// The figures of a table that has `entries` of at most `max`.
+    /// Builds the figures for a table with `entries` entries and a capacity of `max`.
     pub(super) fn of_table(entries: u64, max: u64) -> Self {
         Self {
             limit: Some(max),
@@ -81,9 +84,9 @@ impl Figures {
 /// A diagnosis with its figures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// The description for people.
+    /// The human-readable description.
     pub diagnosis: Diagnosis,
-    /// The numbers for programs; `None` if there is nothing to count.
+    /// Machine-readable details, or `None` if there is nothing to count.
     pub figures: Option<Figures>,
 }
 
@@ -94,7 +97,7 @@ impl Finding {
         self.diagnosis.cause
     }
 
-    /// Whether the finding says that gateway routers have an old MAC for one neighbour or for many.
+    /// Whether this finding reports gateway routers with an old MAC for one or more neighbours.
     #[doc(hidden)]
     #[must_use]
     pub fn has_stale_routers(&self) -> bool {
@@ -123,7 +126,7 @@ impl Diagnosis {
     }
 }
 
-/// A number with its noun, which takes an `s` in the plural.
+/// Formats a count and a noun, appending `s` unless the count is 1.
 pub(super) fn counted(count: impl Display, noun: &str) -> String {
     match count.to_string() {
         one if one == "1" => format!("1 {noun}"),

@@ -1,9 +1,10 @@
-//! `flood`: hosts, or the replies to this node's requests, bring too many ARP and NDP frames.
+//! Detects `flood`, an excessive rate of incoming ARP and NDP, and attributes it to either external
+//! hosts or this node's own requests.
 
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, Scope};
 use crate::diagnosis::evidence::Rate;
 
-/// ARP and NDP frames a second from which `flood` is reported. Busy networks have a few hundred.
+/// The `flood` threshold, in ARP and NDP frames per second. Busy networks see a few hundred.
 const FLOOD_RATE: u64 = 1_000;
 
 impl Inspection<'_> {
@@ -19,7 +20,8 @@ impl Inspection<'_> {
             ..Figures::of(count, "frames")
         };
 
-        // The two counts are not read at the same instant: a small excess over many replies is no evidence.
+        // The two counters are not read atomically, so ignore an excess that is small relative to
+        // the reply rate.
         if frames.saturating_sub(table.solicited()) >= FLOOD_RATE.max(table.solicited()) {
             let sender = most.filter(|(_, most)| most * 2 >= frames);
             let diagnosis = Diagnosis {
@@ -42,7 +44,8 @@ impl Inspection<'_> {
             }));
         }
 
-        // One round of OVN's probes is a burst, which ends within a reading or two.
+        // Require a sustained rate. A round of OVN probes causes a burst that only lasts a reading
+        // or two.
         let replies = table.solicited();
         if table.solicited_lately() < FLOOD_RATE {
             return None;

@@ -1,4 +1,5 @@
-//! Everything that is known of one bridge, and the findings that follow from it.
+//! Defines [`Inspection`], which bundles all the evidence for one bridge and runs the detectors
+//! over it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,19 +33,20 @@ pub struct Evidence<'a> {
     pub book: &'a NeighborTable,
     /// The routers' bindings and requests; `None` if nothing is mirrored.
     pub mirror: Option<&'a Mirror>,
-    /// The external ports of the routers that a fanned-out frame does not reach, because Open vSwitch stops at its
+    /// External ports of the routers that miss fanned-out frames because Open vSwitch hits its
     /// resubmit limit.
     pub missed: &'a [Arc<str>],
     /// The bridge's forwarding table.
     pub forwarding: &'a Forwarding,
-    /// The neighbour table of the host's kernel.
+    /// The host kernel's neighbour table.
     pub host: &'a BTreeMap<IpAddr, Mac>,
-    /// The other nodes' addresses and MACs, from their Node objects; `None` if those are not read.
+    /// Addresses and MACs from the other nodes' Node objects, or `None` if Node objects are not
+    /// being read.
     pub nodes: Option<&'a BridgeBindings>,
 }
 
 impl Evidence<'_> {
-    /// The MAC that a Node object has for an address.
+    /// Looks up the MAC for an address in the Node objects.
     pub(super) fn node_mac(&self, address: IpAddr) -> Option<Mac> {
         match self.nodes?.bindings.get(&address)? {
             Wanted::Binding(mac) => Some(*mac),
@@ -52,7 +54,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// Names the network of the router with this external port, for a message.
+    /// Returns a display name for the network whose router owns the external port `port`.
     #[must_use]
     pub fn network(&self, port: &str) -> Arc<str> {
         let mut routers = self.group.routers();
@@ -64,7 +66,7 @@ impl Evidence<'_> {
     }
 }
 
-/// What the agent does on a bridge. Advice depends on it.
+/// The agent's operating mode on a bridge, used to tailor advice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AgentMode {
     /// The agent only observes.
@@ -75,13 +77,13 @@ pub enum AgentMode {
         /// Whether `--scan-limit` is on.
         limits_scans: bool,
     },
-    /// `neighsteer pause` has stopped the steering.
+    /// Steering was stopped with `neighsteer pause`.
     Paused,
     /// Another program steers the bridge, so the agent leaves it alone.
     StandingDown,
 }
 
-/// All inputs from which the findings of one bridge are computed.
+/// All the inputs needed to diagnose one bridge.
 #[derive(Clone, Copy, Debug)]
 pub struct Inspection<'a> {
     /// The data that was collected for the bridge.
@@ -90,22 +92,23 @@ pub struct Inspection<'a> {
     pub gateway: &'a Gateway,
     /// The routers' MAC bindings; `None` while they are not known.
     pub bindings: Option<Bindings<'a>>,
-    /// The ARP requests and NS that have left by the uplink; `None` if no eBPF program counts them.
+    /// ARP requests and NS sent on the uplink, or `None` if no eBPF program is counting them.
     pub requests: Option<&'a RequestTable>,
-    /// The TCP SYNs and echo requests that have left by the uplink, and have no answer.
+    /// Unanswered TCP SYNs and echo requests sent on the uplink.
     pub attempts: &'a [Attempts],
-    /// This node's MACs, the Node objects, and since when other hosts have claimed this node's VIPs and EgressIPs.
+    /// This node's MACs, the Node objects, and any rival claims on this node's VIPs and EgressIPs.
     pub own: &'a OwnAddresses,
     /// Whether the agent steers this bridge.
     pub mode: AgentMode,
-    /// When the agent or ovs-vswitchd last stalled. Rows that routers failed to learn before that time are no evidence.
+    /// When the agent or ovs-vswitchd last stalled. Failures to learn a row before this time are
+    /// ignored.
     pub stalled: Millis,
     /// The current time.
     pub now: Now,
 }
 
 impl Inspection<'_> {
-    /// Everything that is wrong on the bridge at this moment.
+    /// Runs the detectors and returns the bridge's current findings.
     #[must_use]
     #[doc(hidden)]
     pub fn diagnose(&self) -> Vec<Finding> {
@@ -123,7 +126,7 @@ impl Inspection<'_> {
         merge_by_cause(found, |address| self.is_next_hop(address))
     }
 
-    /// A diagnosis for this bridge with empty texts, for the caller to fill in.
+    /// Creates a diagnosis for this bridge, leaving the messages for the caller to fill in.
     pub(super) fn about(&self, cause: Cause, subject: impl Into<Affected>) -> Diagnosis {
         Diagnosis {
             cause,
@@ -141,13 +144,13 @@ impl Inspection<'_> {
         self.evidence.book.get(VlanAddress { vlan, address })
     }
 
-    /// The MAC that followers without a row get from the shared lookup.
+    /// The MAC that the shared lookup supplies to followers without their own row.
     pub(super) fn shared_mac(&self, address: IpAddr) -> Option<Mac> {
         self.evidence.mirror?.shared_mac(address)
     }
 
-    /// Adds the followers that use the shared lookup to the routers that have a row. This takes a
-    /// pass over the followers, so call it only for a finding.
+    /// Extends `rows` with the followers that use the shared lookup. This iterates over all
+    /// followers, so only call it when building a finding.
     pub(super) fn add_shared<'s>(&'s self, address: IpAddr, rows: &mut Vec<(&'s Arc<str>, Mac)>) {
         if let Some(mac) = self.shared_mac(address) {
             let with_row: BTreeSet<_> = rows.iter().map(|(port, _)| *port).collect();
@@ -161,7 +164,7 @@ impl Inspection<'_> {
         self.gateway.role(address) == Role::NextHop
     }
 
-    /// Formats an address for a message, with «the next hop» in front if it is one.
+    /// Formats an address for a message, prefixed with "the next hop" where applicable.
     pub(super) fn named(&self, address: IpAddr) -> String {
         if self.is_next_hop(address) {
             format!("the next hop {address}")
@@ -170,7 +173,7 @@ impl Inspection<'_> {
         }
     }
 
-    /// The Kubernetes names of the networks of these external ports.
+    /// Maps external ports to their Kubernetes network names.
     pub(super) fn network_names<'p>(
         &self,
         ports: impl IntoIterator<Item = &'p Arc<str>>,
@@ -183,7 +186,8 @@ impl Inspection<'_> {
             .collect()
     }
 
-    /// Whether `ms` milliseconds have passed both since `since` and since the agent or ovs-vswitchd last stalled.
+    /// Whether at least `ms` milliseconds have elapsed after `since` or the last agent or
+    /// ovs-vswitchd stall, whichever is later.
     pub(super) fn has_lasted(&self, since: Millis, ms: u64) -> bool {
         self.now.at.since(since.max(self.stalled)) >= ms
     }

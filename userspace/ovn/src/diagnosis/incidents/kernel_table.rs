@@ -1,13 +1,13 @@
-//! The neighbour tables of the host's kernel, and what fills them: `kernel-table-full`.
+//! Detects `kernel-table-full`, and works out what is filling the kernel's neighbour table.
 
 use std::fmt;
 
 use super::{Cause, Diagnosis, Figures, Finding, finding::counted};
 
-/// Usage of `gc_thresh3` from which `kernel-table-full` is reported, in percent.
+/// The `kernel-table-full` threshold, as a percentage of `gc_thresh3`.
 const FULL_PERCENT: u64 = 90;
 
-/// A neighbour table of the host's kernel.
+/// The size and capacity of a kernel neighbour table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KernelTable {
     /// `IPv4` or `IPv6`.
@@ -18,15 +18,16 @@ pub struct KernelTable {
     pub most: u64,
 }
 
-/// A kernel neighbour table, which all network namespaces share, with a breakdown of its entries.
+/// A usage breakdown for a kernel neighbour table, which is shared by all network namespaces.
 #[derive(Clone, Debug)]
 pub struct KernelTableUse {
     /// The table's size and limit.
     pub table: KernelTable,
-    /// The entries of the host's network namespace; `None` if they were not listed.
+    /// The entries in the host's network namespace, or `None` if they were not listed.
     pub host: Option<HostEntries>,
-    /// How often the table was too full for a new entry (`table_fulls`). It is read as a total since boot: reduce it to
-    /// the increase since the last reading, because `finding` reports any value above 0.
+    /// How many times the table was too full for a new entry (`table_fulls`). The kernel reports a
+    /// total since boot. Callers must convert it to a per-reading delta, because `finding` reports
+    /// any non-zero value.
     pub overflows: u64,
 }
 
@@ -35,10 +36,10 @@ pub struct KernelTableUse {
 pub struct HostEntries {
     /// The number of entries that count against `gc_thresh3`.
     pub counted: u64,
-    /// The number of permanent and externally learnt entries, which do not count. OVN-Kubernetes adds some for each
-    /// network.
+    /// The number of permanent and externally learnt entries, which are exempt from the limit.
+    /// OVN-Kubernetes adds some for each network.
     pub exempt: u64,
-    /// The interface with the most counted entries; `None` if no entry counts.
+    /// The interface with the most non-exempt entries, if there are any.
     pub busiest: Option<BusiestInterface>,
 }
 
@@ -47,14 +48,15 @@ pub struct HostEntries {
 pub struct BusiestInterface {
     /// The interface's name.
     pub name: String,
-    /// The number of counted entries on the interface.
+    /// The number of non-exempt entries on the interface.
     pub entries: u64,
     /// The number of these entries that are incomplete or failed.
     pub unresolved: u64,
 }
 
 impl KernelTableUse {
-    /// The entries that count against the limit. Exempt ones of other namespaces cannot be seen, and count too.
+    /// The number of entries that count against the limit. This includes exempt entries in other
+    /// namespaces, which we cannot identify.
     fn entries(&self) -> u64 {
         let exempt = self.host.as_ref().map_or(0, |host| host.exempt);
         self.table.entries.saturating_sub(exempt)
@@ -65,8 +67,9 @@ impl KernelTableUse {
         host.map_or(0, |host| self.entries().saturating_sub(host.counted))
     }
 
-    /// A `kernel-table-full` finding, if the table is at least 90 % full or `overflows` is above 0. After a burst, the
-    /// garbage collector may have made room again.
+    /// Returns a `kernel-table-full` finding if the table is at least 90% full or has overflowed.
+    /// Overflows are checked separately because the garbage collector may already have freed space
+    /// after a burst.
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
         let family = self.table.family;
@@ -86,7 +89,7 @@ impl KernelTableUse {
             _ => ("net.ipv6.neigh.default", "-6"),
         };
         let busiest = self.host.as_ref().and_then(|host| host.busiest.as_ref());
-        let search = match busiest {
+        let hint = match busiest {
             _ if self.in_other_namespaces() * 2 > entries => {
                 format!(
                     "; `ip {option} neigh` lists the entries of pods only in their own network \
@@ -111,14 +114,14 @@ impl KernelTableUse {
                 "{condition}neither this node nor its pods can reach new neighbours: all network \
                  namespaces share this table"
             ),
-            advice: format!("raise {sysctl}.gc_thresh3, and gc_thresh2 with it{search}"),
+            advice: format!("raise {sysctl}.gc_thresh3, and gc_thresh2 with it{hint}"),
         };
         Some(diagnosis.with(Figures::of_table(entries, limit)))
     }
 }
 
 impl fmt::Display for KernelTableUse {
-    /// The entries, the limit, and what fills the table.
+    /// Writes the entry count, the limit and a usage breakdown.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -165,7 +168,7 @@ impl fmt::Display for KernelTableUse {
 mod tests {
     use super::*;
 
-    /// A table with the default limit, in which only br-ex has entries of the host.
+    /// Builds a table with the default limit and all host entries on br-ex.
     fn table(
         family: &'static str,
         all: u64,
@@ -192,12 +195,12 @@ mod tests {
     }
 
     #[test]
-    fn the_permanent_entries_of_500_networks_fill_no_table() {
+    fn permanent_entries_are_exempt_from_limit() {
         assert_eq!(table("IPv4", 1_100, [30, 0, 1_000]).finding(), None);
     }
 
     #[test]
-    fn a_table_that_pods_fill_is_not_blamed_on_the_host() {
+    fn pod_entries_are_not_attributed_to_host() {
         let found = table("IPv4", 1_020, [200, 0, 0])
             .finding()
             .unwrap()
@@ -212,22 +215,22 @@ mod tests {
     }
 
     #[test]
-    fn unresolved_entries_are_named_with_commands_for_their_family() {
+    fn unresolved_entries_are_reported_with_family_specific_advice() {
         let found = table("IPv6", 1_024, [1_000, 990, 0])
             .finding()
             .unwrap()
             .diagnosis;
         assert!(found.what.contains("br-ex: 1000, 990 of them unresolved"));
-        for words in [
+        for expected in [
             "net.ipv6.neigh.default.gc_thresh3",
             "`ip -6 neigh show dev br-ex`",
         ] {
-            assert!(found.advice.contains(words), "{found:?}");
+            assert!(found.advice.contains(expected), "{found:?}");
         }
     }
 
     #[test]
-    fn a_burst_that_overflows_the_table_between_two_readings_is_found() {
+    fn overflow_between_readings_is_detected() {
         let mut table = table("IPv4", 600, [600, 0, 0]);
         assert_eq!(table.finding(), None);
         table.overflows = 40;

@@ -1,4 +1,5 @@
-//! `lookup-limit`: a fanned-out frame misses gateway routers, because Open vSwitch stops at its resubmit limit.
+//! Detects `lookup-limit`, where Open vSwitch hits its resubmit limit before a fanned-out frame has
+//! reached every gateway router.
 
 use super::{AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection, Scope};
 use crate::base::text::names;
@@ -7,7 +8,7 @@ impl Inspection<'_> {
     pub(super) fn fan_out(&self) -> Option<Finding> {
         let Evidence { group, missed, .. } = self.evidence;
         let count = missed.len();
-        let all = group.followers.len() + 1;
+        let total = group.followers.len() + 1;
         if count == 0 {
             return None;
         }
@@ -27,7 +28,7 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what: format!(
-                "ARP or NDP from the uplink does not reach {count} of {all} networks, because \
+                "ARP or NDP from the uplink does not reach {count} of {total} networks, because \
                  copying a frame to every gateway router exceeds Open vSwitch's limit of 4,096 \
                  resubmits: {networks}"
             ),
@@ -36,7 +37,7 @@ impl Inspection<'_> {
             ..self.about(Cause::LookupLimit, Scope::Uplink)
         };
         Some(diagnosis.with(Figures {
-            limit: Some(all as u64),
+            limit: Some(total as u64),
             networks: self.network_names(missed),
             ..Figures::of(count, "routers")
         }))

@@ -1,15 +1,15 @@
-//! Merges many findings of one cause into one.
+//! Collapses large groups of findings that share a cause into a single summary finding.
 
 use std::net::IpAddr;
 
 use super::{Affected, Diagnosis, Figures, Finding, Scope, finding::MAX_LISTED};
 use crate::base::text::names;
 
-/// More findings than this with the same cause are merged into one incident.
+/// Findings with the same cause are merged once there are more than this many.
 const MERGE_THRESHOLD: usize = 8;
 
-/// Replaces more than `MERGE_THRESHOLD` findings of one cause by one. Findings about next hops are never merged: they come first,
-/// with `Figures::is_next_hop` set.
+/// Merges each group of more than `MERGE_THRESHOLD` findings that share a cause. Next hop findings
+/// are kept separate and listed first, with `Figures::is_next_hop` set.
 pub(super) fn merge_by_cause(
     mut found: Vec<Finding>,
     is_next_hop: impl Fn(IpAddr) -> bool,
@@ -27,13 +27,13 @@ pub(super) fn merge_by_cause(
         figures.is_next_hop = true;
     }
     let by_cause = others.chunk_by(|one, other| one.cause() == other.cause());
-    hops.extend(by_cause.flat_map(merged));
+    hops.extend(by_cause.flat_map(merge_group));
     hops
 }
 
-/// Merges more than [`MERGE_THRESHOLD`] findings of one cause into one. Forged addresses or a dead switch would fill the log
-/// otherwise.
-fn merged(findings: &[Finding]) -> Vec<Finding> {
+/// Merges findings that share a cause if there are more than [`MERGE_THRESHOLD`]. Otherwise,
+/// spoofed addresses or a dead switch would flood the log.
+fn merge_group(findings: &[Finding]) -> Vec<Finding> {
     let first = match findings.first() {
         Some(first) if findings.len() > MERGE_THRESHOLD => first,
         _ => return findings.to_vec(),

@@ -1,4 +1,4 @@
-//! `mirror-full`: there are more neighbours than the mirror admits.
+//! Reports `mirror-full` when the number of neighbours exceeds the mirror's limit.
 
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
 

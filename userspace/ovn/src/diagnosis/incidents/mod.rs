@@ -1,7 +1,8 @@
-//! Incidents: what is wrong on a bridge's external network.
+//! Detects and tracks faults on a bridge's external network.
 //!
-//! An [`Inspection`] turns the evidence about one bridge into findings, with a file for each cause or group of causes.
-//! [`Incidents`] follows each finding from its start to its end.
+//! An [`Inspection`] turns the evidence for one bridge into findings, using one submodule per cause
+//! or group of causes. [`Incidents`] then tracks each finding from when it first appears until it
+//! clears.
 
 mod address_conflicts;
 mod advice;

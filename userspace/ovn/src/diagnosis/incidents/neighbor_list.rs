@@ -1,4 +1,5 @@
-//! The list that `neighsteer neighbors` prints: each neighbour as the wire, the routers and the host know it.
+//! Builds the list printed by `neighsteer neighbors`, combining observed frames with the routers'
+//! bindings and the host's neighbour table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,19 +16,21 @@ use crate::{
     model::{gateway, routes::NextHop},
 };
 
-/// A neighbour: what hosts claim, and what the gateway routers have learnt.
+/// An entry in the neighbour list, showing both the claims seen on the wire and what the gateway
+/// routers have learnt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
     /// The bridge.
     pub bridge: Arc<str>,
-    /// The VLAN ID, 0 for none.
+    /// The VLAN ID, or 0 if untagged.
     pub vlan: u16,
     /// The address.
     pub address: IpAddr,
-    /// What the address is for this node; `None` for any other host, or for a role that only a newer agent has.
+    /// How the address relates to this node. `None` for ordinary hosts, and for roles introduced by
+    /// a newer agent.
     #[serde(default, deserialize_with = "crate::base::lenient::or_default")]
     pub role: Option<Role>,
-    /// The MACs that claim the address, the latest first; empty if no frame was seen for the address.
+    /// The MACs that claim the address, newest first. Empty if no frames were seen.
     #[serde(default)]
     pub claims: Vec<ListedClaim>,
     /// Whether several hosts claim the address.
@@ -36,34 +39,36 @@ pub struct Listed {
     pub source: Option<Mac>,
     /// The MAC in the host's neighbour table.
     pub host: Option<Mac>,
-    /// The MAC in the Node object that has the address.
+    /// The MAC in the Node object that lists this address.
     pub node: Option<Mac>,
     /// The port on which the bridge has learnt the neighbour's MAC.
     pub port: Option<Arc<str>>,
-    /// The number of gateway routers that have the current MAC: that of the latest claim, or else the source router's,
-    /// or else that of the first router with a row. A MAC from the shared lookup counts too.
+    /// The number of gateway routers that have the current MAC, including through the shared
+    /// lookup. The current MAC comes from the latest claim, falling back to the source's row and
+    /// then to the first available row.
     pub routers: usize,
     /// The number of gateway routers that have a different MAC for the address.
     pub others: usize,
-    /// The networks whose followers have sent a request for the address and have no row yet, as `network NAME`.
+    /// Networks whose followers have requested the address and are still waiting for a row,
+    /// formatted as `network NAME`.
     #[serde(default)]
     pub asked_by: Vec<Arc<str>>,
 }
 
-/// What an address is for this node.
+/// How an address relates to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// The address is one of this node's.
+    /// The address belongs to this node.
     ThisNode,
     /// The address is the next hop of a gateway router's route.
     NextHop,
-    /// The address is another node's, according to its Node object or OVN's databases.
+    /// The address belongs to another node, according to its Node object or OVN's databases.
     Node,
 }
 
 impl Role {
-    /// The name in text output.
+    /// The name used in text output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -79,7 +84,7 @@ impl Role {
 pub struct ListedClaim {
     /// The MAC address.
     pub mac: Mac,
-    /// The port by which the MAC's frames come in; `None` if they come from this node.
+    /// The port this MAC's frames arrive on, or `None` if they originate from this node.
     pub port: Option<Arc<str>>,
     /// The number of ARP requests and NS from this MAC.
     pub asked: u64,
@@ -94,8 +99,8 @@ pub struct ListedClaim {
 }
 
 impl Inspection<'_> {
-    /// The neighbours of the bridge, sorted by VLAN and address. At most 10,000 addresses are taken from routers' rows,
-    /// because a host can forge any number.
+    /// Lists the bridge's neighbours, sorted by VLAN and address. At most 10,000 addresses are read
+    /// from router rows, because a host can spoof arbitrarily many.
     #[must_use]
     pub fn list(&self) -> Vec<Listed> {
         let evidence = self.evidence;
@@ -121,7 +126,7 @@ impl Inspection<'_> {
             .flat_map(|rows| rows.addresses(MAX_NEIGHBOURS));
         let places = known.chain(requesters.keys().copied()).map(on_gateway_vlan);
         let seen = table.neighbours().map(|(place, _)| *place);
-        // A host that checks whether its address is free sends from the unspecified one.
+        // Skip the unspecified address, which hosts use during duplicate address detection.
         let places = seen
             .chain(places)
             .filter(|place| !place.address.is_unspecified());

@@ -1,4 +1,5 @@
-//! What is known of one neighbour, with each kind of evidence apart, as `neighbors` and `why` get it from the agent.
+//! Builds the detailed per-neighbour records that the agent serves to the `neighbors` and `why`
+//! commands. Each kind of evidence is reported separately.
 
 use std::net::IpAddr;
 
@@ -8,8 +9,8 @@ use super::{Inspection, Listed};
 use crate::diagnosis::evidence::{Answers, BindingIndex, Destinations, DisputeKind, VlanAddress};
 
 impl Inspection<'_> {
-    /// Like [`list`](Self::list), with more evidence for each neighbour: when and from which MACs it has answered ARP,
-    /// NDP, TCP SYNs and pings.
+    /// Like [`list`](Self::list), but also reports when, and from which MACs, each neighbour
+    /// answered ARP, NDP, TCP SYNs and pings.
     #[doc(hidden)]
     #[must_use]
     pub fn records(&self, destinations: &Destinations) -> Vec<(Listed, Record)> {

@@ -1,7 +1,8 @@
-//! Addresses that this node fails to resolve: `no-answer` and `answer-lost`.
+//! Detects addresses that this node fails to resolve, either because nothing replies (`no-answer`)
+//! or because the routers do not learn from the reply (`answer-lost`).
 //!
-//! The uplink shows that requests leave and whether replies arrive. All routers and the host send with one MAC, so only
-//! the mirror's packet-ins can name a network.
+//! The uplink counters show which requests are sent and whether replies arrive. Since the host and
+//! all routers share one MAC, only the mirror's packet-ins can identify the requesting network.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -15,14 +16,16 @@ use crate::{
     model::constants::{BUFFER_TIMEOUT_MS, PROBE_INTERVAL_SIXTEENTHS},
 };
 
-/// Time span of unanswered requests from which `no-answer` is reported, in ms. A kernel's three retries span 2 s.
+/// How long requests must go unanswered before `no-answer` is reported, in ms. A kernel's three
+/// retries span 2 s.
 pub(super) const REPLY_TIMEOUT_MS: u64 = 3_000;
-/// Minimum number of unanswered requests for an incident. Fewer may have been lost on the way.
+/// Minimum number of unanswered requests for an incident. Anything less could be ordinary packet
+/// loss.
 const MIN_REQUESTS: u64 = 3;
-/// How long OVN may take to make a row of a reply, ms.
+/// How long OVN is allowed to take to create a row from a reply, in ms.
 const LEARN_TIMEOUT_MS: u64 = 3_000;
 
-/// The external ports of the followers that wait for an address, and the longest wait in ms.
+/// The followers waiting for an address (by external port), and the longest wait in ms.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     pub(super) ports: Vec<Arc<str>>,
@@ -38,7 +41,7 @@ impl Waiting {
 }
 
 impl Inspection<'_> {
-    /// The addresses for which this node's request has no reply yet, or a follower waits for a row.
+    /// Returns the addresses that have an unanswered request or a follower waiting for a row.
     #[doc(hidden)]
     #[must_use]
     pub fn unanswered_addresses(&self) -> Vec<IpAddr> {
@@ -70,11 +73,11 @@ impl Inspection<'_> {
 
         let scanned = self.scans(&waiting, found);
         let Some(requests) = self.requests else {
-            // No program sees the requests leave: there are only the packet-ins.
-            let lasting = waiting
+            // No eBPF program is counting outgoing requests, so fall back to packet-ins.
+            let persistent = waiting
                 .iter()
                 .filter(|(address, waiting)| waiting.is_repeated() && !scanned.contains(address));
-            for (&address, waiting) in lasting {
+            for (&address, waiting) in persistent {
                 let reply = self.neighbour(address).and_then(Neighbour::last_reply);
                 if reply.is_some_and(|at| self.now.at.since(at) < BUFFER_TIMEOUT_MS) {
                     found.push(self.answer_lost(address, None, waiting));
@@ -104,20 +107,21 @@ impl Inspection<'_> {
         }
     }
 
-    /// Whether unanswered requests show that pods lose packets. OVN also probes rows that no pod uses, whose hosts may
-    /// be gone for good.
+    /// Whether the unanswered requests mean that pods are losing packets. They may not, since OVN
+    /// also probes unused rows for hosts that have left permanently.
     fn is_loss(&self, address: IpAddr, series: &Series, waiting: &Waiting) -> bool {
-        let is_lasting = series.readings >= 2
+        let is_persistent = series.readings >= 2
             && series.requests >= MIN_REQUESTS
             && series.span_ms() >= REPLY_TIMEOUT_MS;
 
-        // Routers that kept their rows send no new request after a repair, so only their traffic shows it.
+        // Routers that kept their rows do not resolve the address again, so recovery is only
+        // visible in their traffic.
         let is_repaired = || {
             let mac = self.neighbour(address).and_then(Neighbour::mac);
             self.now.at.since(series.last) >= BUFFER_TIMEOUT_MS
                 && mac.is_some_and(|mac| self.working_macs(address, series.last).contains(&mac))
         };
-        is_lasting
+        is_persistent
             && !is_repaired()
             && !self.gateway.is_service(address)
             && (self.is_next_hop(address)
@@ -125,9 +129,9 @@ impl Inspection<'_> {
                 || self.exceeds_probes(address, series))
     }
 
-    /// Whether the series has more requests than OVN's periodic probes of its rows explain.
+    /// Whether there are more requests than OVN's periodic probes can account for.
     fn exceeds_probes(&self, address: IpAddr, series: &Series) -> bool {
-        // ovn-controller probes a row every 3/16 of the age threshold at most.
+        // ovn-controller probes a row at most once every 3/16 of the age threshold.
         let age = self
             .evidence
             .group
@@ -138,7 +142,8 @@ impl Inspection<'_> {
             u64::try_from(age.as_millis() * u128::from(PROBE_INTERVAL_SIXTEENTHS) / 16)
                 .unwrap_or(u64::MAX)
         });
-        // A busy node sends a round late, which shortens the time to the next.
+        // Allow some slack, since a busy node may send one round late and shorten the gap to the
+        // next.
         let rounds = period_ms.and_then(|period| {
             series
                 .span_ms()
@@ -149,7 +154,8 @@ impl Inspection<'_> {
         self.bindings.is_some() && series.requests - series.untimed > probes
     }
 
-    /// The series of requests that are answered, and still repeated because a router creates no row.
+    /// Finds requests that keep repeating despite being answered, because a router fails to create
+    /// a row.
     fn lost_replies(&self, target: &Target, waiting: &Waiting) -> Option<Series> {
         let follower_series = if waiting.is_repeated() {
             target.answered
@@ -157,22 +163,23 @@ impl Inspection<'_> {
             None
         };
         let mut series = [target.unlearnt, follower_series].into_iter().flatten();
-        series.find(|series| self.outlasts_learning(series))
+        series.find(|series| self.exceeds_learn_timeout(series))
     }
 
-    fn outlasts_learning(&self, series: &Series) -> bool {
+    fn exceeds_learn_timeout(&self, series: &Series) -> bool {
         series.readings >= 3
             && series.last.since(series.since.max(self.stalled)) >= LEARN_TIMEOUT_MS
     }
 
-    /// Builds `answer-lost`, if another program steers the replies to the source and mirrors its row to no follower.
+    /// Reports `answer-lost` if another program steers replies to the source but does not mirror
+    /// its row to any follower.
     fn not_mirrored(&self, address: IpAddr, target: &Target, waiting: &Waiting) -> Option<Finding> {
         let series = target.unmirrored.filter(|series| {
-            self.mode == AgentMode::StandingDown && self.outlasts_learning(series)
+            self.mode == AgentMode::StandingDown && self.exceeds_learn_timeout(series)
         })?;
         let reads_followers =
             self.bindings?.routers_not_read() < self.evidence.group.followers.len();
-        // For a node, OVN-Kubernetes gives followers static bindings instead.
+        // OVN-Kubernetes uses static bindings rather than mirroring for node addresses.
         let mut nodes = self.own.objects.others.iter();
         if !reads_followers || nodes.any(|node| node.addresses.contains(&address)) {
             return None;
@@ -286,7 +293,8 @@ impl Inspection<'_> {
         })
     }
 
-    /// The name of a waiting network that needs no shell quoting, or else the placeholder `NETWORK`.
+    /// Picks a waiting network whose name is safe to use unquoted in a shell, falling back to the
+    /// placeholder `NETWORK`.
     fn example_network(&self, waiting: &Waiting) -> String {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-./".contains(c);
         let mut networks = self.network_names(&waiting.ports).into_iter();
@@ -294,7 +302,7 @@ impl Inspection<'_> {
         plain.unwrap_or_else(|| "NETWORK".to_owned())
     }
 
-    /// A clause that says which networks have sent how many requests for an address.
+    /// Describes how many requests were sent for an address, and by which networks.
     fn describe_requests(
         &self,
         address: IpAddr,
@@ -348,8 +356,8 @@ impl Inspection<'_> {
         }
     }
 
-    /// «on VLAN N» or «untagged», if frames of an address have come in outside the routers' VLAN within the last 10 s.
-    /// Each VLAN has link-local addresses of its own.
+    /// Returns "on VLAN N" or "untagged" if the address was seen outside the routers' VLAN in the
+    /// last 10 s. Link-local addresses are ignored because they are scoped to a single VLAN.
     pub(super) fn other_vlan(&self, address: IpAddr) -> Option<String> {
         if is_link_local(address) {
             return None;

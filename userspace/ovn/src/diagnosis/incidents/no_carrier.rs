@@ -1,4 +1,5 @@
-//! `no-carrier`: one incident for an uplink that is down, in place of one for each neighbour.
+//! Tracks the uplink's carrier state, so that a dead link is reported as a single `no-carrier`
+//! incident rather than one incident per neighbour.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,15 +13,16 @@ use crate::{
     model::topology::BridgeGroup,
 };
 
-/// Minimum time without a carrier for an incident, in ms. The loss must show in two readings.
+/// How long the carrier must be down before an incident is raised, in ms. This ensures that the
+/// loss appears in two readings.
 const MIN_DOWN_MS: u64 = 1_000;
-/// Number of carrier losses within [`FLAP_MS`] that is an incident, however short each loss is.
+/// This many carrier losses within [`FLAP_MS`] raise an incident, no matter how brief they are.
 const MIN_FLAPS: u64 = 3;
 const FLAP_MS: u64 = 10_000;
 /// How long after the carrier returns the switch port may still block, in ms. Spanning tree takes twice its forward
 /// delay (IEEE 802.1D: 15 s), except on an edge port.
 const BLOCKING_MS: u64 = 35_000;
-/// The incidents that a lost carrier causes, and that `no-carrier` replaces.
+/// Symptoms of carrier loss, which `no-carrier` supersedes.
 const EFFECTS: [Cause; 5] = [
     Cause::NoAnswer,
     Cause::SilentHost,
@@ -29,12 +31,12 @@ const EFFECTS: [Cause; 5] = [
     Cause::BfdDown,
 ];
 
-/// The carrier state of one interface of the uplink, at one reading.
+/// A snapshot of one uplink interface's carrier state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkState {
     /// Whether the interface is up and has a carrier.
     pub has_carrier: bool,
-    /// The kernel's count of the interface's carrier losses.
+    /// The kernel's carrier loss counter for the interface.
     pub losses: u32,
 }
 
@@ -42,36 +44,38 @@ pub struct LinkState {
 enum State {
     /// No interface has had a carrier since this time.
     Down(Millis),
-    /// The carrier was back at this time, and no frame has come in since.
+    /// The carrier returned at this time, but no frames have arrived yet.
     Back(Millis),
-    /// Frames have come in again since this time.
+    /// Frames started arriving again at this time.
     Working(Millis),
 }
 
-/// The carrier of one uplink over time. A bond has a carrier while any member has one.
+/// Tracks an uplink's carrier over time. A bond is considered up as long as any member is.
 #[derive(Clone, Debug, Default)]
 pub struct Carrier {
     links: BTreeMap<Arc<str>, LinkState>,
     read_at: Millis,
-    /// `None` if the carrier was never lost, or no frame came in within `BLOCKING_MS` after it returned.
+    /// `None` if the carrier was never lost, or if no frames arrived within `BLOCKING_MS` of its
+    /// return.
     state: Option<State>,
-    /// The readings of the last [`FLAP_MS`] that found new losses, with their number.
+    /// Carrier losses in the last [`FLAP_MS`], as `(reading time, count)`.
     losses: VecDeque<(Millis, u64)>,
 }
 
 impl Carrier {
-    /// Updates the carrier state. `links` has the uplink's interfaces by name, and is empty if the state of any of them
-    /// is unknown. `last_frame` is the time of the last incoming frame.
+    /// Updates the carrier state. `links` holds the uplink's interfaces by name, and is empty if
+    /// any of their states is unknown. `last_frame` is when the last frame was received.
     ///
-    /// Returns whether the node's ARP and NDP requests, TCP SYNs and pings up to now may have been lost because the
-    /// uplink had no carrier. The caller must then not blame a neighbour for the missing answers.
+    /// Returns `true` if the ARP and NDP requests, TCP SYNs and pings sent so far may have been
+    /// dropped due to carrier loss. In that case, the caller must not blame neighbours for the
+    /// missing answers.
     pub fn read(
         &mut self,
         links: BTreeMap<Arc<str>, LinkState>,
         last_frame: Option<Millis>,
         now: Millis,
     ) -> bool {
-        let losses = self.losses_until(&links);
+        let losses = self.new_losses(&links);
         self.losses.retain(|(at, _)| now.since(*at) < FLAP_MS);
         if losses > 0 {
             self.losses.push_back((now, losses));
@@ -99,7 +103,7 @@ impl Carrier {
     }
 
     /// An upper bound for how often the whole uplink lost its carrier between the last reading and `links`.
-    fn losses_until(&self, links: &BTreeMap<Arc<str>, LinkState>) -> u64 {
+    fn new_losses(&self, links: &BTreeMap<Arc<str>, LinkState>) -> u64 {
         let changes = links.iter().filter_map(|(name, link)| {
             let before = self.links.get(name).unwrap_or(link);
             let losses = link.losses.saturating_sub(before.losses);
@@ -112,10 +116,11 @@ impl Carrier {
         changes.min().unwrap_or(0).into()
     }
 
-    /// Removes the findings that a lost carrier explains, and adds `no-carrier` if the loss lasts or repeats.
+    /// Removes findings caused by carrier loss, and adds `no-carrier` if the loss is sustained or
+    /// repeated.
     ///
-    /// `sees_requests` is whether an eBPF program counts outgoing requests. If not, those findings are also removed for
-    /// `BUFFER_TIMEOUT_MS` after frames come in again.
+    /// `sees_requests` indicates whether an eBPF program counts outgoing requests. Without one,
+    /// those findings stay suppressed for `BUFFER_TIMEOUT_MS` after traffic resumes.
     pub fn explain(
         &self,
         group: &BridgeGroup,

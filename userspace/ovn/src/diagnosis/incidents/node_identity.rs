@@ -1,5 +1,5 @@
-//! This node's identity: the host, the routers and the Node object have one MAC and the same addresses, and no other host
-//! has that MAC.
+//! Checks that the host, the routers and the Node object agree on this node's MAC and addresses,
+//! and that no other host uses the same MAC.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -11,11 +11,11 @@ use crate::{
     model::{constants::BINDING_AGE_MS, gateway::Role},
 };
 
-/// Time that a starting ovnkube-node may take to give the routers and the Node object the host's MAC and addresses, in
-/// ms.
+/// Grace period for ovnkube-node to propagate the host's MAC and addresses to the routers and the
+/// Node object at startup, in ms.
 const AGREEMENT_TIMEOUT_MS: u64 = 10_000;
 
-/// The other hosts that have one of this node's MACs.
+/// Other hosts that use one of this node's MACs.
 #[derive(Default)]
 struct Clones {
     nodes: BTreeSet<Arc<str>>,
@@ -24,8 +24,9 @@ struct Clones {
 }
 
 impl Inspection<'_> {
-    /// Adds `node-address-taken` if another host has this node's MAC, in place of other findings about that host. Adds
-    /// `old-mac` if this node's host, routers and Node object differ in MAC or addresses.
+    /// Adds `node-address-taken` if another host uses this node's MAC, replacing any other findings
+    /// about that host. Adds `old-mac` if the local host, routers and Node object disagree on the
+    /// MAC or addresses.
     pub(super) fn identity(&self, found: &mut Vec<Finding>) {
         let group = self.evidence.group;
         for mac in group.other_mac.into_iter().chain([group.bridge_mac]) {
@@ -59,20 +60,23 @@ impl Inspection<'_> {
             .iter()
             .filter(|node| node.mac == mac)
         {
-            // With an address of this node too, it is an object of this machine under a former name.
+            // An object that also shares one of our addresses is just this machine under an old
+            // name.
             if node.addresses.iter().all(|ip| is_foreign(*ip)) {
                 clones.nodes.insert(Arc::clone(&node.name));
                 clones.addresses.extend(&node.addresses);
             }
         }
 
-        // A switch may send this node's frames back. Only a program that sees them leave can show that.
+        // A switch may reflect our own frames, and we can only rule that out if an eBPF program
+        // sees outgoing traffic.
         if self.requests.is_none() {
             return clones;
         }
         for (at, neighbour) in self.evidence.book.neighbours() {
             let claims = || neighbour.claims.iter().filter(|claim| claim.mac == mac);
-            // An idle host seldom sends ARP. Another MAC for its address shows the repair.
+            // Idle hosts rarely send ARP, so keep an older claim until the address is seen with a
+            // different MAC.
             let was_received = claims().any(|claim| {
                 !claim.is_proxied
                     && claim.port.is_some()
@@ -128,7 +132,8 @@ impl Inspection<'_> {
     fn disagreement(&self) -> Option<Finding> {
         let group = self.evidence.group;
         let since = self.own.disagreed?;
-        // Hosts outside have learnt the host's new MAC once it has sent with it.
+        // Skip the grace period once the host has used its new MAC, since external hosts will have
+        // learnt it.
         let has_sent = |mac: Mac| {
             let own = group.node_addresses.iter();
             let own = own.filter_map(|address| self.neighbour(*address));

@@ -1,4 +1,5 @@
-//! `old-mac`: a neighbour has a new MAC, and routers, the host or its Node object still have the old one.
+//! Detects `old-mac`, where a neighbour's MAC has changed but the routers, the host or the
+//! neighbour's Node object still have the old one.
 
 use std::{cell::LazyCell, collections::BTreeSet, net::IpAddr};
 
@@ -11,13 +12,14 @@ use crate::{
     model::{constants::METER_RATE, gateway::Role},
 };
 
-/// Routers have this long to learn a neighbour's new MAC, ms.
+/// Grace period for routers to learn a neighbour's new MAC, in ms.
 const LEARN_TIMEOUT_MS: u64 = 5_000;
-/// The name of the host's kernel in the list of those that have an old MAC.
+/// The label used in messages when the host kernel has a stale entry.
 const HOST: &str = "the host";
 
 impl Inspection<'_> {
-    /// Builds `old-mac`, if the neighbour has a new MAC that routers, the host or its Node object lack.
+    /// Returns an `old-mac` finding if the routers, the host or the neighbour's Node object have
+    /// not picked up its new MAC.
     pub(super) fn old_mac(
         &self,
         address: IpAddr,
@@ -54,17 +56,18 @@ impl Inspection<'_> {
         let routers = bindings.map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)));
         let mut routers = routers.unwrap_or_default();
 
-        // The source also receives frames from ports that no eBPF program counts, so a later row with an unknown MAC
-        // overrides the claim. A later timestamp alone does not: OVN renews a row that is in use, even a wrong one.
+        // The source also learns from ports that eBPF does not monitor, so a newer row with a MAC
+        // we have never seen overrides the claim. A newer timestamp is not enough, because OVN
+        // refreshes any row in use, even an incorrect one.
         let source = &self.evidence.group.source.external_port;
-        let is_counted = |known: Mac| neighbour.claims.iter().any(|claim| claim.mac == known);
+        let was_observed = |known: Mac| neighbour.claims.iter().any(|claim| claim.mac == known);
         let learnt_ms = bindings.and_then(|rows| rows.source_learnt(address));
         let is_row_newer =
             learnt_ms.is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000);
-        let is_row_mac_counted = routers
+        let was_row_mac_observed = routers
             .iter()
-            .any(|(port, known)| *port == source && is_counted(*known));
-        if is_row_newer && !is_row_mac_counted {
+            .any(|(port, known)| *port == source && was_observed(*known));
+        if is_row_newer && !was_row_mac_observed {
             return None;
         }
 
@@ -121,8 +124,9 @@ impl Inspection<'_> {
         }))
     }
 
-    /// The MACs that have answered a TCP SYN or a ping after `since`, for a neighbour or for an address behind it. One
-    /// stray ARP request gives an address another MAC, but a router that keeps a working MAC loses nothing.
+    /// Returns the MACs that answered a TCP SYN or ping after `since`, either for the neighbour
+    /// itself or for an address routed through it. A single stray ARP request can look like a MAC
+    /// change, but no traffic is lost while the router's MAC still works.
     pub(super) fn working_macs(&self, address: IpAddr, since: Millis) -> BTreeSet<Mac> {
         let is_routed = |destination: IpAddr| {
             destination.is_ipv4() == address.is_ipv4()
@@ -156,7 +160,7 @@ impl Inspection<'_> {
         is_source_stale: bool,
         has_only_solicited: bool,
     ) -> String {
-        let refused = self
+        let skip_reason = self
             .evidence
             .mirror
             .and_then(|mirror| mirror.refuses(address, self.now));
@@ -167,7 +171,7 @@ impl Inspection<'_> {
             advice::announce_command(address, are_requests_learnt)
         );
         match self.mode {
-            _ if refused == Some(Skip::BadMac) => {
+            _ if skip_reason == Some(Skip::BadMac) => {
                 "a MAC of all zeros or all ones is not mirrored: give the host another one"
                     .to_owned()
             }

@@ -1,4 +1,5 @@
-//! Other interfaces of this node in the bridge's subnet: they are no neighbours, and can take the node's traffic.
+//! Handles nodes with additional interfaces in the bridge's subnet. These must not be mistaken for
+//! neighbours, and they can divert the node's traffic by answering ARP for its address.
 
 use std::net::IpAddr;
 
@@ -14,8 +15,9 @@ pub(super) fn advice(interface: &str) -> String {
 }
 
 impl Inspection<'_> {
-    /// Removes the conflicts between the host's own MACs about an address of another of its interfaces. Replaces
-    /// `silent-host` by `node-address-taken` if the host may send its answers to such an interface.
+    /// Drops conflicts where only the host's own MACs claim an address on one of its other
+    /// interfaces. Also replaces `silent-host` with `node-address-taken` if the neighbour may be
+    /// sending its answers to such an interface.
     pub(super) fn other_interfaces(&self, found: &mut Vec<Finding>) {
         let host = &self.own.interfaces;
         let is_own = |mac: &Mac| host.macs.contains_key(mac) || self.own.is_own_mac(*mac);
@@ -52,12 +54,17 @@ impl Inspection<'_> {
                     && finding.diagnosis.subject.address() == Some(own)
             };
             if !hosts.is_empty() && !found.iter().any(is_reported) {
-                found.push(self.diverted(own, responder, &hosts));
+                found.push(self.diversion_finding(own, responder, &hosts));
             }
         }
     }
 
-    fn diverted(&self, own: IpAddr, responder: &ArpResponder, hosts: &[IpAddr]) -> Finding {
+    fn diversion_finding(
+        &self,
+        own: IpAddr,
+        responder: &ArpResponder,
+        hosts: &[IpAddr],
+    ) -> Finding {
         let ArpResponder { name, mac, .. } = responder;
         let bridge = &self.evidence.group.bridge;
         let silent = names(hosts.iter().map(|host| self.named(*host)));

@@ -1,4 +1,5 @@
-//! The meters of OVN's control-plane protection (`Copp` and `Meter`, ovn-nb(5)).
+//! Detects `rate-limit` by tracking drops in OVN's control-plane protection meters (`Copp` and
+//! `Meter` in ovn-nb(5)) and assessing whether they affected pods.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,22 +14,24 @@ use crate::{
     model::constants::METER_RATE,
 };
 
-/// Time without drops after which an OVN meter's drop count restarts, in ms. An incident stays open as long.
+/// A meter's drop count resets after this many ms without drops. Incidents stay open for the same
+/// period.
 const PAUSE_MS: u64 = 10_000;
-/// Minimum number of drops for an incident. Fewer happen on any busy node, and cost one retry at most.
+/// Minimum number of drops for an incident. Smaller numbers are normal on a busy node and cost at
+/// most one retry.
 const MIN_DROPS: u64 = 5;
-/// Number of drops that is an incident, whatever was dropped.
+/// This many drops are considered harmful regardless of what was dropped.
 const MANY_DROPS: u64 = 100;
-/// Number of meter reads with new drops that is an incident, whatever was dropped.
-const LASTING_READS: u32 = 3;
-/// How long after the last drop the routers' rows are checked for its effect, in ms.
+/// Drops seen in this many meter reads are considered harmful regardless of what was dropped.
+const SUSTAINED_READS: u32 = 3;
+/// How long to keep checking the routers' rows after the last drop, in ms.
 const ASSESS_MS: u64 = 6_000;
-/// How long a reply may take to become a row, in ms.
+/// Time allowed for creating a row from a reply, in ms.
 const LEARN_MS: u64 = 500;
-/// How long a new MAC may take to reach all rows, in ms.
+/// Time allowed for a new MAC to propagate to all rows, in ms.
 const CORRECT_MS: u64 = 3_000;
 
-/// What a meter of ovn-controller has dropped since it was last read.
+/// The packets dropped by an ovn-controller meter since it was last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeterDrops {
     /// The meter's name.
@@ -37,7 +40,7 @@ pub struct MeterDrops {
     pub packets: u64,
 }
 
-/// The drops of OVN's meters for ARP and NDP, summed by meter name. A sum restarts after 10 s without drops.
+/// Accumulated drops for each of OVN's ARP and NDP meters. A total resets after 10 s without drops.
 #[derive(Clone, Debug, Default)]
 pub struct MeterHistory {
     meters: BTreeMap<String, Drops>,
@@ -52,21 +55,22 @@ struct Drops {
     rate: Option<u32>,
     since: Millis,
     last: Millis,
-    /// Whether there are drops that no finding has reported yet.
+    /// Whether there are new drops that have not been reported yet.
     is_new: bool,
-    /// Whether these drops have had a finding.
+    /// Whether these drops have already produced a finding.
     is_reported: bool,
 }
 
 impl MeterHistory {
-    /// Adds the drops since the last call, of the meters whose names show that they limit ARP or NDP. `rates` has each
-    /// meter's limit in packets a second, by name.
+    /// Records the drops since the last call for ARP and NDP meters, which are recognised by name.
+    /// `rates` maps meter names to their limits in packets per second.
     pub fn read(&mut self, drops: &[MeterDrops], rates: &BTreeMap<String, u32>, now: Millis) {
         let since = self.read_at.replace(now).unwrap_or(now);
         self.meters
             .retain(|_, known| known.is_new || now.since(known.last) < PAUSE_MS);
         for MeterDrops { meter, packets } in drops {
-            // `nd-ra-opts` limits router solicitations, from which no router learns a neighbour.
+            // Skip `nd-ra-opts`. It limits router solicitations, which routers do not learn
+            // neighbours from.
             if ["arp", "nd", "ndp"]
                 .iter()
                 .any(|word| has_word(meter, word))
@@ -94,7 +98,7 @@ impl MeterHistory {
         !self.meters.is_empty()
     }
 
-    /// Whether a finding shows that a meter has dropped frames from which routers learn.
+    /// Whether `finding` indicates that a meter dropped frames the routers needed to learn from.
     #[doc(hidden)]
     #[must_use]
     pub fn has_caused(&self, finding: &Finding) -> bool {
@@ -119,8 +123,8 @@ impl MeterHistory {
         })
     }
 
-    /// A finding for each meter with harmful drops since the last call. `busiest` is the table of the bridge with the
-    /// most frames.
+    /// Returns a finding for each meter with harmful drops since the last call. `busiest` is the
+    /// neighbour table for the bridge with the highest frame rate.
     pub(crate) fn take_findings(
         &mut self,
         mode: AgentMode,
@@ -136,8 +140,9 @@ impl MeterHistory {
         found
     }
 
-    /// Like `take_findings`, with the effect that the rows of `bridges` show, and the cause that the `others`
-    /// findings show. A short burst after which no router lacks a MAC is no finding.
+    /// Like `take_findings`, but checks the rows on `bridges` to determine the impact and the
+    /// findings in `others` to identify the cause. Short bursts are ignored unless they leave a
+    /// router without a MAC.
     #[doc(hidden)]
     pub fn assess(&mut self, bridges: &[Inspection<'_>], others: &[Finding]) -> Vec<Finding> {
         let Some(busiest) = bridges
@@ -174,7 +179,7 @@ impl MeterHistory {
                 None
             };
             let unlearnt = by_bridge.map(|addresses| addresses.concat());
-            drops.is_reported |= drops.reads >= LASTING_READS
+            drops.is_reported |= drops.reads >= SUSTAINED_READS
                 || unlearnt
                     .as_ref()
                     .is_none_or(|addresses| !addresses.is_empty());
@@ -187,8 +192,9 @@ impl MeterHistory {
 }
 
 impl Inspection<'_> {
-    /// The neighbours of a meter's address family that have replied or moved after `since`, and whose MAC a router lacks.
-    /// `None` if frames or rows are not read.
+    /// Returns the neighbours in the meter's address family that replied or moved after `since`,
+    /// but whose MAC some router has not learnt. Returns `None` if frame or row data is
+    /// unavailable.
     fn unlearnt(&self, meter: &str, since: Millis) -> Option<Vec<IpAddr>> {
         let bindings = self.requests.and(self.bindings)?;
         let now = self.now.at;
@@ -226,10 +232,10 @@ impl Inspection<'_> {
             let has_replied = neighbour.claims.iter().any(|claim| {
                 claim.last_answer >= Some(since) && self.has_lasted(claim.first, LEARN_MS)
             });
-            let moved = neighbour
+            let moved_at = neighbour
                 .changed
                 .or_else(|| Some(neighbour.holder()?.first));
-            let has_moved = moved.is_some_and(|at| self.has_lasted(at, CORRECT_MS));
+            let has_moved = moved_at.is_some_and(|at| self.has_lasted(at, CORRECT_MS));
             has_replied && (macs.len() < receivers || waiting.contains(&address))
                 || has_moved && macs.iter().any(|(_, mac)| !current.contains(mac))
         });
@@ -237,7 +243,7 @@ impl Inspection<'_> {
     }
 }
 
-/// Whether the meter with this name limits ARP for an IPv4 address, or NDP for an IPv6 address.
+/// Whether `meter` limits the protocol that resolves `address` (ARP for IPv4, NDP for IPv6).
 pub(in crate::diagnosis) fn limits_family_of(meter: &str, address: IpAddr) -> bool {
     let words: &[&str] = if address.is_ipv4() {
         &["arp"]
@@ -247,7 +253,8 @@ pub(in crate::diagnosis) fn limits_family_of(meter: &str, address: IpAddr) -> bo
     words.iter().any(|word| has_word(meter, word))
 }
 
-/// The advice for a meter that limits requests. It names another incident only if that is among `others`.
+/// Returns advice for a meter that limits requests. It only refers to incidents that are present in
+/// `others`.
 fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
     let is_same_family = |finding: &&Finding| {
         let listed = finding
@@ -277,7 +284,7 @@ fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
     )
 }
 
-/// The advice for a meter that limits the frames from which routers learn.
+/// Returns advice for a meter that limits the frames routers learn from.
 fn advice_for_learning(remedy: &str, busiest: Option<&NeighborTable>) -> String {
     let is_own = busiest.is_some_and(|table| table.solicited() * 2 > table.rate().frames);
     let own = if is_own {
@@ -288,7 +295,7 @@ fn advice_for_learning(remedy: &str, busiest: Option<&NeighborTable>) -> String 
     format!("{remedy}{own}`neighsteer top` shows who sends most")
 }
 
-/// How the agent can take load off a meter, as the start of an advice.
+/// Returns an advice prefix explaining how the agent can reduce the load on a meter.
 const fn remedy(mode: AgentMode) -> &'static str {
     match mode {
         AgentMode::Observing => {
@@ -309,14 +316,15 @@ fn has_word(meter: &str, word: &str) -> bool {
 }
 
 impl Drops {
-    /// Whether the drops cost pods packets. A short burst of drops often does not: the fan-out also copies replies of
-    /// known neighbours to routers that did not request them, above all when OVN probes its rows.
+    /// Whether the drops cause packet loss for pods. Short bursts are often harmless, because the
+    /// fan-out also copies replies from known neighbours to routers that never requested them,
+    /// especially while OVN is probing its rows.
     fn are_harmful(&self, meter: &str, busiest: Option<&NeighborTable>) -> bool {
         let is_burst = || busiest.is_some_and(|table| table.new_since(self.since) >= METER_RATE);
         self.packets >= MIN_DROPS
             && (meter.contains("resolve")
                 || self.packets >= MANY_DROPS
-                || self.reads >= LASTING_READS
+                || self.reads >= SUSTAINED_READS
                 || is_burst())
     }
 

@@ -1,4 +1,4 @@
-//! `scan`: one sender requests many addresses that no host has.
+//! Detects `scan`, where a single sender tries to resolve many unused addresses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Inspection<'_> {
-    /// Adds a finding for each sender of requests for many addresses without a host, and returns these addresses.
+    /// Adds a finding for each sender that is scanning, and returns the scanned addresses.
     pub(super) fn scans(
         &self,
         waiting: &BTreeMap<IpAddr, Waiting>,
@@ -26,8 +26,8 @@ impl Inspection<'_> {
     ) -> BTreeSet<IpAddr> {
         let silent: Vec<IpAddr> = match self.requests {
             Some(requests) => {
-                // The mirror drops the sender of a request when OVN's buffer times out, so the address must leave the
-                // scan earlier.
+                // The mirror forgets who sent a request when OVN's buffer times out, so expire the
+                // address slightly before that.
                 let is_silent = |series: Series| {
                     let first_age = self.now.at.since(series.since);
                     let last_age = self.now.at.since(series.last);
@@ -41,15 +41,15 @@ impl Inspection<'_> {
                 targets.map(|(address, _)| address).collect()
             }
             None => {
-                let lasting = waiting
+                let overdue = waiting
                     .iter()
                     .filter(|(_, waiting)| waiting.ms >= REPLY_TIMEOUT_MS);
-                lasting.map(|(address, _)| *address).collect()
+                overdue.map(|(address, _)| *address).collect()
             }
         };
 
         let mut by_sender = BTreeMap::<Option<&Arc<str>>, Vec<IpAddr>>::new();
-        // Hosts that were there and are gone are no scan, nor are the cluster's services.
+        // Hosts that used to exist and cluster services are not part of a scan.
         let is_unknown = |address: &IpAddr| {
             self.neighbour(*address).is_none()
                 && !self.is_next_hop(*address)
@@ -80,7 +80,8 @@ impl Inspection<'_> {
 
         let mut scanned: BTreeSet<_> = by_sender.values().flatten().copied().collect();
         if let Some(requests) = self.requests {
-            // The first and the last addresses of a sweep are too few for a scan, and no fault of their own.
+            // At the start and end of a sweep, too few addresses are pending to qualify as a scan.
+            // Avoid reporting them individually.
             let is_swept = |series: Series| {
                 let is_in_use = series.span_ms() > BUFFER_TIMEOUT_MS
                     && self.now.at.since(series.last) < 2 * REPLY_TIMEOUT_MS;
@@ -92,7 +93,8 @@ impl Inspection<'_> {
             scanned.extend(swept.map(|(address, _)| address).filter(is_unknown));
         }
 
-        // The mirror does not track all requests of a follower that scans: the rest is that follower's too.
+        // The mirror only tracks some of a scanning follower's requests, so assume the unattributed
+        // ones came from it too.
         if by_sender.len() > 1 {
             by_sender.remove(&None);
         }
@@ -109,7 +111,7 @@ impl Inspection<'_> {
             (None, _) => "this node".into(),
         };
         let advice = match (self.mode, port) {
-            // A scan limit is a meter for ARP only.
+            // The scan limit only meters ARP.
             (AgentMode::Steering { .. }, Some(_)) if addresses.iter().all(IpAddr::is_ipv6) => {
                 "find the pod that scans"
             }

@@ -1,7 +1,8 @@
-//! `silent-host`: packets go to a MAC that routers still have, and nothing comes back.
+//! Detects `silent-host`, where routers keep sending to a known MAC but nothing answers.
 //!
-//! No ARP or NDP frame shows this until OVN probes the row. The evidence is the node's own TCP SYNs and echo requests.
-//! A reply to ARP or NS does not outweigh it: a switch may send that from its table.
+//! ARP and NDP do not reveal this until OVN probes the row, so detection relies on the node's own
+//! TCP SYNs and echo requests. An ARP or NS reply does not clear the finding, because a switch may
+//! answer from its own table.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -13,21 +14,22 @@ use crate::{
     model::gateway::Role,
 };
 
-/// Minimum number of unanswered TCP SYNs and pings for `silent-host`. Fewer may have been lost on the way.
+/// Minimum number of unanswered TCP SYNs and pings for `silent-host`. Anything less could be
+/// ordinary packet loss.
 const MIN_ATTEMPTS: u64 = 3;
 /// Minimum time from the first unanswered attempt to the last, in ms.
 const MIN_SPAN_MS: u64 = 2_900;
-/// Time without a new attempt after which the finding ends, in ms. Together with [`QUIET_MS`] it equals the eBPF
-/// program's pause between two series.
+/// The finding expires after this many ms without a new attempt. This plus [`QUIET_MS`] equals the
+/// gap after which the eBPF program starts a new series.
 const IDLE_MS: u64 = 12_000;
-/// Time without a finding after which a `silent-host` incident ends, in ms. It is shorter than for other causes,
-/// because an answer proves at once that traffic works.
+/// A `silent-host` incident closes after this many ms without a finding. This is shorter than for
+/// other causes, because a single answer proves that connectivity is back.
 pub(super) const QUIET_MS: u64 = 3_000;
 
 /// Unanswered TCP SYNs and pings that were sent to one MAC.
 #[derive(Clone, Copy)]
 struct Series {
-    /// The attempts for all destinations together. The address is that of the first destination.
+    /// The combined attempts across all destinations. `address` is taken from the first one.
     attempts: Attempts,
     destinations: usize,
 }
@@ -49,9 +51,9 @@ impl Series {
         self.destinations += 1;
     }
 
-    /// Whether the series is long enough for a finding.
-    /// The time before `stalled` does not count: the node itself may have lost the packets.
-    fn is_lasting(&self, stalled: Millis) -> bool {
+    /// Whether the series is long enough to report. Time before `stalled` is excluded, since the
+    /// node itself may have dropped those packets.
+    fn is_persistent(&self, stalled: Millis) -> bool {
         let Attempts {
             count, first, last, ..
         } = self.attempts;
@@ -60,23 +62,27 @@ impl Series {
 }
 
 impl Inspection<'_> {
-    /// Adds `silent-host` for each neighbour that leaves TCP SYNs or pings unanswered, and has no finding in `found`.
+    /// Adds `silent-host` for each neighbour that fails to answer TCP SYNs or pings and is not
+    /// already in `found`.
     pub(super) fn silent_hosts(&self, found: &mut Vec<Finding>) {
-        let is_lasting = |series: &Series| series.is_lasting(self.stalled);
-        let mut lasting = self.series().filter(is_lasting).peekable();
-        if lasting.peek().is_none() {
+        let is_persistent = |series: &Series| series.is_persistent(self.stalled);
+        let mut persistent = self.series().filter(is_persistent).peekable();
+        if persistent.peek().is_none() {
             return;
         }
 
         let rows = self.bindings.map(|rows| rows.index());
         let mut silent = BTreeMap::<IpAddr, Series>::new();
-        for series in lasting {
+        for series in persistent {
             let attempts = &series.attempts;
             let neighbor = match self.gateway.role(attempts.address) {
                 Role::Remote => self.silent_next_hop(attempts, rows.as_ref()),
-                // A router that forwards may drop what is sent to itself, as a VRRP backup that has taken over does.
+                // A router can forward traffic while dropping packets addressed to it, as a VRRP
+                // backup does after taking over.
                 Role::NextHop if attempts.has_answered && !is_mac_silent(attempts) => None,
-                role if role.is_neighbor() && !self.may_filter(attempts) => Some(attempts.address),
+                role if role.is_neighbor() && !self.may_be_firewalled(attempts) => {
+                    Some(attempts.address)
+                }
                 _ => None,
             };
             if let Some(neighbor) = neighbor.filter(|neighbor| !self.has_moved(*neighbor, attempts))
@@ -95,8 +101,9 @@ impl Inspection<'_> {
         }
     }
 
-    /// The recent unanswered attempts: first summed up for each next hop's MAC, then for each destination alone. A
-    /// client that tries one remote address after another never waits long for any of them.
+    /// Yields recent unanswered attempts, first aggregated by next hop MAC and then per
+    /// destination. Aggregating catches clients that cycle through remote addresses without waiting
+    /// long for any of them.
     fn series(&self) -> impl Iterator<Item = Series> {
         let recent = self
             .attempts
@@ -116,8 +123,9 @@ impl Inspection<'_> {
         sums.into_values().chain(recent.map(Series::of))
     }
 
-    /// Whether a firewall may explain the attempts: such attempts never got an answer, but ARP or NDP shows the host.
-    fn may_filter(&self, attempts: &Attempts) -> bool {
+    /// Whether a firewall could explain the silence, i.e. these attempts have never been answered
+    /// but ARP or NDP shows that the host is up.
+    fn may_be_firewalled(&self, attempts: &Attempts) -> bool {
         let address = attempts.address;
         if attempts.has_answered || self.is_unresolved(address) {
             return false;
@@ -134,8 +142,9 @@ impl Inspection<'_> {
             .is_some_and(|requests| requests.is_unanswered(address, self.now.at))
     }
 
-    /// The next hop of attempts to a remote address, if that hop forwarded answers before and now forwards nothing.
-    /// Egress is often blocked, so attempts that never had an answer count only if ARP or NDP for the hop fails too.
+    /// Returns the next hop used to reach a remote address if it has stopped forwarding. Since
+    /// egress is often blocked, attempts that have never been answered are only considered if the
+    /// hop also fails to answer ARP or NDP.
     fn silent_next_hop(
         &self,
         attempts: &Attempts,
@@ -146,20 +155,21 @@ impl Inspection<'_> {
             hop.is_ipv4() == attempts.address.is_ipv4()
                 && rows.iter().any(|(_, mac)| *mac == attempts.mac)
         };
-        // One router may have several next hops' addresses.
+        // Several next hop addresses may belong to the same router.
         let hops = self.gateway.next_hops().filter(has_mac);
         let hop = hops.min_by_key(|hop| !self.is_unresolved(*hop))?;
         let is_silent = if is_mac_silent(attempts) {
             attempts.has_answered || self.is_unresolved(hop)
         } else {
-            // The MAC may still forward the other address family, for another next hop, or for routers that kept it.
+            // The MAC may still be active because it serves the other address family, another next
+            // hop, or routers that still use it.
             attempts.has_answered
                 && (self.is_unresolved(hop) || self.displaced_replier(hop, attempts.mac).is_some())
         };
         if is_silent { Some(hop) } else { None }
     }
 
-    /// Whether ARP or NDP has shown the neighbour at another MAC since the last attempt.
+    /// Whether the neighbour has used a different MAC in ARP or NDP since the last attempt.
     fn has_moved(&self, neighbor: IpAddr, attempts: &Attempts) -> bool {
         let claim = self
             .neighbour(neighbor)
@@ -168,7 +178,7 @@ impl Inspection<'_> {
     }
 
     /// Whether the neighbour has replied with `attempts.mac` since the first attempt, and no request for it is overdue.
-    fn is_resolved_meanwhile(&self, neighbor: IpAddr, attempts: &Attempts) -> bool {
+    fn still_resolves(&self, neighbor: IpAddr, attempts: &Attempts) -> bool {
         let mut claims = self
             .neighbour(neighbor)
             .into_iter()
@@ -178,8 +188,8 @@ impl Inspection<'_> {
                 .any(|claim| claim.mac == attempts.mac && claim.last_answer > Some(attempts.first))
     }
 
-    /// The MAC that last replied for a neighbour, if `mac` has claimed the address since then, and only in requests.
-    /// `None` for a pair of switches, which does that all the time.
+    /// Returns the MAC that last replied for a neighbour if it has since been displaced by `mac`,
+    /// which only sends requests. Returns `None` for a switch pair, where this is normal.
     fn displaced_replier(&self, neighbor: IpAddr, mac: Mac) -> Option<Mac> {
         let neighbour = self.neighbour(neighbor)?;
         if neighbour.same_host_macs(self.now.at).contains(&mac) {
@@ -196,7 +206,8 @@ impl Inspection<'_> {
         }
     }
 
-    /// The localnet port or other port of this node behind which the bridge has learnt a MAC.
+    /// Returns the port the bridge learnt `mac` on, if it is a localnet port or another port local
+    /// to this node.
     pub(super) fn local_port(&self, mac: Mac) -> Option<&Arc<str>> {
         let group = self.evidence.group;
         let port = self.evidence.forwarding.port((self.gateway.vlan(), mac))?;
@@ -271,7 +282,7 @@ impl Inspection<'_> {
                  same bridge: move one of the two to another node"
                     .to_owned(),
             )
-        } else if self.is_resolved_meanwhile(address, attempts) {
+        } else if self.still_resolves(address, attempts) {
             (
                 format!(
                     "{protocol} for {name} is answered, packets are not (MAC {mac}{known}): {sent}"
@@ -323,13 +334,14 @@ impl Inspection<'_> {
     }
 }
 
-/// Whether the MAC of the last answer has sent nothing for at least `MIN_SPAN_MS` up to the last SYN or ping.
+/// Whether the MAC that last answered had been silent for at least `MIN_SPAN_MS` at the time of the
+/// last SYN or ping.
 fn is_mac_silent(attempts: &Attempts) -> bool {
     mac_silent_since(attempts).is_some_and(|since| attempts.last.since(since) >= MIN_SPAN_MS)
 }
 
-/// Since when the MAC of the last answer has sent nothing; `None` if it sent later than `RETRY_MS` after the first SYN
-/// or ping. Until then, a frame may have been in flight.
+/// Returns when the MAC that last answered went silent, or `None` if it was still sending more than
+/// `RETRY_MS` after the first SYN or ping. The margin allows for frames in flight.
 fn mac_silent_since(attempts: &Attempts) -> Option<Millis> {
     attempts
         .silent_since

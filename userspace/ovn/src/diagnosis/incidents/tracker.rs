@@ -1,4 +1,5 @@
-//! Incidents: each finding from its start to its end.
+//! Turns point-in-time findings into incidents. An incident opens when a finding first appears, and
+//! closes once it has been absent for a while.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,25 +13,25 @@ use crate::base::time::{Millis, Now};
 
 /// Maximum number of open incidents.
 const MAX_OPEN: usize = 200;
-/// Maximum number of ended incidents that are kept for each cause.
+/// Maximum number of closed incidents retained per cause.
 const MAX_ENDED: usize = 20;
-/// Time without a finding after which an incident ends, in ms.
+/// An incident closes after this many ms without a finding.
 const QUIET_MS: u64 = 10_000;
 
-/// A fault from the first time that it was found to its end.
+/// A fault, tracked from when it is first detected until it clears.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Incident {
     /// The latest description of the fault.
     #[serde(flatten)]
     pub issue: Diagnosis,
-    /// The fault's numbers and names, for programs.
+    /// Machine-readable details about the fault.
     pub figures: Option<Figures>,
-    /// When the fault was first found, in ms since the epoch.
+    /// When the fault was first detected, in ms since the epoch.
     pub since_ms: i64,
     /// When the description last changed, in ms since the epoch; `None` if it never has.
     pub changed_ms: Option<i64>,
-    /// When the fault was last found, in ms since the epoch.
+    /// When the fault was last detected, in ms since the epoch.
     pub last_ms: i64,
     /// Whether the incident has ended.
     pub is_over: bool,
@@ -48,23 +49,23 @@ impl Incident {
     }
 }
 
-/// Cause, bridge and subject.
+/// Identifies an incident by cause, bridge and subject.
 type Key = (Cause, Option<Arc<str>>, Affected);
 
-/// The incidents that are open, and the last ones that are over.
+/// All open incidents, plus the most recently closed ones.
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
     open: BTreeMap<Key, Incident>,
     over: VecDeque<Incident>,
-    /// The number of incidents since the agent's start, by cause.
+    /// The number of incidents opened since the agent started, by cause.
     opened: BTreeMap<Cause, u64>,
     /// The number of findings that exceeded [`MAX_OPEN`] at the last update.
     left_out: u64,
 }
 
 impl Incidents {
-    /// Updates the incidents from all current findings, and returns those that have begun or ended. An incident ends
-    /// after 10 s without its finding; `silent-host` after 3 s.
+    /// Applies the full set of current findings and returns the incidents that opened or closed. An
+    /// incident closes once its finding has been absent for 10 s (3 s for `silent-host`).
     pub fn update(
         &mut self,
         findings: impl IntoIterator<Item = Finding>,
@@ -73,7 +74,8 @@ impl Incidents {
         self.update_partly(findings, |_| false, now)
     }
 
-    /// Like [`update`](Self::update), but ends no incident that `is_unchecked`.
+    /// Like [`update`](Self::update), but keeps an incident open if `is_unchecked` returns true for
+    /// it.
     #[doc(hidden)]
     pub fn update_partly(
         &mut self,
@@ -142,18 +144,18 @@ impl Incidents {
         self.open.values()
     }
 
-    /// The last 20 ended incidents of each cause, the latest first.
+    /// The last 20 closed incidents per cause, newest first.
     pub fn over(&self) -> impl Iterator<Item = &Incident> {
         self.over.iter().rev()
     }
 
-    /// The number of incidents with this cause since the agent's start.
+    /// The number of incidents opened with this cause since the agent started.
     #[must_use]
     pub fn opened(&self, cause: Cause) -> u64 {
         self.opened.get(&cause).copied().unwrap_or_default()
     }
 
-    /// The number of findings at the last update that got no incident, because too many were open.
+    /// The number of findings dropped in the last update because too many incidents were open.
     #[must_use]
     pub const fn left_out(&self) -> u64 {
         self.left_out

@@ -1,23 +1,25 @@
-//! Keeps `no-answer` and `silent-host` open after pods have given up: the end of their traffic shows no repair.
+//! Keeps `no-answer` and `silent-host` incidents open after pods stop retrying, since a lack of
+//! traffic does not mean that the fault is fixed.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{Cause, Destinations, Finding, Incidents, Inspection};
 use crate::{base::time::Millis, model::constants::BINDING_AGE_MS};
 
-/// Maximum number of kept findings for one bridge, besides those for next hops.
+/// Maximum number of findings retained per bridge. Next hops are exempt from the limit.
 const MAX_KEPT: usize = 8;
 
-/// The last finding for each known neighbour of one bridge that has stopped answering.
+/// Retains the latest finding for each known neighbour on a bridge that has stopped answering.
 #[derive(Clone, Debug, Default)]
 pub struct Unrepaired {
-    /// Each finding has the time of the reading before its last lost packet.
-    kept: BTreeMap<IpAddr, (Finding, Millis)>,
+    /// Each finding is stored with the time of the reading that preceded its last lost packet.
+    findings: BTreeMap<IpAddr, (Finding, Millis)>,
     last_reading: Millis,
 }
 
 impl Unrepaired {
-    /// Adds to `found` the last finding of each open incident whose neighbour has sent nothing since.
+    /// Adds the latest finding for each open incident back to `found` if the neighbour has stayed
+    /// silent.
     pub fn keep(
         &mut self,
         inspection: &Inspection<'_>,
@@ -27,7 +29,7 @@ impl Unrepaired {
     ) {
         let now = inspection.now.at;
         let last_reading = std::mem::replace(&mut self.last_reading, now);
-        let mut previous = std::mem::take(&mut self.kept);
+        let mut previous = std::mem::take(&mut self.findings);
 
         for finding in &*found {
             if let Some(figures) = finding
@@ -35,7 +37,7 @@ impl Unrepaired {
                 .as_ref()
                 .filter(|figures| figures.is_next_hop)
             {
-                // The next hop's finding stands for these too.
+                // These addresses are already covered by the next hop's finding.
                 previous.retain(|address, _| !figures.addresses.contains(address));
             }
             let Some(address) = finding.diagnosis.subject.address() else {
@@ -46,10 +48,10 @@ impl Unrepaired {
                 .remove(&address)
                 .filter(|(old, _)| count(old) == count(finding));
             let has_room =
-                self.kept.len() + previous.len() < MAX_KEPT || inspection.is_next_hop(address);
+                self.findings.len() + previous.len() < MAX_KEPT || inspection.is_next_hop(address);
             if has_room && matches!(finding.diagnosis.cause, Cause::NoAnswer | Cause::SilentHost) {
                 let since = unchanged.map_or(last_reading, |(_, since)| since);
-                self.kept.insert(address, (finding.clone(), since));
+                self.findings.insert(address, (finding.clone(), since));
             }
         }
 
@@ -57,7 +59,8 @@ impl Unrepaired {
             let Some(figures) = &mut finding.figures else {
                 continue;
             };
-            // If no host ever had the address, the repair is that pods stop using it.
+            // If the address never belonged to a host, the problem is resolved once pods stop using
+            // it.
             let is_silent = figures
                 .macs
                 .first()
@@ -72,7 +75,7 @@ impl Unrepaired {
             if is_open && is_silent && has_same_role && now.since(since) < BINDING_AGE_MS {
                 figures.is_past = true;
                 found.push(finding.clone());
-                self.kept.insert(address, (finding, since));
+                self.findings.insert(address, (finding, since));
             }
         }
     }

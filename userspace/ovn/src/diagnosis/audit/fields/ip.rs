@@ -1,4 +1,4 @@
-//! IPv4, IPv6 and what they carry.
+//! Extracts OpenFlow match fields from IPv4 and IPv6 headers and their upper-layer protocols.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -21,16 +21,16 @@ const NEIGHBOR_SOLICITATION: u8 = 135;
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 
 /// The value of `nw_frag` for a packet that is not a fragment.
-const WHOLE: &str = "no";
-const FIRST: &str = "first";
-const LATER: &str = "later";
+const UNFRAGMENTED: &str = "no";
+const FIRST_FRAGMENT: &str = "first";
+const LATER_FRAGMENT: &str = "later";
 
 /// Skips IPv6 extension headers, and returns the protocol, `nw_frag` and the payload; `None` if a header is truncated.
 fn skip_extension_headers(
     mut protocol: u8,
     mut payload: &[u8],
 ) -> Option<(u8, &'static str, &[u8])> {
-    let mut fragment = WHOLE;
+    let mut fragment = UNFRAGMENTED;
     while matches!(
         protocol,
         HOP_BY_HOP | ROUTING | FRAGMENT | AUTHENTICATION | DESTINATION_OPTIONS
@@ -46,9 +46,9 @@ fn skip_extension_headers(
         payload = payload.get(length..)?;
         if protocol == FRAGMENT && (high, low) != (0, 0) {
             if (high, low & 0xf8) != (0, 0) {
-                return Some((protocol, LATER, payload));
+                return Some((protocol, LATER_FRAGMENT, payload));
             }
-            fragment = FIRST;
+            fragment = FIRST_FRAGMENT;
         }
         protocol = next;
     }
@@ -58,8 +58,8 @@ fn skip_extension_headers(
 impl Fields {
     pub(super) fn ipv4(&mut self, packet: &[u8]) -> Option<usize> {
         let (header, addresses) = packet.split_first_chunk::<12>()?;
-        let (from, rest) = addresses.split_first_chunk::<4>()?;
-        let to = rest.first_chunk::<4>()?;
+        let (src, rest) = addresses.split_first_chunk::<4>()?;
+        let dst = rest.first_chunk::<4>()?;
         let [version, class, l0, l1, _, _, f0, f1, ttl, protocol, ..] = *header;
         let header_len = usize::from(version & 0x0f) * 4;
         let length = usize::from(u16::from_be_bytes([l0, l1]));
@@ -68,20 +68,20 @@ impl Fields {
         }
         let payload = packet.get(header_len..length)?;
 
-        self.add("nw_src", Ipv4Addr::from(*from));
-        self.add("nw_dst", Ipv4Addr::from(*to));
+        self.add("nw_src", Ipv4Addr::from(*src));
+        self.add("nw_dst", Ipv4Addr::from(*dst));
         // The 13-bit fragment offset, and the More Fragments flag.
         let fragment = match (f0 & 0x1f, f1, f0 & 0x20) {
-            (0, 0, 0) => WHOLE,
-            (0, 0, _) => FIRST,
-            _ => LATER,
+            (0, 0, 0) => UNFRAGMENTED,
+            (0, 0, _) => FIRST_FRAGMENT,
+            _ => LATER_FRAGMENT,
         };
         if header_len > 20 {
             self.note_unparsed("IPv4 options");
         }
         self.header(protocol, class, ttl, fragment);
         let unparsed = match (fragment, protocol) {
-            (LATER, _) => None,
+            (LATER_FRAGMENT, _) => None,
             (_, ICMP) => self.icmp(payload),
             _ => self.transport(protocol, payload),
         };
@@ -90,13 +90,13 @@ impl Fields {
 
     pub(super) fn ipv6(&mut self, packet: &[u8]) -> Option<usize> {
         let (header, body) = packet.split_first_chunk::<8>()?;
-        let (from, body) = body.split_first_chunk::<16>()?;
-        let (to, body) = body.split_first_chunk::<16>()?;
+        let (src, body) = body.split_first_chunk::<16>()?;
+        let (dst, body) = body.split_first_chunk::<16>()?;
         let [v0, v1, v2, v3, l0, l1, next, ttl] = *header;
         let length = usize::from(u16::from_be_bytes([l0, l1]));
         let payload = body.get(..length)?;
-        self.add("ipv6_src", Ipv6Addr::from(*from));
-        self.add("ipv6_dst", Ipv6Addr::from(*to));
+        self.add("ipv6_src", Ipv6Addr::from(*src));
+        self.add("ipv6_dst", Ipv6Addr::from(*dst));
         let (protocol, fragment, upper_layer) = skip_extension_headers(next, payload)?;
         if upper_layer.len() < payload.len() {
             self.note_unparsed("IPv6 extension headers");
@@ -106,7 +106,7 @@ impl Fields {
         let [class, ..] = (word << 4).to_be_bytes();
         self.header(protocol, class, ttl, fragment);
         let unparsed = match (fragment, protocol) {
-            (LATER, _) => None,
+            (LATER_FRAGMENT, _) => None,
             (_, ICMPV6) => self.icmpv6(upper_layer),
             _ => self.transport(protocol, upper_layer),
         };
@@ -170,9 +170,11 @@ impl Fields {
         Some(unparsed.unwrap_or(rest.len()))
     }
 
-    /// Adds the target of an NS or NA, and as field `name` the MAC in the option of type `kind`, up to a broken option.
+    /// Parses an NS or NA body. Adds the target address, and stores the MAC from the option of type
+    /// `kind` in the field `name`. Parsing stops at the first malformed option.
     ///
-    /// Returns the number of bytes that no field covers. With two such options it adds nothing, and returns `None`.
+    /// Returns the number of unparsed bytes. If the option is duplicated, adds nothing and returns
+    /// `None`.
     fn neighbour(&mut self, body: &[u8], kind: u8, name: &str) -> Option<usize> {
         let (target, mut options) = body.split_first_chunk::<16>()?;
         let mut address = None;

@@ -1,5 +1,6 @@
-//! A frame as the fields that flows match on. Tracing fields writes nothing. Tracing a packet would make the
-//! bridge and every gateway router learn from it.
+//! Converts a raw frame into OpenFlow match fields for `ofproto/trace`. Tracing fields has no side
+//! effects, whereas tracing the packet itself would cause the bridge and every gateway router to
+//! learn from it.
 
 mod ip;
 
@@ -22,14 +23,16 @@ const TAGGED: u16 = 0x1000;
 /// A frame, described by its OpenFlow fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fields {
-    /// The fields for `ofproto/trace`, each as `,name=value`. The caller must put `in_port` in front.
+    /// The fields for `ofproto/trace`, each formatted as `,name=value`. The caller must prepend
+    /// `in_port`.
     pub text: String,
-    /// Descriptions of the parts of the frame that no field covers.
+    /// Describes any parts of the frame that could not be expressed as fields.
     pub unsaid: Vec<String>,
 }
 
 impl Fields {
-    /// Reads a frame as ovs-vswitchd does, even if it is malformed. A frame without an Ethernet header has no fields.
+    /// Parses a frame the way ovs-vswitchd does, even if it is malformed. Produces no fields if the
+    /// Ethernet header is missing.
     #[must_use]
     pub fn of(frame: &[u8]) -> Self {
         let mut fields = Self::default();
@@ -43,7 +46,7 @@ impl Fields {
     }
 
     fn add(&mut self, name: &str, value: impl Display) {
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(self.text, ",{name}={value}");
     }
 
@@ -51,8 +54,8 @@ impl Fields {
         self.unsaid.push(part.to_owned());
     }
 
-    /// Adds the Ethernet fields and those of the payload. Like the functions below, returns the number of bytes that no
-    /// field covers, or `None` if the header is missing.
+    /// Parses the Ethernet header and its payload. Like the parsers below, this returns the number
+    /// of unparsed bytes, or `None` if the header is missing.
     fn ethernet(&mut self, frame: &[u8]) -> Option<usize> {
         let (destination, rest) = frame.split_first_chunk()?;
         let (source, rest) = rest.split_first_chunk()?;
@@ -102,7 +105,7 @@ impl Fields {
     }
 
     fn arp(&mut self, body: &[u8]) -> Option<usize> {
-        // Ethernet and IPv4, with addresses of six and four bytes; another body has no fields.
+        // Only ARP for Ethernet and IPv4 (6- and 4-byte addresses) produces fields.
         let rest = body.strip_prefix(&[0, 1, 8, 0, 6, 4])?;
         let (operation, rest) = rest.split_first_chunk::<2>()?;
         let (sender, rest) = rest.split_first_chunk()?;
@@ -119,7 +122,7 @@ impl Fields {
         Some(padding.len())
     }
 
-    /// Adds the fields of the outermost MPLS label (RFC 3032, 2.1). Flows match on no other label.
+    /// Parses the outermost MPLS label (RFC 3032, 2.1), which is the only one flows can match on.
     fn mpls(&mut self, body: &[u8]) -> Option<usize> {
         let (entry, rest) = body.split_first_chunk()?;
         let entry = u32::from_be_bytes(*entry);

@@ -1,4 +1,5 @@
-//! Parsing frames into OpenFlow fields. `lab_openflow` compares the results with Open vSwitch's.
+//! Tests for parsing frames into OpenFlow fields. `lab_openflow` also checks the results against
+//! Open vSwitch.
 
 use crate::diagnosis::audit::Fields;
 
@@ -19,7 +20,7 @@ const ETHERNET: &str = "0242ac120003 0242ac120001";
 const ARP: &str = "0806 0001 0800 06 04 0002 0242ac120001 ac120001 0242ac120003 ac120003";
 
 #[test]
-fn fields_cover_a_whole_arp_reply() {
+fn arp_reply_is_fully_parsed() {
     let reply = fields(&format!("{ETHERNET} {ARP}"));
     assert_eq!(
         reply.text,
@@ -30,7 +31,7 @@ fn fields_cover_a_whole_arp_reply() {
 }
 
 #[test]
-fn parts_that_no_field_covers_are_listed() {
+fn unparsed_parts_are_listed() {
     let padded = format!("{ETHERNET} {ARP} 000000");
     assert_eq!(unparsed(&padded), ["3 bytes behind the headers"]);
 

@@ -1,4 +1,5 @@
-//! Bridges of OVN-Kubernetes up to v1.3, which reach the routers by `FLOOD` and `NORMAL`.
+//! Audit tests for bridges set up by OVN-Kubernetes v1.3 and earlier, which relies on `FLOOD` and
+//! `NORMAL` to reach the routers.
 
 use super::*;
 use crate::diagnosis::audit::{
@@ -6,11 +7,11 @@ use crate::diagnosis::audit::{
     TrafficKind::{self, BroadcastArp, MulticastNa, UnicastNa},
 };
 
-/// The IPv6 traffic that each release sends to conntrack.
+/// The match each release uses to send IPv6 traffic to conntrack.
 const V1_1: &str = "in_port=1";
 const V1_3: &str = "dl_dst=02:42:ac:12:00:03";
 
-fn bridge_of_release(conntrack_match: &str, no_flood: bool) -> Bridge {
+fn legacy_bridge(conntrack_match: &str, no_flood: bool) -> Bridge {
     let mut bridge = Bridge::steered();
     bridge.observed.flows.clear();
     for port in &mut bridge.observed.ports {
@@ -30,7 +31,7 @@ fn bridge_of_release(conntrack_match: &str, no_flood: bool) -> Bridge {
     bridge
 }
 
-fn missed(bridge: &Bridge) -> Option<(Vec<OfPort>, Vec<TrafficKind>)> {
+fn missed_traffic(bridge: &Bridge) -> Option<(Vec<OfPort>, Vec<TrafficKind>)> {
     let found = FollowerNoFlood::find(
         &bridge.group,
         &bridge.observed.flows,
@@ -43,42 +44,48 @@ fn missed(bridge: &Bridge) -> Option<(Vec<OfPort>, Vec<TrafficKind>)> {
 }
 
 #[test]
-fn a_flood_of_arp_or_ndp_is_a_fan_out_and_no_flag_is_expected() {
+fn flooding_is_reported_as_fan_out_without_requiring_no_flood() {
     let all = [(0, 110), (0, 10), (0, 0), (1, 14), (1, 0)];
     for (release, expected) in [(V1_1, &all[..]), (V1_3, &all[..4])] {
-        let bridge = bridge_of_release(release, false);
+        let bridge = legacy_bridge(release, false);
         assert_eq!(bridge.fan_outs(), expected);
-        let texts = bridge.texts();
-        assert_eq!(texts.len(), 1 + expected.len(), "{texts:#?}");
+        let messages = bridge.texts();
+        assert_eq!(messages.len(), 1 + expected.len(), "{messages:#?}");
         assert!(
-            texts[4].starts_with("fan-out to 3 gateway routers"),
-            "{texts:#?}"
+            messages[4].starts_with("fan-out to 3 gateway routers"),
+            "{messages:#?}"
         );
-        assert_eq!(missed(&bridge), None);
+        assert_eq!(missed_traffic(&bridge), None);
     }
 }
 
 #[test]
-fn no_flood_is_a_finding_until_flows_deliver_each_kind_of_frame_to_each_flagged_port() {
+fn no_flood_is_reported_until_all_traffic_is_delivered() {
     for release in [V1_1, V1_3] {
-        let mut bridge = bridge_of_release(release, true);
+        let mut bridge = legacy_bridge(release, true);
         let all = vec![UnicastNa, BroadcastArp, MulticastNa];
-        assert_eq!(missed(&bridge), Some((vec![ofport(3), ofport(4)], all)));
+        assert_eq!(
+            missed_traffic(&bridge),
+            Some((vec![ofport(3), ofport(4)], all))
+        );
         bridge.install("table=1, priority=15, icmp6, icmpv6_type=136, actions=ALL");
         bridge.install("priority=1, icmp6, actions=NORMAL,output:3,output:4");
         bridge.install("priority=1, arp, actions=NORMAL,output:3");
-        assert_eq!(missed(&bridge), Some((vec![ofport(4)], vec![BroadcastArp])));
+        assert_eq!(
+            missed_traffic(&bridge),
+            Some((vec![ofport(4)], vec![BroadcastArp]))
+        );
         bridge.install("priority=2, arp, actions=NORMAL,output:3,output:4");
-        assert_eq!(missed(&bridge), None);
+        assert_eq!(missed_traffic(&bridge), None);
     }
 }
 
 #[test]
-fn no_flood_is_not_blamed_on_a_steered_bridge_or_for_a_drop_or_an_unknown_action() {
-    assert_eq!(missed(&Bridge::steered()), None);
+fn no_flood_check_skips_steered_bridges_drops_and_unknown_actions() {
+    assert_eq!(missed_traffic(&Bridge::steered()), None);
     for actions in ["drop", "FLOOD,group:1", "resubmit(,0)"] {
-        let mut bridge = bridge_of_release(V1_3, true);
+        let mut bridge = legacy_bridge(V1_3, true);
         bridge.install(&format!("priority=300, actions={actions}"));
-        assert_eq!(missed(&bridge), None, "{actions}");
+        assert_eq!(missed_traffic(&bridge), None, "{actions}");
     }
 }

@@ -1,3 +1,6 @@
+//! Tests that the ARP and NDP frames generated for tracing are well formed and correctly
+//! classified.
+
 use std::net::IpAddr;
 
 use neighsteer_common::{Bytes, Decision, Kind, NodeAddresses, Policy, classify};
@@ -28,7 +31,7 @@ fn verdict(frame: &[u8], vlan: Option<u16>) -> (Kind, Decision, bool) {
 }
 
 #[test]
-fn the_classifier_recognises_each_message_as_well_formed() {
+fn generated_frames_are_well_formed() {
     use Message::*;
     let v4 = "172.18.0.1";
     let v6 = "fd00::1";
@@ -83,7 +86,7 @@ fn the_classifier_recognises_each_message_as_well_formed() {
 }
 
 #[test]
-fn an_address_of_the_other_family_is_refused() {
+fn wrong_address_family_is_rejected() {
     let v4 = "172.18.0.1";
     let v6 = "fd00::1";
     let address = |text: &str| text.parse::<IpAddr>().unwrap();
@@ -103,7 +106,7 @@ fn an_address_of_the_other_family_is_refused() {
 }
 
 #[test]
-fn the_checksum_is_that_of_icmpv6() {
+fn icmpv6_checksum_is_valid() {
     let neighbour = neighbour(Message::NeighborAdvertisement, "fd00::1", "fd00::3", None);
     let frame = neighbour.to_frame().unwrap();
     let words = |bytes: &[u8]| -> u32 {
@@ -122,7 +125,7 @@ fn the_checksum_is_that_of_icmpv6() {
 }
 
 #[test]
-fn a_generated_reply_is_steered_like_a_real_one() {
+fn generated_reply_is_steered() {
     let bridge = Bridge::steered();
     for (ip, kind, decision) in [
         ("172.18.0.9", Kind::ArpReply, Decision::SteerArp),
@@ -141,7 +144,7 @@ fn a_generated_reply_is_steered_like_a_real_one() {
 }
 
 #[test]
-fn frames_are_measured_for_the_families_that_the_group_has() {
+fn probes_cover_only_configured_address_families() {
     use TrafficKind::*;
     let bridge = Bridge::steered();
     let kinds = |group: &BridgeGroup| -> Vec<TrafficKind> {

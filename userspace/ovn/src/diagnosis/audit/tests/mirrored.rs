@@ -1,3 +1,5 @@
+//! Tests for auditing follower MAC bindings that another program is responsible for mirroring.
+
 use std::{net::IpAddr, sync::Arc};
 
 use super::Bridge;
@@ -9,9 +11,9 @@ use crate::{
     model::topology::GatewayRouter,
 };
 
-const WALL: i64 = 1_700_000_000_000;
-const RIGHT: &str = "02:42:ac:12:00:01";
-const OTHER: &str = "02:42:ac:12:00:99";
+const NOW_MS: i64 = 1_700_000_000_000;
+const CORRECT_MAC: &str = "02:42:ac:12:00:01";
+const WRONG_MAC: &str = "02:42:ac:12:00:99";
 
 /// Builds a router's `MAC_Binding` row with the given age.
 fn row(router: &GatewayRouter, ip: &str, mac: &str, age_ms: i64) -> BindingRow {
@@ -22,7 +24,7 @@ fn row(router: &GatewayRouter, ip: &str, mac: &str, age_ms: i64) -> BindingRow {
         ip: ip.parse().unwrap(),
         ip_text: ip.into(),
         mac: mac.parse().ok(),
-        timestamp: WALL - age_ms,
+        timestamp: NOW_MS - age_ms,
     }
 }
 
@@ -41,7 +43,7 @@ fn audit_rows(bridge: &Bridge, rows: &[BindingRow], statics: &[StaticRow]) -> Ve
     let rows: Vec<&BindingRow> = rows.iter().collect();
     let now = Now {
         at: Millis(0),
-        wall_ms: WALL,
+        wall_ms: NOW_MS,
     };
     let findings = mirrored(&bridge.group, &rows, statics, now);
     let rows = findings.into_iter().map(|finding| match finding {
@@ -56,61 +58,61 @@ fn rows_of_another_mirror_are_held_against_the_sources_router_by_router() {
     let bridge = Bridge::steered();
     let source = &bridge.group.source;
     let [blue, green] = bridge.group.followers.as_slice() else {
-        panic!("two followers");
+        panic!("expected two followers");
     };
     let mut rows = vec![
-        row(source, "172.18.0.10", RIGHT, 500),
-        row(source, "172.18.0.11", RIGHT, 2_000),
-        row(source, "172.18.0.12", RIGHT, 20_000),
-        row(source, "172.18.0.13", RIGHT, 5_000),
-        row(source, "172.18.0.14", RIGHT, 5_000),
+        row(source, "172.18.0.10", CORRECT_MAC, 500),
+        row(source, "172.18.0.11", CORRECT_MAC, 2_000),
+        row(source, "172.18.0.12", CORRECT_MAC, 20_000),
+        row(source, "172.18.0.13", CORRECT_MAC, 5_000),
+        row(source, "172.18.0.14", CORRECT_MAC, 5_000),
     ];
-    rows.extend((10..=14).map(|host| row(blue, &format!("172.18.0.{host}"), RIGHT, 2_000)));
+    rows.extend((10..=14).map(|host| row(blue, &format!("172.18.0.{host}"), CORRECT_MAC, 2_000)));
     rows.extend([
-        row(green, "172.18.0.13", OTHER, 2_000),
-        row(green, "172.18.0.14", RIGHT, 280_000),
+        row(green, "172.18.0.13", WRONG_MAC, 2_000),
+        row(green, "172.18.0.14", CORRECT_MAC, 280_000),
     ]);
 
     let found = audit_rows(&bridge, &rows, &[]);
     let ip = |text: &str| [text.parse::<IpAddr>().unwrap()].into();
-    let wanted = RouterRows {
+    let expected = RouterRows {
         router: Arc::clone(&green.name),
         late: ip("172.18.0.11"),
         missing: ip("172.18.0.12"),
         stale: ip("172.18.0.14"),
         wrong: ip("172.18.0.13"),
     };
-    assert_eq!(found, [wanted]);
+    assert_eq!(found, [expected]);
     insta::assert_snapshot!(found[0]);
 }
 
 #[test]
-fn a_nodes_static_binding_is_required_on_all_followers_if_one_has_it() {
+fn static_node_bindings_must_match_across_followers() {
     let bridge = Bridge::steered();
     let source = &bridge.group.source;
     let [blue, green] = bridge.group.followers.as_slice() else {
-        panic!("two followers");
+        panic!("expected two followers");
     };
-    let learnt = [row(source, "172.18.0.4", RIGHT, 20_000)];
+    let source_rows = [row(source, "172.18.0.4", CORRECT_MAC, 20_000)];
     let gateway = "169.254.0.4";
     let complete = [
-        static_row(blue, "172.18.0.4", RIGHT),
-        static_row(green, "172.18.0.4", RIGHT),
-        static_row(blue, gateway, OTHER),
+        static_row(blue, "172.18.0.4", CORRECT_MAC),
+        static_row(green, "172.18.0.4", CORRECT_MAC),
+        static_row(blue, gateway, WRONG_MAC),
     ];
-    assert_eq!(audit_rows(&bridge, &learnt, &complete), []);
+    assert_eq!(audit_rows(&bridge, &source_rows, &complete), []);
 
     let mut outdated = complete.clone();
-    outdated[0].mac = OTHER.parse().ok();
-    let [blue_finding] = &audit_rows(&bridge, &learnt, &outdated)[..] else {
-        panic!("one finding");
+    outdated[0].mac = WRONG_MAC.parse().ok();
+    let [blue_finding] = &audit_rows(&bridge, &source_rows, &outdated)[..] else {
+        panic!("expected exactly one finding");
     };
     assert_eq!(
         (&blue_finding.router, blue_finding.wrong.len()),
         (&blue.name, 1)
     );
-    let [green_finding] = &audit_rows(&bridge, &learnt, &complete[..1])[..] else {
-        panic!("one finding");
+    let [green_finding] = &audit_rows(&bridge, &source_rows, &complete[..1])[..] else {
+        panic!("expected exactly one finding");
     };
     assert_eq!(
         (&green_finding.router, green_finding.missing.len()),
@@ -119,10 +121,14 @@ fn a_nodes_static_binding_is_required_on_all_followers_if_one_has_it() {
 }
 
 #[test]
-fn a_static_row_in_a_custom_masquerade_subnet_is_ignored() {
+fn static_row_in_custom_masquerade_subnet_is_ignored() {
     let mut bridge = Bridge::steered();
     let on_link = Arc::unwrap_or_clone(bridge.group.on_link);
     bridge.group.on_link = on_link.with_masquerade("100.254.0.0/17".parse()).into();
-    let statics = [static_row(&bridge.group.followers[0], "100.254.0.4", OTHER)];
+    let statics = [static_row(
+        &bridge.group.followers[0],
+        "100.254.0.4",
+        WRONG_MAC,
+    )];
     assert_eq!(audit_rows(&bridge, &[], &statics), []);
 }

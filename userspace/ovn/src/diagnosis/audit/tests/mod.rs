@@ -1,3 +1,5 @@
+//! Shared fixture for the audit tests: a correctly steered bridge that each test can modify.
+
 mod fields;
 mod floods;
 mod frames;
@@ -16,8 +18,8 @@ use crate::{
     steering::plan::{BridgePlan, Gates, Install, plan},
 };
 
-/// A bridge with the uplink 1, the default network's router at 2, followers at 3 and 4, and its
-/// steering plan.
+/// A test bridge and its steering plan. The uplink is on port 1, the default network's router on
+/// port 2, and the followers on ports 3 and 4.
 pub(super) struct Bridge {
     pub(super) group: BridgeGroup,
     pub(super) plan: BridgePlan,
@@ -29,7 +31,7 @@ pub(super) fn ofport(number: u16) -> OfPort {
 }
 
 impl Bridge {
-    /// The bridge as the agent leaves it. No other program has fan-out flows on it.
+    /// Builds a bridge as configured by the agent, without fan-out flows from other programs.
     pub(super) fn steered() -> Self {
         Self::with(|_| {}, &[])
     }
@@ -70,7 +72,7 @@ impl Bridge {
         bridge
     }
 
-    /// The flows that the agent adds beside a manager's.
+    /// Returns the flows that the agent installs on top of the manager's flows.
     pub(super) fn overlay(&self) -> Vec<String> {
         let gates = Gates::new(true, true).unwrap();
         let overlay = plan(&self.group, gates, Install::Overlay);
@@ -83,7 +85,7 @@ impl Bridge {
         flows.retain(|installed| crate::steering::plan::is_steering(&installed.flow));
     }
 
-    /// Adds flows in the syntax of ovs-ofctl(8).
+    /// Adds flows written in ovs-ofctl(8) syntax.
     pub(super) fn install(&mut self, flows: &str) {
         self.observed.flows.extend(parse_dump(flows).unwrap());
     }

@@ -1,3 +1,6 @@
+//! Tests for fan-out detection, covering which flows neighbour traffic can reach and which are
+//! shadowed.
+
 use super::*;
 use crate::diagnosis::audit::{FanOut, TrafficKind};
 
@@ -100,7 +103,7 @@ fn fan_out(bridge: &Bridge, table: u8, priority: u16) -> FanOut {
 }
 
 #[test]
-fn ovnkubes_flows_alone_are_reported_as_not_steered_with_their_fan_outs() {
+fn stock_ovnkube_bridge_is_unsteered_and_fans_out() {
     for newer in [true, false] {
         let mut bridge = unsteered();
         bridge.install(&ovnkube_flows("", newer));
@@ -113,18 +116,18 @@ fn ovnkubes_flows_alone_are_reported_as_not_steered_with_their_fan_outs() {
         );
         let unicast = fan_out(&bridge, 0, 10);
         assert_eq!((unicast.outputs, unicast.routers), (3, 3));
-        // NDP to the shared address goes to conntrack first.
+        // NDP to the shared address is diverted to conntrack before it reaches this flow.
         assert_eq!(unicast.traffic, [TrafficKind::UnicastArp].into());
         for port in ["eth0", "breth0", "patch-breth0_node-1-to-br-int"] {
             assert!(unicast.in_ports.contains(port), "{unicast}");
         }
-        let advertised = fan_out(&bridge, 1, 14);
-        assert_eq!((advertised.outputs, advertised.routers), (2, 3));
+        let advertisements = fan_out(&bridge, 1, 14);
+        assert_eq!((advertisements.outputs, advertisements.routers), (2, 3));
     }
 }
 
 #[test]
-fn steering_flows_alone_leave_the_fan_out_of_broadcast_and_multicast_and_of_arp_from_inside() {
+fn steering_flows_do_not_cover_broadcast_multicast_or_internal_arp() {
     let mut bridge = Bridge::steered();
     bridge.keep_steering();
     bridge.install(&ovnkube_flows("", true));
@@ -154,7 +157,7 @@ fn steering_flows_alone_leave_the_fan_out_of_broadcast_and_multicast_and_of_arp_
 }
 
 #[test]
-fn the_overlay_shadows_all_of_ovnkubes_fan_outs() {
+fn overlay_shadows_all_ovnkube_fan_outs() {
     for newer in [true, false] {
         assert_eq!(with_overlay(|_| {}, &[], "", newer).texts(), [""; 0]);
         let tagged = with_overlay(|network| network.vlan = 5, &[7], "dl_vlan=5, ", newer);
@@ -167,14 +170,15 @@ fn flows_for_another_vlan_do_not_shadow() {
     let mut bridge = with_overlay(|network| network.vlan = 5, &[], "dl_vlan=5, ", true);
     change_matches(&mut bridge, |matches| matches.dl_vlan = Some(6));
     assert_eq!(bridge.fan_outs(), [(0, 11), (0, 11), (0, 10)]);
-    // Without a gateway VLAN a tagged frame is steered like any other: one VLAN is not enough.
+    // Without a gateway VLAN, frames must be steered regardless of their tag, so matching a single
+    // VLAN is not enough.
     let mut bridge = with_overlay(|_| {}, &[], "", true);
     change_matches(&mut bridge, |matches| matches.dl_vlan = Some(5));
     assert_eq!(bridge.fan_outs(), [(0, 11), (0, 11), (0, 10)]);
 }
 
 #[test]
-fn a_second_ingress_port_needs_flows_of_its_own() {
+fn secondary_ingress_port_needs_dedicated_flows() {
     let mut bridge = with_overlay(|_| {}, &[7], "", true);
     assert_eq!(bridge.texts(), [""; 0]);
     let secondary = Some(ofport(7).into());
@@ -182,7 +186,7 @@ fn a_second_ingress_port_needs_flows_of_its_own() {
         .observed
         .flows
         .retain(|installed| installed.flow.matches.in_port != secondary);
-    // One flow steers the ARP of all ports that have none of their own.
+    // ARP is still steered, by the catch-all for ports without dedicated flows.
     assert_eq!(bridge.fan_outs(), [(1, 14), (1, 14)]);
     let in_ports = fan_out(&bridge, 1, 14).in_ports;
     assert_eq!(
@@ -192,7 +196,7 @@ fn a_second_ingress_port_needs_flows_of_its_own() {
 }
 
 #[test]
-fn a_steering_flow_below_conntrack_does_not_shadow_what_is_behind_it() {
+fn steering_below_conntrack_priority_leaves_ndp_fan_out() {
     let mut bridge = unsteered();
     bridge.install(&ovnkube_flows("", true));
     let steering = bridge.plan.flows.iter();
@@ -204,7 +208,8 @@ fn a_steering_flow_below_conntrack_does_not_shadow_what_is_behind_it() {
     });
     let low: Vec<String> = low.collect();
     bridge.install(&low.join("\n"));
-    // ARP from outside is taken above priority 10, NDP goes to conntrack at 50.
+    // External ARP is still steered before the priority 10 fan-out, but NDP hits the priority 50
+    // conntrack flow first.
     assert!(!fan_out(&bridge, 0, 10).in_ports.contains("eth0"));
     assert_eq!(
         bridge.fan_outs(),
@@ -213,7 +218,7 @@ fn a_steering_flow_below_conntrack_does_not_shadow_what_is_behind_it() {
 }
 
 #[test]
-fn the_bypass_for_a_service_address_is_above_steering_and_counts_every_port() {
+fn service_bypass_outranks_steering_and_fans_out() {
     let mut bridge = Bridge::steered();
     bridge.install(
         "cookie=0xabc, priority=110, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.5, \
@@ -237,7 +242,7 @@ fn the_bypass_for_a_service_address_is_above_steering_and_counts_every_port() {
 }
 
 #[test]
-fn only_a_flow_that_takes_all_of_the_traffic_shadows() {
+fn shadowing_requires_full_overlap() {
     let fan_out =
         "priority=30, in_port=1, dl_dst=ff:ff:ff:ff:ff:ff, arp, actions=output:3,output:4";
     for (above, shadows) in [
@@ -269,7 +274,7 @@ fn only_a_flow_that_takes_all_of_the_traffic_shadows() {
 }
 
 #[test]
-fn flows_that_neighbour_and_multicast_traffic_cannot_take_are_no_fan_out() {
+fn unrelated_flows_are_not_reported_as_fan_outs() {
     for flow in [
         "priority=60, in_port=1, tcp, tp_dst=80, actions=output:3,output:4",
         "priority=60, in_port=1, ip, dl_dst=02:42:ac:12:00:03, actions=output:3,output:4",
@@ -286,7 +291,7 @@ fn flows_that_neighbour_and_multicast_traffic_cannot_take_are_no_fan_out() {
     }
 }
 
-/// `ct(table=N)` as the switch reports it: an action of Nicira's extension, in hex.
+/// Encodes `ct(table=N)` the way the switch reports it, as a Nicira extension action in hex.
 fn conntrack(table: u8) -> String {
     let flags = "0001";
     let zone_source = "00000000";
@@ -295,7 +300,7 @@ fn conntrack(table: u8) -> String {
 }
 
 #[test]
-fn frames_are_followed_into_further_tables() {
+fn frames_are_followed_across_tables() {
     let reaches_table_9 = |actions: &str| {
         let mut bridge = Bridge::steered();
         bridge.install("table=9, priority=60, arp, actions=output:3,output:4");
@@ -331,19 +336,19 @@ fn frames_are_followed_into_further_tables() {
 }
 
 #[test]
-fn flooded_frames_of_a_router_count_if_a_flow_names_its_port() {
+fn router_broadcasts_are_checked_when_flow_matches_its_port() {
     let mut bridge = Bridge::steered();
     bridge.install(
         "priority=60, in_port=4, arp, dl_dst=ff:ff:ff:ff:ff:ff, actions=output:3,NORMAL,output:4",
     );
     let found = fan_out(&bridge, 0, 60);
-    // The flood reaches the source, and `output:3` one follower. The sender does not count.
+    // The flood reaches the source and `output:3` reaches one follower. The sender is excluded.
     assert_eq!((found.outputs, found.routers), (2, 2));
     assert_eq!(found.traffic, [TrafficKind::BroadcastArp].into());
 }
 
 #[test]
-fn a_flow_that_outputs_to_all_ports_fans_out_despite_no_flood() {
+fn output_to_all_fans_out_despite_no_flood() {
     let mut bridge = Bridge::steered();
     bridge.install("priority=200, arp, actions=ALL");
     let found = fan_out(&bridge, 0, 200);
@@ -351,7 +356,7 @@ fn a_flow_that_outputs_to_all_ports_fans_out_despite_no_flood() {
 }
 
 #[test]
-fn arp_to_the_shared_mac_is_followed_from_the_host_the_routers_and_any_other_port() {
+fn arp_to_shared_mac_is_checked_from_every_port() {
     for port in ["LOCAL", "2", "4", "9"] {
         let mut bridge = Bridge::steered();
         bridge.install(&format!(
@@ -363,9 +368,9 @@ fn arp_to_the_shared_mac_is_followed_from_the_host_the_routers_and_any_other_por
 }
 
 #[test]
-fn ndp_of_a_host_on_another_port_is_followed_through_conntrack() {
+fn ndp_from_other_ports_is_followed_through_conntrack() {
     let mut bridge = with_overlay(|_| {}, &[], "", true);
-    // The uplink's port stands in for that of a virtual machine.
+    // Reuse the uplink port to simulate a virtual machine's port.
     bridge.group.other_ports = vec!["eth0".into()];
     bridge.group.uplink.ofport = ofport(9);
     let flows = &mut bridge.observed.flows;
@@ -374,7 +379,7 @@ fn ndp_of_a_host_on_another_port_is_followed_through_conntrack() {
 }
 
 #[test]
-fn a_flow_for_ipv4_leads_no_ndp_to_a_further_table() {
+fn ipv4_flow_does_not_send_ndp_to_next_table() {
     let mut bridge = Bridge::steered();
     bridge.install("priority=50, ip, actions=ct(table=1,zone=64000,nat)");
     bridge.install("table=1, priority=14, icmp6, icmpv6_type=136, actions=output:3,output:4");

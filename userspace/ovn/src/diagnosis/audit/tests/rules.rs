@@ -1,3 +1,6 @@
+//! Tests that the audit accepts a correctly steered bridge and reports each kind of
+//! misconfiguration.
+
 use super::*;
 use crate::{
     diagnosis::audit::{Lookups, TrafficKind, rules::is_for_resolver},
@@ -5,7 +8,7 @@ use crate::{
 };
 
 #[test]
-fn a_bridge_that_is_as_planned_has_no_finding() {
+fn correctly_configured_bridge_passes() {
     assert_eq!(Bridge::steered().texts(), [""; 0]);
     assert_eq!(
         Bridge::with(|network| network.vlan = 5, &[7, 8]).texts(),
@@ -15,7 +18,7 @@ fn a_bridge_that_is_as_planned_has_no_finding() {
 }
 
 #[test]
-fn a_manager_that_ships_the_design_itself_is_no_finding() {
+fn steering_installed_by_manager_passes() {
     let mut bridge = Bridge::steered();
     for installed in &mut bridge.observed.flows {
         installed.flow.cookie = crate::openflow::Cookie(0xdeff105);
@@ -28,7 +31,7 @@ fn a_manager_that_ships_the_design_itself_is_no_finding() {
 }
 
 #[test]
-fn a_flow_of_the_resolver_that_is_missing_changed_or_left_over_is_a_finding() {
+fn missing_modified_or_stray_resolver_flow_is_reported() {
     let flows = Bridge::steered().observed.flows;
     for (index, _) in flows
         .iter()
@@ -56,8 +59,8 @@ fn a_flow_of_the_resolver_that_is_missing_changed_or_left_over_is_a_finding() {
 }
 
 #[test]
-fn the_flows_of_a_release_leave_only_the_fan_out_of_services_and_of_arp_from_inside() {
-    // On the VLAN, the host's frames have no tag, and do not match the fan-out.
+fn older_release_only_fans_out_services_and_internal_arp() {
+    // On the node with a VLAN, frames from the host are untagged and so do not match the fan-out.
     for ((node, released), by_host) in Recorded::UPGRADED.into_iter().zip([true, true, false]) {
         let group = &node.topology().groups[0];
         let plan = plan(group, Gates::new(true, true).unwrap(), Install::Complete);
@@ -89,7 +92,7 @@ fn each_missing_flow_is_named() {
 }
 
 #[test]
-fn a_steering_flow_that_outputs_elsewhere_is_the_wrong_source() {
+fn steering_to_follower_is_reported_as_wrong_source() {
     let mut bridge = Bridge::steered();
     bridge.observed.flows.remove(0);
     bridge.install(&format!(
@@ -115,7 +118,7 @@ fn a_steering_flow_that_outputs_elsewhere_is_the_wrong_source() {
 }
 
 #[test]
-fn a_steering_flow_that_lost_its_normal_is_found() {
+fn steering_flow_without_normal_action_is_reported() {
     let mut bridge = Bridge::steered();
     bridge.observed.flows[0].flow.actions.pop();
     assert!(matches!(
@@ -125,13 +128,16 @@ fn a_steering_flow_that_lost_its_normal_is_found() {
 }
 
 #[test]
-fn a_steering_flow_of_a_removed_port_is_stray_if_it_is_ours() {
-    let gone = "priority=52, table=0, in_port=9, arp, actions=output:2,NORMAL";
+fn flow_for_removed_port_is_stray_only_with_our_cookie() {
+    let orphan_flow = "priority=52, table=0, in_port=9, arp, actions=output:2,NORMAL";
     let mut bridge = Bridge::steered();
-    bridge.install(&format!("cookie=0x1, {gone}"));
+    bridge.install(&format!("cookie=0x1, {orphan_flow}"));
     assert_eq!(bridge.texts(), [""; 0]);
     let mut bridge = Bridge::steered();
-    bridge.install(&format!("cookie={}, {gone}", crate::steering::plan::COOKIE));
+    bridge.install(&format!(
+        "cookie={}, {orphan_flow}",
+        crate::steering::plan::COOKIE
+    ));
     assert!(matches!(bridge.findings()[..], [Finding::StrayFlow { .. }]));
 }
 
@@ -149,7 +155,7 @@ fn no_flood_is_wanted_on_followers_and_on_nobody_else() {
 }
 
 #[test]
-fn one_static_entry_leads_to_the_host_in_the_groups_vlan() {
+fn static_fdb_entry_must_point_to_host_on_gateway_vlan() {
     let entry = |port, vlan, is_static| FdbEntry {
         port,
         vlan,
@@ -180,7 +186,7 @@ fn one_static_entry_leads_to_the_host_in_the_groups_vlan() {
 }
 
 #[test]
-fn a_router_with_another_address_than_the_source_is_found_steered_or_not() {
+fn router_mac_mismatch_is_reported_even_when_unsteered() {
     let mut bridge = Bridge::steered();
     bridge.group.followers[1].external_mac = "02:42:ac:12:00:99".parse().ok();
     assert_eq!(
@@ -195,19 +201,19 @@ fn a_router_with_another_address_than_the_source_is_found_steered_or_not() {
 }
 
 #[test]
-fn a_bridge_with_another_address_than_its_routers_is_one_finding_that_says_what_to_do() {
+fn bridge_mac_mismatch_is_reported_once_with_advice() {
     let mut bridge = Bridge::steered();
     bridge.group.other_mac = "02:42:ac:12:00:77".parse().ok();
-    let texts = bridge.texts();
-    assert_eq!(texts.len(), 1, "{texts:?}");
+    let messages = bridge.texts();
+    assert_eq!(messages.len(), 1, "{messages:?}");
     assert!(
-        texts[0].contains("to do: restart ovnkube-node"),
-        "{texts:?}"
+        messages[0].contains("to do: restart ovnkube-node"),
+        "{messages:?}"
     );
 }
 
 #[test]
-fn a_bridge_without_a_steering_flow_is_one_finding() {
+fn unsteered_bridge_produces_single_finding() {
     let mut bridge = Bridge::steered();
     bridge.observed.flows.clear();
     bridge.observed.fdb.clear();
@@ -217,7 +223,7 @@ fn a_bridge_without_a_steering_flow_is_one_finding() {
 }
 
 #[test]
-fn a_frame_over_the_limit_is_a_finding() {
+fn exceeding_resubmit_limit_is_reported() {
     let bridge = Bridge::steered();
     let lookups = Lookups {
         frame: TrafficKind::UnicastArp,
@@ -233,7 +239,7 @@ fn a_frame_over_the_limit_is_a_finding() {
     ));
 }
 
-fn measured(frame: TrafficKind, routers: usize, source: bool) -> Lookups {
+fn trace_result(frame: TrafficKind, routers: usize, source: bool) -> Lookups {
     Lookups {
         frame,
         lookups: 51,
@@ -244,13 +250,13 @@ fn measured(frame: TrafficKind, routers: usize, source: bool) -> Lookups {
 }
 
 #[test]
-fn a_traced_frame_with_wrong_receivers_is_a_finding_even_if_the_flows_are_correct() {
+fn wrong_receivers_are_reported_despite_correct_flows() {
     let bridge = Bridge::steered();
     let lookups = vec![
-        measured(TrafficKind::UnicastArp, 0, false),
-        measured(TrafficKind::BroadcastArp, 1, true),
-        measured(TrafficKind::UnicastNa, 3, true),
-        measured(TrafficKind::MulticastNa, 1, false),
+        trace_result(TrafficKind::UnicastArp, 0, false),
+        trace_result(TrafficKind::BroadcastArp, 1, true),
+        trace_result(TrafficKind::UnicastNa, 3, true),
+        trace_result(TrafficKind::MulticastNa, 1, false),
     ];
     let audit = audit(&bridge.group, &bridge.plan, &bridge.observed, lookups);
     let wrong = |frame, is_seen, followers| Finding::WrongReceivers {
@@ -269,10 +275,10 @@ fn a_traced_frame_with_wrong_receivers_is_a_finding_even_if_the_flows_are_correc
 }
 
 #[test]
-fn a_traced_frame_is_not_reported_if_another_finding_explains_it() {
+fn wrong_receivers_are_omitted_when_already_explained() {
     let mut bridge = Bridge::steered();
     bridge.install("priority=200, arp, actions=output:3,output:4");
-    let lookups = vec![measured(TrafficKind::UnicastArp, 2, false)];
+    let lookups = vec![trace_result(TrafficKind::UnicastArp, 2, false)];
     let with_fan_out = audit(
         &bridge.group,
         &bridge.plan,
@@ -286,7 +292,7 @@ fn a_traced_frame_is_not_reported_if_another_finding_explains_it() {
 }
 
 #[test]
-fn a_steering_flow_under_one_that_takes_all_of_its_frames_is_a_finding() {
+fn fully_shadowed_steering_flow_is_reported() {
     let mut bridge = Bridge::steered();
     bridge.install("priority=200, icmp6, icmp_type=135, actions=drop");
     // These flows match only some of the frames, so the rest are still steered.
@@ -300,7 +306,7 @@ fn a_steering_flow_under_one_that_takes_all_of_its_frames_is_a_finding() {
 }
 
 #[test]
-fn a_bridge_that_was_left_out_is_a_finding() {
+fn excluded_bridge_is_reported() {
     let mut node = Node::new(&[Network::default_network()]);
     node.map("net-br-up", "br-up");
     node.bridge("br-up", "eth1", &[("bridge-uplink", "gone")]);

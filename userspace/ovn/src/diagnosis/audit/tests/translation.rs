@@ -1,3 +1,5 @@
+//! Tests for parsing `ofproto/trace` output and comparing it with the classifier's decision.
+
 use neighsteer_common::Decision;
 
 use super::*;
@@ -11,7 +13,7 @@ use crate::{
 const TWO_ROUTERS: &str = include_str!("two_routers.txt");
 
 #[test]
-fn lookups_actions_and_ports_are_read_bridge_by_bridge() {
+fn trace_is_parsed_per_bridge() {
     let translation = Translation::parse(TWO_ROUTERS);
     assert_eq!(translation.lookups, 8);
     assert!(!translation.over_limit);
@@ -59,7 +61,7 @@ fn lookups_actions_and_ports_are_read_bridge_by_bridge() {
 }
 
 #[test]
-fn routers_are_identified_by_the_patch_ports_that_frames_come_in_by() {
+fn routers_are_identified_by_ingress_patch_port() {
     let bridge = Bridge::steered();
     let translation = Translation::parse(TWO_ROUTERS);
     // The fixture has no integration bridge, so the ports keep their names from the trace.
@@ -96,7 +98,7 @@ fn routers_are_identified_by_the_patch_ports_that_frames_come_in_by() {
 }
 
 #[test]
-fn names_are_put_in_the_place_of_port_numbers() {
+fn port_numbers_are_replaced_with_names() {
     let text = "\
 Flow: arp
 
@@ -150,7 +152,7 @@ netdev@ovs-netdev: hit:15 missed:12
 }
 
 #[test]
-fn the_resubmit_limit_is_detected_in_the_bridge_that_hits_it() {
+fn resubmit_limit_is_attributed_to_correct_bridge() {
     let text = TWO_ROUTERS.replace(
         "            23. reg14",
         "            >>>> over 4096 resubmit actions <<<<\n            23. reg14",
@@ -171,7 +173,7 @@ fn the_resubmit_limit_is_detected_in_the_bridge_that_hits_it() {
 }
 
 #[test]
-fn arbitrary_text_is_no_lookup() {
+fn malformed_input_yields_no_lookups() {
     for text in [
         "",
         "\n\n",
@@ -187,7 +189,7 @@ fn arbitrary_text_is_no_lookup() {
 
 proptest::proptest! {
     #[test]
-    fn any_text_is_read_without_a_panic(text in "([ 0-9.:a-z\"()\n>-]|bridge\\(\"b\"\\)\n|\n *[0-9]+\\. a, priority 1\n){0,60}") {
+    fn parser_never_panics(text in "([ 0-9.:a-z\"()\n>-]|bridge\\(\"b\"\\)\n|\n *[0-9]+\\. a, priority 1\n){0,60}") {
         drop(Translation::parse(&text));
     }
 }
@@ -203,7 +205,7 @@ fn frame<'a>(bridge: &'a Bridge, decision: Decision, in_port: u16) -> TracedFram
 }
 
 #[test]
-fn differences_between_the_classifier_and_the_flows_are_reported() {
+fn classifier_and_flow_mismatches_are_reported() {
     let bridge = Bridge::steered();
     let names = &bridge.observed.names;
     let mut translation = Translation::parse(TWO_ROUTERS);
@@ -226,7 +228,7 @@ fn differences_between_the_classifier_and_the_flows_are_reported() {
             Disagreement::NotSeenBySource
         ]
     ));
-    // The design does not cover frames that come in by a router's own port.
+    // The design does not cover frames arriving on a router port.
     assert_eq!(compare(Decision::SteerArp, 3, &translation), []);
     translation.visits[0].steps[0].priority = Some(52);
     assert!(matches!(
@@ -236,7 +238,7 @@ fn differences_between_the_classifier_and_the_flows_are_reported() {
 }
 
 #[test]
-fn without_a_gateway_vlan_a_tagged_frame_need_not_reach_the_source() {
+fn tagged_frame_may_miss_source_without_gateway_vlan() {
     let mut bridge = Bridge::steered();
     let mut translation = Translation::parse(TWO_ROUTERS);
     translation.visits[0].steps[0].priority = Some(52);

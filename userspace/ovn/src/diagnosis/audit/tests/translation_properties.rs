@@ -1,4 +1,4 @@
-//! Properties of the output of `ofproto/trace`.
+//! Property tests for the `ofproto/trace` parser, using generated and corrupted traces.
 
 use proptest::{collection::vec, prelude::*, sample::Index};
 
@@ -7,9 +7,10 @@ use crate::{diagnosis::audit::Translation, openflow::Cookie};
 const RECORDED: &str = include_str!("two_routers.txt");
 
 proptest! {
-    /// Each flow is in the bridge of the flow before, behind a patch port of it, or back in an outer bridge.
+    /// Generates a trace in OVS format where each flow stays in the current bridge, enters a nested
+    /// bridge through a patch port, or returns to the outer bridge.
     #[test]
-    fn a_trace_as_ovs_prints_it_gives_each_flow_to_its_bridge(
+    fn flows_are_attributed_to_correct_bridge(
         flows in vec((0..=254_u8, any::<u16>(), any::<u64>(), 0..3), 1..30),
     ) {
         let mut text = "Flow: arp,in_port=1\n".to_owned();
@@ -43,7 +44,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_trace_has_no_more_lookups_than_steps_and_no_more_steps_than_lines(
+    fn corrupted_trace_does_not_inflate_counts(
         changes in vec((any::<Index>(), any::<Index>(), "[ \u{a0}é.0-9>]{0,6}"), 1..8),
     ) {
         let mut lines: Vec<_> = RECORDED.lines().map(str::to_owned).collect();

@@ -1,4 +1,5 @@
-//! The routers' rows, as a mirror and a read-only table show them.
+//! Tests for reading router bindings from a mirror or a read-only table, and for reporting stale
+//! ones as `old-mac`.
 
 use super::*;
 use crate::{fixtures::uuid, model::topology::GatewayRouter, steering::redirect::Redirect};
@@ -16,8 +17,7 @@ pub(super) fn row(number: u128, router: &GatewayRouter, address: &str, mac: Mac)
 }
 
 #[test]
-fn a_mirror_and_a_table_show_each_routers_newest_row_and_none_of_a_former_router_or_another_bridge()
-{
+fn bindings_expose_only_newest_row_per_current_router() {
     let mut segment = Segment::new();
     let group = segment.group.clone();
     let [source, blue, green] = *group.routers().collect::<Vec<_>>() else {
@@ -26,7 +26,7 @@ fn a_mirror_and_a_table_show_each_routers_newest_row_and_none_of_a_former_router
     let rows = [
         row(1, blue, "fd00::9", A),
         row(2, source, "fd00::9", A),
-        // The same address in another spelling.
+        // The same address, spelt differently.
         row(3, source, "FD00::9", B),
         BindingRow {
             datapath: uuid(777),
@@ -60,7 +60,7 @@ fn a_mirror_and_a_table_show_each_routers_newest_row_and_none_of_a_former_router
 }
 
 #[test]
-fn a_table_drops_the_ports_without_rows() {
+fn table_drops_ports_without_rows() {
     let segment = Segment::new();
     let mut table = BindingTable::default();
     for number in 0..1_000 {
@@ -78,7 +78,7 @@ fn a_table_drops_the_ports_without_rows() {
 }
 
 #[test]
-fn stale_rows_are_no_incident_while_a_redirect_covers_all_packets_that_use_them() {
+fn fully_redirected_stale_rows_are_not_reported() {
     let incidents = |address: &str, from: Mac, routed: &[Mac]| {
         let mut segment = Segment::new();
         let networks = ["172.18.0.0/16".parse().unwrap()];
@@ -107,7 +107,7 @@ fn stale_rows_are_no_incident_while_a_redirect_covers_all_packets_that_use_them(
 }
 
 #[test]
-fn stale_rows_lead_to_steering_only_if_the_routers_can_exceed_the_meter() {
+fn steering_is_advised_only_when_routers_exceed_meter_rate() {
     for (routers, is_advised) in [(25, false), (26, true)] {
         let mut segment = Segment::new();
         let follower = segment.group.followers[0].clone();
@@ -122,7 +122,7 @@ fn stale_rows_lead_to_steering_only_if_the_routers_can_exceed_the_meter() {
 }
 
 #[test]
-fn a_later_row_of_the_source_ends_old_mac_only_if_its_mac_is_from_an_uncounted_port() {
+fn newer_source_row_clears_old_mac_only_for_unseen_mac() {
     for (source_mac, open) in [(A, 1), (B, 1), (Mac([0x52, 0, 0, 0, 0, 0xc]), 0)] {
         let mut segment = Segment::new();
         segment.learn("172.18.0.9", A, 3);

@@ -1,20 +1,21 @@
-//! An uplink that loses its carrier.
+//! Tests that losing the uplink's carrier raises `no-carrier` and suppresses the resulting
+//! per-neighbour findings.
 
 use super::*;
 
 const UP: bool = true;
 const DOWN: bool = false;
-const EFFECTS: [&str; 2] = ["no-answer: ", "silent-host: "];
+const SYMPTOMS: [&str; 2] = ["no-answer: ", "silent-host: "];
 const NONE: [&str; 0] = [];
 
 struct Uplink {
     group: BridgeGroup,
     carrier: Carrier,
     now: Millis,
-    /// Whether ARP frames come in.
-    receives: bool,
-    /// Whether a neighbour of each family seems to be gone.
-    has_effects: bool,
+    /// Whether ARP frames are arriving.
+    is_receiving: bool,
+    /// Whether to simulate an unreachable neighbour in each address family.
+    has_symptoms: bool,
     sees_requests: bool,
 }
 
@@ -27,15 +28,16 @@ impl Uplink {
                 .remove(0),
             carrier: Carrier::default(),
             now: Millis(1_000_000),
-            receives: false,
-            has_effects: true,
+            is_receiving: false,
+            has_symptoms: true,
             sees_requests: true,
         };
-        assert_eq!(uplink.read(&vec![(UP, 7); members.len()]), EFFECTS);
+        assert_eq!(uplink.read(&vec![(UP, 7); members.len()]), SYMPTOMS);
         uplink
     }
 
-    /// The findings of the next reading, which has each member's carrier and losses.
+    /// Simulates a reading with the given `(has_carrier, loss counter)` per member, and returns the
+    /// findings.
     fn read(&mut self, members: &[(bool, u32)]) -> Vec<String> {
         self.now = self.now.after(PERIOD);
         let states = members.iter().map(|&(has_carrier, losses)| LinkState {
@@ -48,22 +50,26 @@ impl Uplink {
             .cloned()
             .zip(states)
             .collect();
-        let last_frame = if self.receives { Some(self.now) } else { None };
+        let last_frame = if self.is_receiving {
+            Some(self.now)
+        } else {
+            None
+        };
         self.carrier.read(links, last_frame, self.now);
 
-        let effects = [
+        let symptoms = [
             (Cause::NoAnswer, "172.18.0.9"),
             (Cause::SilentHost, "fd00:18::1"),
         ];
-        let effects = effects.map(|(cause, subject)| Diagnosis {
+        let symptoms = symptoms.map(|(cause, subject)| Diagnosis {
             cause,
             bridge: Some(Arc::clone(&self.group.bridge)),
             subject: subject.into(),
             ..Diagnosis::default()
         });
         let mut findings = Vec::new();
-        if self.has_effects {
-            findings.extend(effects.map(Finding::from));
+        if self.has_symptoms {
+            findings.extend(symptoms.map(Finding::from));
         }
         self.carrier
             .explain(&self.group, &mut findings, self.sees_requests, self.now);
@@ -73,7 +79,7 @@ impl Uplink {
 }
 
 #[test]
-fn no_carrier_is_one_incident_and_neighbours_count_again_once_frames_come_in() {
+fn no_carrier_replaces_symptoms_until_traffic_resumes() {
     let mut uplink = Uplink::new(&["eth0"]);
     assert_eq!(uplink.read(&[(DOWN, 8)]), NONE);
     for _ in 0..30 {
@@ -83,27 +89,27 @@ fn no_carrier_is_one_incident_and_neighbours_count_again_once_frames_come_in() {
             ["no-carrier: the uplink patch-ex-to-phy (eth0) has lost its carrier"]
         );
     }
-    uplink.receives = true;
-    assert_eq!(uplink.read(&[(UP, 8)]), EFFECTS);
+    uplink.is_receiving = true;
+    assert_eq!(uplink.read(&[(UP, 8)]), SYMPTOMS);
 }
 
 #[test]
-fn buffered_packets_are_no_evidence_until_ovn_has_dropped_them() {
+fn symptoms_are_suppressed_until_ovn_buffer_expires() {
     let mut uplink = Uplink::new(&["eth0"]);
     uplink.read(&[(DOWN, 8)]);
-    uplink.receives = true;
+    uplink.is_receiving = true;
     uplink.sees_requests = false;
     for _ in 0..6 {
         assert_eq!(uplink.read(&[(UP, 8)]), NONE);
     }
-    assert_eq!(uplink.read(&[(UP, 8)]), EFFECTS);
+    assert_eq!(uplink.read(&[(UP, 8)]), SYMPTOMS);
 }
 
 #[test]
-fn a_bond_has_a_carrier_while_one_member_does_however_the_other_flaps() {
+fn bond_stays_up_while_any_member_has_carrier() {
     let mut uplink = Uplink::new(&["eth0", "eth1"]);
     for losses in [8, 14, 20] {
-        assert_eq!(uplink.read(&[(DOWN, losses), (UP, 7)]), EFFECTS);
+        assert_eq!(uplink.read(&[(DOWN, losses), (UP, 7)]), SYMPTOMS);
     }
     uplink.read(&[(DOWN, 20), (DOWN, 8)]);
     assert_eq!(
@@ -113,12 +119,12 @@ fn a_bond_has_a_carrier_while_one_member_does_however_the_other_flaps() {
 }
 
 #[test]
-fn a_link_that_flaps_between_the_readings_is_found_and_a_single_loss_is_not() {
+fn flapping_is_reported_but_single_loss_is_not() {
     let mut uplink = Uplink::new(&["eth0"]);
-    uplink.receives = true;
-    uplink.has_effects = false;
+    uplink.is_receiving = true;
+    uplink.has_symptoms = false;
     assert_eq!(uplink.read(&[(UP, 8)]), NONE);
-    uplink.has_effects = true;
+    uplink.has_symptoms = true;
     assert_eq!(
         uplink.read(&[(UP, 14)]),
         ["no-carrier: the uplink patch-ex-to-phy (eth0) has lost its carrier 7 times in 10 s"]
@@ -126,18 +132,18 @@ fn a_link_that_flaps_between_the_readings_is_found_and_a_single_loss_is_not() {
 }
 
 #[test]
-fn a_port_that_spanning_tree_blocks_for_30_s_is_the_same_incident() {
+fn spanning_tree_blocking_extends_no_carrier() {
     let mut uplink = Uplink::new(&["eth0"]);
     uplink.read(&[(DOWN, 8)]);
     for _ in 0..18 {
         let [found] = uplink.read(&[(UP, 8)]).try_into().unwrap();
         assert!(found.ends_with("has a carrier again, but no answer has come in since"));
     }
-    assert_eq!(uplink.read(&[(UP, 8)]), EFFECTS);
+    assert_eq!(uplink.read(&[(UP, 8)]), SYMPTOMS);
 }
 
 #[test]
-fn bfd_that_is_down_is_an_effect_until_it_has_had_time_for_a_handshake() {
+fn bfd_down_is_suppressed_during_handshake_grace_period() {
     let mut uplink = Uplink::new(&["eth0"]);
     let diagnosis = Diagnosis {
         bridge: Some(Arc::clone(&uplink.group.bridge)),
@@ -146,7 +152,7 @@ fn bfd_that_is_down_is_an_effect_until_it_has_had_time_for_a_handshake() {
     };
     let bfd_down = Finding::from(diagnosis);
     let shown = [DOWN, DOWN, UP, UP, UP, UP, UP].map(|has_carrier| {
-        uplink.receives = has_carrier;
+        uplink.is_receiving = has_carrier;
         uplink.read(&[(has_carrier, 8)]);
         let mut findings = vec![bfd_down.clone()];
         uplink

@@ -1,10 +1,10 @@
-//! Several hosts with one address, and what only looks like that.
+//! Tests that duplicate addresses are detected, and that failovers and multi-port hosts are not
+//! mistaken for them.
 
 use super::*;
 
 #[test]
-fn hosts_that_answer_in_turn_for_one_address_are_found_within_ten_seconds_and_closed_within_thirty()
-{
+fn dispute_opens_within_10s_and_closes_within_30s() {
     let mut segment = Segment::new();
     for _ in 0..3 {
         segment.answer("172.18.0.9", A, 1);
@@ -29,11 +29,11 @@ fn hosts_that_answer_in_turn_for_one_address_are_found_within_ten_seconds_and_cl
 }
 
 #[test]
-fn an_address_that_moves_to_another_host_and_back_is_no_dispute() {
+fn failover_and_failback_is_not_a_dispute() {
     let mut segment = Segment::new();
     segment.answer("172.18.0.9", A, 5);
     segment.advance(2);
-    // With keepalived, the other node takes over at once, and gives the address back.
+    // Simulate keepalived: the other node takes over immediately and later fails back.
     segment.answer("172.18.0.9", A, 1);
     segment.answer("172.18.0.9", B, 3);
     segment.advance(4);
@@ -42,7 +42,7 @@ fn an_address_that_moves_to_another_host_and_back_is_no_dispute() {
 }
 
 #[test]
-fn two_failovers_within_seconds_are_no_dispute() {
+fn back_to_back_failovers_are_not_a_dispute() {
     let mut segment = Segment::new();
     for hosts in [&[1, 2][..], &[2, 3], &[3]] {
         for host in hosts {
@@ -55,9 +55,9 @@ fn two_failovers_within_seconds_are_no_dispute() {
 }
 
 #[test]
-fn an_address_that_was_on_many_hosts_is_no_dispute_while_one_has_it() {
+fn rolling_restart_is_not_a_dispute() {
     let mut segment = Segment::new();
-    // A load balancer's address moves like this while its nodes restart, one after the other.
+    // A load balancer address moves like this during a rolling restart.
     for host in 0..7 {
         segment.answer("172.18.0.9", Mac([0x52, 0, 0, 0, 5, host]), 3);
         segment.advance(40);
@@ -69,7 +69,7 @@ fn an_address_that_was_on_many_hosts_is_no_dispute_while_one_has_it() {
 }
 
 #[test]
-fn a_next_hop_is_named_however_many_other_addresses_are_in_dispute() {
+fn next_hop_dispute_is_never_merged() {
     let mut segment = Segment::new();
     let hop = "172.18.0.99".to_owned();
     segment.group.on_link = Arc::new(OnLink::new(["172.18.0.3/16".parse().unwrap()], [ip(&hop)]));
@@ -91,7 +91,7 @@ fn a_next_hop_is_named_however_many_other_addresses_are_in_dispute() {
 }
 
 #[test]
-fn many_addresses_in_dispute_are_one_incident() {
+fn many_disputes_merge_into_one_incident() {
     let mut segment = Segment::new();
     for _ in 0..3 {
         for host in 10..60 {
@@ -110,13 +110,13 @@ fn many_addresses_in_dispute_are_one_incident() {
 }
 
 #[test]
-fn two_hosts_that_answer_one_request_after_another_have_one_address() {
+fn interleaved_replies_indicate_duplicate_address() {
     let mut segment = Segment::new();
     let mut answer = |mac, after| {
         segment.now.at = segment.now.at.after(after);
         segment.answer("172.18.0.9", mac, 1);
     };
-    // The request is sent twice, and both answer it.
+    // The request is sent twice, and both hosts answer each time.
     answer(A, 1);
     answer(B, 1);
     answer(A, 20);
@@ -134,7 +134,7 @@ fn two_hosts_that_answer_one_request_after_another_have_one_address() {
 }
 
 #[test]
-fn two_hosts_with_one_address_are_found_if_a_reading_falls_between_their_answers() {
+fn duplicate_is_detected_across_readings() {
     let mut segment = Segment::new();
     for _request in 0..2 {
         for mac in [A, B] {
@@ -149,7 +149,7 @@ fn two_hosts_with_one_address_are_found_if_a_reading_falls_between_their_answers
 }
 
 #[test]
-fn a_host_that_sends_requests_on_one_port_and_replies_on_another_is_one_host() {
+fn separate_request_and_reply_macs_are_not_a_dispute() {
     let mut segment = Segment::new();
     segment.answer("172.18.0.9", A, 1);
     segment.answer("172.18.0.9", B, 0);
@@ -162,7 +162,7 @@ fn a_host_that_sends_requests_on_one_port_and_replies_on_another_is_one_host() {
 }
 
 #[test]
-fn a_host_that_sends_requests_and_one_that_announces_for_three_seconds_are_in_dispute() {
+fn competing_requests_and_announcements_raise_dispute() {
     let mut segment = Segment::new();
     let address = ip("172.18.0.9");
     segment.send(address, A, Some("eth1"), [1, 0, 0]);
@@ -180,7 +180,7 @@ fn a_host_that_sends_requests_and_one_that_announces_for_three_seconds_are_in_di
 }
 
 #[test]
-fn a_vip_of_this_node_is_taken_only_if_the_other_host_outlasts_a_failover() {
+fn vip_conflict_is_reported_only_after_failover_window() {
     for (claims, expected) in [(2, None), (6, Some(Cause::NodeAddressTaken))] {
         let mut segment = Segment::new();
         segment.host_addresses = vec![segment.group.node_addresses[0], ip("172.18.0.60")];

@@ -1,14 +1,15 @@
-//! Findings on a segment, their bounds, and how incidents open and change.
+//! Tests the main detectors against a simulated segment, along with size limits and the incident
+//! lifecycle.
 
 use super::*;
 
 #[test]
-fn ten_thousand_ordinary_frames_of_a_busy_segment_cause_no_incident() {
+fn busy_healthy_segment_raises_no_incidents() {
     let mut segment = Segment::new();
     let vrrp = Mac([0, 0, 0x5e, 0, 1, 7]);
     let mut frames = 0;
     for period in 0..120_u8 {
-        // Eighty hosts that answer, and one that sends requests before it has an address, as DHCP clients do.
+        // Eighty responsive hosts, plus a DHCP client that does not have an address yet.
         for host in 20..100 {
             segment.answer(
                 &format!("172.18.0.{host}"),
@@ -19,12 +20,13 @@ fn ten_thousand_ordinary_frames_of_a_busy_segment_cause_no_incident() {
         segment.answer("0.0.0.0", Mac([0x52, 0, 0, 0, 2, period]), 1);
         // Two routers share a virtual address and its MAC (VRRP, RFC 5798).
         segment.answer("172.18.0.2", vrrp, 2);
-        // keepalived without a MAC of its own: a node takes an address over, and later gives it back.
+        // keepalived without a virtual MAC fails over and later fails back.
         let holder = if (40..80).contains(&period) { B } else { A };
         segment.answer("172.18.0.5", holder, 1);
-        // A virtual machine that moves announces itself from elsewhere; a bond that fails over does, too.
+        // A migrating virtual machine or a bond failover announces the same MAC from a new
+        // location.
         segment.answer("172.18.0.4", Mac([0x52, 0, 0, 0, 3, 1]), 3);
-        // A host takes a new temporary address now and then (RFC 8981).
+        // A host periodically rotates its temporary address (RFC 8981).
         segment.answer(
             &format!("fd00::10{}", period / 13),
             Mac([0x52, 0, 0, 0, 4, 1]),
@@ -37,7 +39,7 @@ fn ten_thousand_ordinary_frames_of_a_busy_segment_cause_no_incident() {
 }
 
 #[test]
-fn a_host_that_claims_the_nodes_own_address_is_named_at_once() {
+fn claim_on_node_address_is_reported_immediately() {
     let mut segment = Segment::new();
     let own = segment.group.node_addresses[0].to_string();
     let bridge_mac = segment.group.bridge_mac;
@@ -52,7 +54,7 @@ fn a_host_that_claims_the_nodes_own_address_is_named_at_once() {
 }
 
 #[test]
-fn routers_that_keep_the_old_mac_of_a_neighbour_are_named_by_their_networks() {
+fn old_mac_lists_affected_networks() {
     let mut segment = Segment::new();
     segment.learn("172.18.0.9", A, 2);
     segment.answer("172.18.0.9", A, 1);
@@ -72,7 +74,7 @@ fn routers_that_keep_the_old_mac_of_a_neighbour_are_named_by_their_networks() {
 }
 
 #[test]
-fn a_neighbour_that_does_not_answer_is_one_incident_for_all_routers() {
+fn unresponsive_neighbour_is_reported_once_across_routers() {
     let mut segment = Segment::new();
     let ports: Vec<_> = segment
         .group
@@ -99,7 +101,7 @@ fn a_neighbour_that_does_not_answer_is_one_incident_for_all_routers() {
         what.contains("no host answers") && what.contains("network blue, network green"),
         "{what}"
     );
-    // The neighbour replies now, and still no router has a row.
+    // The neighbour starts replying, but the routers still do not create a row.
     for _ in 0..6 {
         request_from_all(&mut segment, "172.18.0.9");
         segment.answer("172.18.0.9", A, 1);
@@ -114,7 +116,7 @@ fn a_neighbour_that_does_not_answer_is_one_incident_for_all_routers() {
 }
 
 #[test]
-fn a_network_that_scans_is_one_incident() {
+fn scan_raises_single_incident() {
     let mut segment = Segment::new();
     let port = Arc::clone(&segment.group.followers[0].external_port);
     for host in 20..200_u8 {
@@ -135,7 +137,7 @@ fn a_network_that_scans_is_one_incident() {
 }
 
 #[test]
-fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
+fn spoofed_neighbours_do_not_evict_existing_ones() {
     let mut segment = Segment::new();
     for host in 1..=200_u8 {
         segment.answer(&format!("172.18.0.{host}"), A, 1);
@@ -179,9 +181,9 @@ fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
 }
 
 #[test]
-fn a_program_that_counts_from_zero_again_loses_no_frame_of_the_table() {
+fn totals_survive_ebpf_counter_reset() {
     let mut table = NeighborTable::default();
-    let mut claimed = SenderCounts {
+    let mut counts = SenderCounts {
         place: VlanAddress {
             vlan: 5,
             address: ip("fd00::9"),
@@ -194,11 +196,11 @@ fn a_program_that_counts_from_zero_again_loses_no_frame_of_the_table() {
         last: Millis(2),
         last_answer: Some(Millis(2)),
     };
-    table.read([claimed.clone()], 13, Millis(10));
-    claimed.frames = [0, 3, 0];
-    claimed.last = Millis(1_000);
-    table.read([claimed.clone()], 3, Millis(1_010));
-    let place = claimed.place;
+    table.read([counts.clone()], 13, Millis(10));
+    counts.frames = [0, 3, 0];
+    counts.last = Millis(1_000);
+    table.read([counts.clone()], 3, Millis(1_010));
+    let place = counts.place;
     let claim = |table: &NeighborTable| {
         let claim = &table.get(place).unwrap().claims[0];
         <(u64, u64, u64)>::from(claim.frames)
@@ -209,14 +211,14 @@ fn a_program_that_counts_from_zero_again_loses_no_frame_of_the_table() {
     let later = SenderCounts {
         frames: [0, 4, 0],
         last: Millis(2_000),
-        ..claimed
+        ..counts
     };
     table.read([later], 1, Millis(2_010));
     assert_eq!(claim(&table), (1, 14, 2));
 }
 
 #[test]
-fn a_changed_incident_records_the_time_and_is_not_logged_again() {
+fn incident_update_is_timestamped_but_not_logged_again() {
     let mut incidents = Incidents::default();
     let updates = [(1, "blue"), (2, "blue"), (3, "red"), (4, "red")];
     let seen = updates.map(|(wall_ms, what)| {
@@ -264,13 +266,13 @@ fn incidents_are_bounded() {
 }
 
 #[test]
-fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
+fn forwarded_frame_is_counted_once() {
     let mut table = NeighborTable::default();
     let place = VlanAddress {
         vlan: 0,
         address: ip("172.18.0.9"),
     };
-    let claimed = |port: Option<&str>, frames, at| SenderCounts {
+    let counts = |port: Option<&str>, frames, at| SenderCounts {
         place,
         mac: A,
         is_proxied: false,
@@ -280,23 +282,23 @@ fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
         last: Millis(at),
         last_answer: None,
     };
-    let mut read = |claimed: Vec<SenderCounts>, at| {
-        table.read(claimed, 0, Millis(at));
+    let mut read = |counts: Vec<SenderCounts>, at| {
+        table.read(counts, 0, Millis(at));
         let claim = &table.get(place).unwrap().claims[0];
         (
             claim.port.as_deref().map(ToOwned::to_owned),
             claim.frames[1],
         )
     };
-    let both = vec![claimed(Some("veth1"), 5, 100), claimed(None, 5, 100)];
+    let both = vec![counts(Some("veth1"), 5, 100), counts(None, 5, 100)];
     assert_eq!(read(both, 1_000), (Some("veth1".to_owned()), 5));
-    // The virtual machine is a pod of this node now.
-    let inside = vec![claimed(None, 7, 9_000)];
+    // The virtual machine now runs as a pod on this node.
+    let inside = vec![counts(None, 7, 9_000)];
     assert_eq!(read(inside, 10_000), (None, 7));
 }
 
 #[test]
-fn the_hosts_kernel_is_named_if_it_keeps_an_old_mac() {
+fn stale_kernel_entry_is_reported() {
     let mut segment = Segment::new();
     segment.answer("172.18.0.9", A, 1);
     segment.host.insert(ip("172.18.0.9"), B);
@@ -311,7 +313,7 @@ fn the_hosts_kernel_is_named_if_it_keeps_an_old_mac() {
 }
 
 #[test]
-fn frames_from_a_multicast_mac_move_no_neighbour() {
+fn multicast_source_mac_is_ignored() {
     let mut segment = Segment::new();
     segment.host.insert(ip("172.18.0.9"), A);
     segment.answer("172.18.0.9", A, 1);
@@ -321,7 +323,7 @@ fn frames_from_a_multicast_mac_move_no_neighbour() {
 }
 
 #[test]
-fn only_an_observer_is_advised_to_steer_if_the_meter_drops_replies() {
+fn meter_advice_suggests_steering_only_when_observing() {
     for (mode, advice) in [
         (AgentMode::Observing, "steer this node (--steer): "),
         (AgentMode::Paused, "run `neighsteer resume`: "),
@@ -339,7 +341,7 @@ fn only_an_observer_is_advised_to_steer_if_the_meter_drops_replies() {
 }
 
 #[test]
-fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
+fn arp_and_ndp_meter_drops_are_summed_and_reported_once() {
     let mut history = MeterHistory::default();
     let drops = ["arp-rate-limiter", "nd-ns", "acl-logging", "standard"].map(|meter| MeterDrops {
         meter: meter.to_owned(),
@@ -367,8 +369,8 @@ fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
 }
 
 #[test]
-fn a_few_drops_are_an_incident_only_if_they_last_cut_new_neighbours_or_lose_requests() {
-    let is_found = |meter: &str, packets, reads, new_neighbours| {
+fn small_drop_counts_are_reported_only_when_harmful() {
+    let is_reported = |meter: &str, packets, reads, new_neighbours| {
         let mut segment = Segment::new();
         let mut history = MeterHistory::default();
         let meter = meter.to_owned();
@@ -384,15 +386,15 @@ fn a_few_drops_are_an_incident_only_if_they_last_cut_new_neighbours_or_lose_requ
         let findings = history.take_findings(AgentMode::Observing, Some(&segment.neighbors));
         !findings.is_empty()
     };
-    assert!(!is_found("arp-rate-limiter", 30, 2, 3));
-    assert!(!is_found("arp-rate-limiter", 1, 3, 40));
-    assert!(is_found("arp-rate-limiter", 2, 3, 0));
-    assert!(is_found("arp-rate-limiter", 15, 1, 40));
-    assert!(is_found("arp-resolve-rate-limiter", 5, 1, 0));
+    assert!(!is_reported("arp-rate-limiter", 30, 2, 3));
+    assert!(!is_reported("arp-rate-limiter", 1, 3, 40));
+    assert!(is_reported("arp-rate-limiter", 2, 3, 0));
+    assert!(is_reported("arp-rate-limiter", 15, 1, 40));
+    assert!(is_reported("arp-resolve-rate-limiter", 5, 1, 0));
 }
 
 #[test]
-fn rows_that_stay_old_during_a_stall_are_no_incident() {
+fn stale_rows_are_ignored_during_stall() {
     let mut segment = Segment::new();
     segment.learn("172.18.0.9", A, 2);
     segment.answer("172.18.0.9", B, 1);
@@ -404,7 +406,7 @@ fn rows_that_stay_old_during_a_stall_are_no_incident() {
 }
 
 #[test]
-fn each_cause_has_its_section_in_the_troubleshooting_page() {
+fn troubleshooting_page_covers_every_cause() {
     let page = include_str!("../../../../../../docs/troubleshooting.md");
     for cause in Cause::all() {
         assert!(page.contains(&format!("\n### {cause}\n")), "{cause}");
@@ -413,8 +415,8 @@ fn each_cause_has_its_section_in_the_troubleshooting_page() {
 }
 
 #[test]
-fn the_advice_for_a_flood_fits_one_sender_and_many() {
-    for (hosts, named) in [(1, "52:00:00:00:01:00 sends"), (4, "many hosts")] {
+fn flood_advice_covers_single_and_multiple_senders() {
+    for (hosts, expected_prefix) in [(1, "52:00:00:00:01:00 sends"), (4, "many hosts")] {
         let mut segment = Segment::new();
         for host in 0..hosts {
             let mac = Mac([0x52, 0, 0, 0, 1, host]);
@@ -423,7 +425,7 @@ fn the_advice_for_a_flood_fits_one_sender_and_many() {
         segment.advance(1);
         let mut open = segment.incidents.open().map(|incident| &incident.issue);
         let flood = open.find(|issue| issue.cause == Cause::Flood).unwrap();
-        assert!(flood.what.starts_with(named), "{}", flood.what);
+        assert!(flood.what.starts_with(expected_prefix), "{}", flood.what);
         assert_eq!(
             flood.advice,
             "find each sender's switch port, and limit the rate of ARP and NDP frames there"

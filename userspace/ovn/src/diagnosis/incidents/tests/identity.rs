@@ -1,10 +1,11 @@
-//! The MAC and addresses of the host, the routers and the Node objects.
+//! Tests for detecting cloned MACs, and mismatches between this node's host, routers and Node
+//! object.
 
 use super::*;
 use crate::model::nodes;
 
 impl Segment {
-    /// Adds a Node object. `this` is this node's name.
+    /// Adds a Node object. The local node is called `this`.
     fn add_node(&mut self, name: &str, mac: Mac, address: IpAddr) {
         let length = if address.is_ipv4() { 16 } else { 64 };
         let node = nodes::Node {
@@ -23,23 +24,23 @@ impl Segment {
         inventory.nodes.insert(name.into(), node);
     }
 
-    fn assert_only(&self, cause: Cause, subject: &str, words: &str) {
+    fn assert_only(&self, cause: Cause, subject: &str, expected: &str) {
         let open = self.open();
         let [(found_cause, found_subject, what)] = *open else {
             panic!("expected one incident: {open:?}");
         };
         assert_eq!((found_cause, found_subject), (cause, subject), "{what}");
-        assert!(what.contains(words), "{what}");
+        assert!(what.contains(expected), "{what}");
     }
 }
 
 #[test]
-fn a_node_with_this_nodes_mac_is_named_and_hides_that_it_does_not_answer() {
+fn cloned_mac_is_reported_instead_of_no_answer() {
     let mut segment = Segment::new();
     let mac = segment.group.bridge_mac;
     let own = segment.group.node_addresses[0];
     segment.add_node("this", mac, own);
-    // Neither this machine under a former name, nor a node of another network is a clone.
+    // This machine under an old name is not a clone, and neither is a node on another network.
     segment.add_node("zz-former", mac, own);
     segment.add_node("far", mac, ip("192.0.2.7"));
     assert_eq!(segment.advance(8), []);
@@ -47,37 +48,37 @@ fn a_node_with_this_nodes_mac_is_named_and_hides_that_it_does_not_answer() {
     for _ in 0..5 {
         segment.request(ip("172.18.0.4"), 2);
         segment.advance(1);
-        let words = "the node clone, at 172.18.0.4";
-        segment.assert_only(Cause::NodeAddressTaken, &mac.to_string(), words);
+        let expected = "the node clone, at 172.18.0.4";
+        segment.assert_only(Cause::NodeAddressTaken, &mac.to_string(), expected);
     }
 }
 
 #[test]
-fn frames_with_this_nodes_mac_show_another_host_unless_they_have_left_this_node() {
+fn incoming_frames_with_our_mac_are_reported_unless_reflected() {
     for address in ["172.18.0.4", "fe80::4"] {
         let mut segment = Segment::new();
         let mac = segment.group.bridge_mac;
         let own = segment.group.node_addresses[0];
-        // A switch sends back the node's requests, and the announcements of a load balancer on it.
+        // The switch reflects the node's requests and a local load balancer's announcements.
         segment.send(own, mac, Some("eth1"), [1, 0, 0]);
         segment.send(ip("172.18.0.61"), mac, Some("eth1"), [0, 0, 1]);
-        let leaving = SenderCounts {
+        let outgoing = SenderCounts {
             port: None,
             ..segment.sent[1].clone()
         };
-        segment.sent.push(leaving);
+        segment.sent.push(outgoing);
         assert_eq!(segment.advance(2), []);
         segment.send(ip(address), mac, Some("eth1"), [1, 0, 0]);
         segment.advance(1);
-        let words = format!("it sends ARP or NDP as {address}");
-        segment.assert_only(Cause::NodeAddressTaken, &mac.to_string(), &words);
+        let expected = format!("it sends ARP or NDP as {address}");
+        segment.assert_only(Cause::NodeAddressTaken, &mac.to_string(), &expected);
     }
 }
 
 #[test]
-fn a_new_mac_of_the_bridge_is_one_incident_and_its_addresses_are_this_nodes() {
+fn bridge_mac_change_raises_single_incident() {
     let mut segment = Segment::new();
-    let former = segment.group.bridge_mac;
+    let old_mac = segment.group.bridge_mac;
     let own = segment.group.node_addresses[0];
     // One link-local address is derived from the MAC, the other from a secret (RFC 7217).
     segment.host_addresses = vec![own, ip("fe80::5000:ff:fe00:a"), ip("fe80::1234")];
@@ -90,7 +91,7 @@ fn a_new_mac_of_the_bridge_is_one_incident_and_its_addresses_are_this_nodes() {
         segment.assert_only(Cause::OldMac, "this node", &format!("the host has {A}"));
     }
     // ovnkube-node restarts.
-    segment.send(own, former, None, [1, 0, 0]);
+    segment.send(own, old_mac, None, [1, 0, 0]);
     segment.group.bridge_mac = A;
     segment.group.other_mac = None;
     for router in segment
@@ -106,7 +107,7 @@ fn a_new_mac_of_the_bridge_is_one_incident_and_its_addresses_are_this_nodes() {
 }
 
 #[test]
-fn a_router_a_host_or_a_node_object_that_differs_is_named_once_it_lasts() {
+fn identity_mismatch_is_reported_after_grace_period() {
     type Fault = fn(&mut Segment);
     let faults: [(Fault, &str); 4] = [
         (
@@ -126,17 +127,17 @@ fn a_router_a_host_or_a_node_object_that_differs_is_named_once_it_lasts() {
             "the node this has 172.18.0.44",
         ),
     ];
-    for (fault, words) in faults {
+    for (fault, expected) in faults {
         let mut segment = Segment::new();
         fault(&mut segment);
         assert_eq!(segment.advance(4), []);
         segment.advance(2);
-        segment.assert_only(Cause::OldMac, "this node", words);
+        segment.assert_only(Cause::OldMac, "this node", expected);
     }
 }
 
 #[test]
-fn a_node_that_keeps_replying_for_an_egress_ip_of_this_one_is_named() {
+fn egress_ip_conflict_identifies_other_node() {
     let mut segment = Segment::new();
     segment.host_addresses = vec![segment.group.node_addresses[0], ip("172.18.0.60")];
     segment.add_node("worker-3", B, ip("172.18.0.4"));

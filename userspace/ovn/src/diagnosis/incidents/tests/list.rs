@@ -1,9 +1,9 @@
-//! The roles in the list of neighbours.
+//! Tests which addresses appear in the neighbour list and what roles they are assigned.
 
 use super::*;
 
 #[test]
-fn a_masquerade_address_is_listed_as_this_nodes() {
+fn masquerade_address_is_listed_as_local() {
     let mut segment = Segment::new();
     let addresses = ["169.254.0.2", "fd69::2"].map(ip);
     for address in addresses {
@@ -19,7 +19,7 @@ fn a_masquerade_address_is_listed_as_this_nodes() {
         host: &segment.host,
         nodes: None,
     };
-    #[expect(deprecated, reason = "it lists without the agent's other evidence")]
+    #[expect(deprecated, reason = "does not need the agent's other evidence")]
     let listed = crate::incidents::list(evidence, segment.now);
     let roles: Vec<_> = listed
         .iter()
@@ -30,7 +30,7 @@ fn a_masquerade_address_is_listed_as_this_nodes() {
 }
 
 #[test]
-fn duplicate_address_detection_adds_no_neighbour() {
+fn duplicate_address_detection_probes_are_not_listed() {
     let mut segment = Segment::new();
     for address in ["::", "0.0.0.0", "172.18.0.9"] {
         segment.send(ip(address), A, Some("eth1"), [1, 0, 0]);

@@ -1,4 +1,5 @@
-//! The simulated segment that these tests share: hosts send frames, and the agent reads the counters.
+//! Shared harness for the incident tests. It simulates a network segment where hosts send frames
+//! and the agent periodically reads the counters.
 
 mod bindings;
 mod carrier;
@@ -33,7 +34,7 @@ use crate::{
 
 const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
-/// How often the program's counters are read, ms.
+/// The interval between eBPF counter readings, in ms.
 const PERIOD: u64 = 2_000;
 
 /// A node with two user-defined networks, and the hosts on its external network.
@@ -59,7 +60,7 @@ struct Segment {
     is_local_gateway: bool,
     redirects: Vec<crate::steering::redirect::Redirect>,
     stalled: Millis,
-    counted: u64,
+    frames_read: u64,
     now: Now,
 }
 
@@ -115,10 +116,10 @@ impl Segment {
             is_local_gateway: false,
             redirects: Vec::new(),
             stalled: Millis(0),
-            counted: 0,
+            frames_read: 0,
             now,
         };
-        // The agent's first read of counters that may be old.
+        // Take the initial reading, which the agent treats as containing counts of unknown age.
         segment.advance(1);
         segment
     }
@@ -128,7 +129,8 @@ impl Segment {
         self.send(ip(address), mac, Some("eth1"), [0, times, 0]);
     }
 
-    /// Counts `[requests, replies, announcements]` as received on `port`, or as sent if it is `None`.
+    /// Records `[requests, replies, announcements]` as received on `port`, or as outgoing if `port`
+    /// is `None`.
     fn send(&mut self, address: IpAddr, mac: Mac, port: Option<&str>, frames: [u64; 3]) {
         let vlan = self.group.gateway_vlan.unwrap_or_default();
         let place = VlanAddress { vlan, address };
@@ -201,7 +203,7 @@ impl Segment {
         rows
     }
 
-    /// Advances time, with one reading per period. Returns the incidents that began or ended.
+    /// Advances time, taking one reading per period. Returns the incidents that opened or closed.
     fn advance(&mut self, periods: u64) -> Vec<Incident> {
         let mut changes = Vec::new();
         for _ in 0..periods {
@@ -213,7 +215,7 @@ impl Segment {
                 .iter()
                 .flat_map(|counts| counts.frames)
                 .sum::<u64>();
-            let new = total - std::mem::replace(&mut self.counted, total);
+            let new = total - std::mem::replace(&mut self.frames_read, total);
             let requested: Vec<_> = self.requested.values().copied().collect();
             self.neighbors.read_requests(Some(&requested));
             self.neighbors

@@ -1,11 +1,12 @@
-//! Frames and losses whose cause is on this node, and not at a neighbour.
+//! Tests that local problems, such as a second NIC or a wrong gateway VLAN, are not blamed on
+//! neighbours.
 
 use super::*;
 
 const GATEWAY: &str = "172.18.0.1";
 
 impl Segment {
-    /// Simulates lost pings to a host that has answered before. Returns the open incidents, each as one line.
+    /// Simulates lost pings to a previously responsive host. Returns one line per open incident.
     fn lose_pings(&mut self, address: &str) -> Vec<String> {
         self.attempts = vec![Attempts {
             address: ip(address),
@@ -23,8 +24,8 @@ impl Segment {
             .collect()
     }
 
-    /// Gives the host the interface eth2, with the MAC `B`.
-    fn with_second_card(answered: &[&str]) -> Self {
+    /// Builds a segment where the host has a second interface, eth2, with MAC `B`.
+    fn with_second_nic(arp_peers: &[&str]) -> Self {
         let mut segment = Self::new();
         segment.own.interfaces = HostInterfaces {
             macs: [(B, "eth2".into())].into(),
@@ -32,7 +33,7 @@ impl Segment {
             responders: vec![ArpResponder {
                 name: "eth2".into(),
                 mac: B,
-                neighbours: answered.iter().map(|address| ip(address)).collect(),
+                neighbours: arp_peers.iter().map(|address| ip(address)).collect(),
             }],
             ..HostInterfaces::default()
         };
@@ -41,15 +42,15 @@ impl Segment {
 }
 
 #[test]
-fn a_second_card_is_named_in_place_of_a_silent_host_that_it_has_answered() {
-    for (answered, expected) in [
+fn second_nic_is_blamed_when_its_arp_peer_is_silent() {
+    for (arp_peers, expected) in [
         (
             &[GATEWAY][..],
             "node-address-taken: this node's interface eth2",
         ),
         (&[], "silent-host: "),
     ] {
-        let open = Segment::with_second_card(answered).lose_pings(GATEWAY);
+        let open = Segment::with_second_nic(arp_peers).lose_pings(GATEWAY);
         assert!(
             matches!(&*open, [only] if only.starts_with(expected)),
             "{open:?}"
@@ -58,8 +59,8 @@ fn a_second_card_is_named_in_place_of_a_silent_host_that_it_has_answered() {
 }
 
 #[test]
-fn a_second_card_may_share_its_own_address_with_the_bridge_but_not_that_of_the_node() {
-    let mut segment = Segment::with_second_card(&[]);
+fn second_nic_is_reported_only_for_claiming_node_address() {
+    let mut segment = Segment::with_second_nic(&[]);
     let mac = segment.group.bridge_mac;
     let own = segment.group.node_addresses[0];
     for _ in 0..8 {
@@ -77,7 +78,7 @@ fn a_second_card_may_share_its_own_address_with_the_bridge_but_not_that_of_the_n
 }
 
 #[test]
-fn a_host_is_not_learnt_only_on_a_vlan_that_the_bridge_switches() {
+fn not_learnt_is_reported_only_on_switched_vlans() {
     for (learnt_vlan, incidents) in [(0, 0), (300, 1)] {
         let mut segment = Segment::new();
         for _ in 0..5 {
@@ -99,7 +100,7 @@ fn a_host_is_not_learnt_only_on_a_vlan_that_the_bridge_switches() {
 }
 
 #[test]
-fn packets_that_leave_by_the_uplink_for_a_localnet_pod_of_this_node_do_not_show_that_it_is_down() {
+fn local_pod_is_not_blamed_for_packets_sent_to_uplink() {
     let group = crate::fixtures::Recorded::EGRESS_IP.topology().groups[0].clone();
     let port = Arc::clone(&group.secondary[0].name);
     let mut segment = Segment::of(group);
@@ -110,15 +111,16 @@ fn packets_that_leave_by_the_uplink_for_a_localnet_pod_of_this_node_do_not_show_
     segment
         .forwarding
         .take(snapshot, &segment.neighbors, segment.now.at);
-    let [text] = segment.lose_pings("172.18.0.9").try_into().unwrap();
+    let [message] = segment.lose_pings("172.18.0.9").try_into().unwrap();
     assert!(
-        text.contains(&format!("is behind {port}")) && text.ends_with("to another node"),
-        "{text}"
+        message.contains(&format!("is behind {port}")) && message.ends_with("to another node"),
+        "{message}"
     );
 }
 
-/// The incidents while pods try the gateway, 3 known and 12 unknown hosts, and none answers.
-fn incidents_without_answers(meanwhile: impl Fn(&mut Segment)) -> Vec<Incident> {
+/// Simulates unanswered requests for the gateway, 3 known hosts and 12 unknown hosts, and returns
+/// the resulting incidents.
+fn incidents_without_answers(on_each_period: impl Fn(&mut Segment)) -> Vec<Incident> {
     let mut segment = Segment::new();
     segment.group.on_link = Arc::new(OnLink::new(
         ["172.18.0.3/16".parse().unwrap()],
@@ -132,14 +134,14 @@ fn incidents_without_answers(meanwhile: impl Fn(&mut Segment)) -> Vec<Incident> 
         for host in (10..25).chain([1]) {
             segment.request([172, 18, 0, host].into(), 2);
         }
-        meanwhile(&mut segment);
+        on_each_period(&mut segment);
         changes.extend(segment.advance(1));
     }
     changes
 }
 
 #[test]
-fn a_wrong_gateway_vlan_is_one_incident() {
+fn wrong_gateway_vlan_raises_single_incident() {
     let [silent] = incidents_without_answers(|_| {}).try_into().unwrap();
     assert_eq!(
         (silent.cause(), &*silent.issue.subject),
@@ -157,7 +159,7 @@ fn a_wrong_gateway_vlan_is_one_incident() {
 }
 
 #[test]
-fn while_one_neighbour_sends_a_dead_gateway_hides_no_other_incident() {
+fn incidents_are_not_merged_while_any_neighbour_is_active() {
     let incidents = incidents_without_answers(|segment| {
         let uplink = Arc::clone(segment.group.uplink_name());
         segment.send(ip("172.18.0.99"), B, Some(&uplink), [1, 0, 0]);

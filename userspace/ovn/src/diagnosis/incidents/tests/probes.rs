@@ -1,4 +1,4 @@
-//! OVN's own probes must not cause an incident.
+//! Tests that OVN's own neighbour probes do not cause false positives.
 
 use super::*;
 use crate::fixtures::Recorded;
@@ -7,13 +7,14 @@ use crate::fixtures::Recorded;
 const MASQUERADE: &str = "169.254.0.11";
 
 impl Segment {
-    /// Builds a segment with the routes of a real node, and the host's permanent entry.
+    /// Builds a segment with routes recorded on a real node, and a permanent host entry for the
+    /// masquerade address.
     fn with_masquerade() -> Self {
         let mut segment = Self::new();
         let recorded = Recorded::WITHOUT_AGENT.topology();
         segment.group.on_link = Arc::clone(&recorded.groups[0].on_link);
-        let made_up = Mac([0x0a, 0x58, 169, 254, 0, 11]);
-        segment.host.insert(ip(MASQUERADE), made_up);
+        let synthetic_mac = Mac([0x0a, 0x58, 169, 254, 0, 11]);
+        segment.host.insert(ip(MASQUERADE), synthetic_mac);
         segment
     }
 
@@ -42,13 +43,13 @@ impl Segment {
             last: now,
             last_answer: None,
         });
-        // Only frames that come in are counted.
-        self.counted += times;
+        // Exclude these from the frame rate, which only covers incoming frames.
+        self.frames_read += times;
     }
 }
 
 #[test]
-fn a_probe_from_a_masquerade_address_does_not_make_the_hosts_entry_old() {
+fn masquerade_probe_does_not_trigger_old_mac() {
     let mut segment = Segment::with_masquerade();
     for _ in 0..10 {
         segment.probe(MASQUERADE, 1);
@@ -57,7 +58,7 @@ fn a_probe_from_a_masquerade_address_does_not_make_the_hosts_entry_old() {
 }
 
 #[test]
-fn other_nodes_with_the_same_masquerade_address_are_in_no_dispute() {
+fn shared_masquerade_address_is_not_a_dispute() {
     let mut segment = Segment::with_masquerade();
     for mac in [A, B].repeat(5) {
         segment.answer(MASQUERADE, mac, 1);
@@ -66,7 +67,7 @@ fn other_nodes_with_the_same_masquerade_address_are_in_no_dispute() {
 }
 
 #[test]
-fn a_flood_of_replies_to_the_nodes_own_requests_names_the_node_and_one_round_is_none() {
+fn only_sustained_solicited_floods_are_blamed_on_node() {
     for (requests, rounds, expected) in [
         (5_000, 2, None),
         (5_000, 5, Some("this node")),

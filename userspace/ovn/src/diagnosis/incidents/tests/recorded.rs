@@ -1,13 +1,15 @@
-//! Traffic recorded on healthy OVN-Kubernetes nodes must not cause an incident.
+//! Replays traffic captured on healthy OVN-Kubernetes nodes and checks that it does not raise any
+//! incidents.
 
 use neighsteer_common::{Act, Bytes, Recognised};
 
 use super::*;
 use crate::fixtures::Recorded;
 
-/// The frames of a little-endian pcap file, each with its time in ms.
+/// Parses a little-endian pcap file into `(timestamp in ms, frame)` pairs.
 fn frames(capture: &[u8]) -> Vec<(u64, &[u8])> {
-    // The file header has 24 bytes, and each record's header 16.
+    // Skip the 24-byte file header. Each record has a 16-byte header with seconds at offset 0,
+    // microseconds at 4 and the captured length at 8.
     let mut rest = &capture[24..];
     let mut frames = Vec::new();
     while let Some((header, body)) = rest.split_at_checked(16) {
@@ -23,7 +25,7 @@ fn frames(capture: &[u8]) -> Vec<(u64, &[u8])> {
 }
 
 #[test]
-fn the_recorded_probes_of_unused_rows_are_no_incident_on_any_recorded_node() {
+fn recorded_stale_row_probes_raise_no_incidents() {
     let frames = frames(Recorded::STALE_PROBES);
     for node in [
         Recorded::WITHOUT_AGENT,
@@ -51,10 +53,10 @@ fn the_recorded_probes_of_unused_rows_are_no_incident_on_any_recorded_node() {
             let address = std::net::Ipv6Addr::from(sender.address).to_canonical();
             let counts =
                 [Act::Asks, Act::Answers, Act::Announces].map(|act| u64::from(act == sender.act));
-            let is_leaving = Mac(sender.mac) == own;
-            let port = if is_leaving { None } else { Some("eth1") };
+            let is_outgoing = Mac(sender.mac) == own;
+            let port = if is_outgoing { None } else { Some("eth1") };
             segment.send(address, Mac(sender.mac), port, counts);
-            if is_leaving && let Some(target) = recognised.target(&bytes) {
+            if is_outgoing && let Some(target) = recognised.target(&bytes) {
                 segment.request(target, 1);
                 requests += 1;
             }

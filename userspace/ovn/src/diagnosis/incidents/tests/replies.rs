@@ -1,4 +1,5 @@
-//! Moves, routers that share load, and duplicates: what the replies to this node's requests show.
+//! Tests that reply patterns are correctly classified as address moves, load sharing or duplicate
+//! addresses.
 
 use super::*;
 
@@ -6,7 +7,7 @@ const ADDRESSES: [&str; 2] = ["172.18.0.9", "fe80::9"];
 const REQUEST: [u64; 3] = [1, 0, 0];
 pub(super) const ANNOUNCEMENT: [u64; 3] = [0, 0, 1];
 
-/// Runs a test for each family, with an observer and with an agent that steers.
+/// Runs `test` for both address families, in both steering and observing mode.
 pub(super) fn in_each_case(test: impl Fn(Segment, &str)) {
     for address in ADDRESSES {
         for mode in [Segment::new().mode, AgentMode::Observing] {
@@ -51,9 +52,9 @@ impl Segment {
 }
 
 #[test]
-fn a_move_counts_once_although_announcements_and_replies_both_show_it() {
+fn move_seen_in_announcement_and_reply_is_counted_once() {
     in_each_case(|mut segment, address| {
-        // The replies are to requests that no program has seen, as with XDP.
+        // The eBPF program does not see the matching requests, as is the case with XDP.
         for (moves, mac) in [A, B, A, B, A].into_iter().enumerate() {
             segment.host_sends(address, mac, ANNOUNCEMENT);
             assert_eq!(segment.advance(1), []);
@@ -66,7 +67,7 @@ fn a_move_counts_once_although_announcements_and_replies_both_show_it() {
 }
 
 #[test]
-fn a_move_within_one_tick_of_the_clock_counts_once() {
+fn move_within_one_clock_tick_is_counted_once() {
     in_each_case(|mut segment, address| {
         segment.host_sends(address, A, ANNOUNCEMENT);
         segment.advance(1);
@@ -81,7 +82,7 @@ fn a_move_within_one_tick_of_the_clock_counts_once() {
 }
 
 #[test]
-fn routers_that_reply_in_turn_are_no_incident_whichever_of_them_a_row_has() {
+fn load_sharing_routers_are_not_reported() {
     for (routers, burst) in [(2, 1), (2, 5), (4, 1), (8, 3)] {
         in_each_case(|mut segment, address| {
             let macs: Vec<_> = (0..routers)
@@ -106,7 +107,7 @@ fn routers_that_reply_in_turn_are_no_incident_whichever_of_them_a_row_has() {
 }
 
 #[test]
-fn a_reading_between_a_request_and_its_reply_makes_no_duplicate() {
+fn request_and_reply_are_matched_across_readings() {
     in_each_case(|mut segment, address| {
         let read = |segment: &mut Segment, requested: Vec<RequestCounts>| {
             segment.neighbors.read_requests(Some(&requested));
@@ -118,26 +119,26 @@ fn a_reading_between_a_request_and_its_reply_makes_no_duplicate() {
         let requested = |segment: &Segment| segment.requested.values().copied().collect::<Vec<_>>();
         segment.learn(address, A, 3);
         for _ in 0..5 {
-            // The requests of a burst are read, and their replies are not.
+            // The reading includes a burst of requests but not their replies.
             segment.request(ip(address), 10);
-            let counted = requested(&segment);
-            read(&mut segment, counted);
+            let request_counts = requested(&segment);
+            read(&mut segment, request_counts);
             segment.answer(address, A, 5);
             segment.answer(address, B, 5);
             assert_eq!(segment.advance(1), []);
-            // The replies are read, and their requests are not.
-            let counted = requested(&segment);
+            // The reading includes the replies but not their requests.
+            let request_counts = requested(&segment);
             segment.request(ip(address), 10);
             segment.answer(address, A, 5);
             segment.answer(address, B, 5);
-            read(&mut segment, counted);
+            read(&mut segment, request_counts);
             assert_eq!(segment.advance(1), []);
         }
     });
 }
 
 #[test]
-fn without_the_requests_load_sharing_is_known_by_its_virtual_macs() {
+fn virtual_macs_identify_load_sharing_without_request_counts() {
     let glbp = [1, 2].map(|last| Mac([0, 7, 0xb4, 0, 1, last]));
     let hpe = [0x11, 0x12].map(|last| Mac([0, 0x0f, 0xe2, 0xff, 0, last]));
     for (macs, is_disputed) in [(glbp, false), (hpe, false), ([A, B], true)] {
@@ -156,7 +157,7 @@ fn without_the_requests_load_sharing_is_known_by_its_virtual_macs() {
 }
 
 #[test]
-fn a_pair_of_switches_that_send_requests_from_their_own_macs_is_no_incident() {
+fn switch_pair_with_separate_request_macs_is_not_reported() {
     in_each_case(|mut segment, address| {
         let anycast = Mac([0, 0, 0x5e, 0, 1, 1]);
         segment.learn(address, anycast, 3);
@@ -172,7 +173,7 @@ fn a_pair_of_switches_that_send_requests_from_their_own_macs_is_no_incident() {
 }
 
 #[test]
-fn the_mac_that_an_alb_bond_replies_with_is_not_old_after_a_request_from_its_other_one() {
+fn alb_bond_does_not_trigger_old_mac() {
     in_each_case(|mut segment, address| {
         segment.host_sends(address, A, REQUEST);
         segment.resolve(address, &[B]);
@@ -184,7 +185,7 @@ fn the_mac_that_an_alb_bond_replies_with_is_not_old_after_a_request_from_its_oth
 }
 
 #[test]
-fn a_mac_that_only_sent_a_request_before_another_one_replied_is_old() {
+fn request_only_mac_is_stale_after_another_mac_replies() {
     in_each_case(|mut segment, address| {
         segment.learn(address, A, 3);
         segment.host_sends(address, A, REQUEST);
@@ -196,7 +197,7 @@ fn a_mac_that_only_sent_a_request_before_another_one_replied_is_old() {
 }
 
 #[test]
-fn a_mac_that_a_host_has_left_is_old_and_the_advice_fits_the_family() {
+fn mac_change_raises_old_mac_with_family_specific_advice() {
     for frames in [REQUEST, [0, 1, 0], ANNOUNCEMENT] {
         in_each_case(|mut segment, address| {
             segment.learn(address, A, 3);
@@ -214,7 +215,7 @@ fn a_mac_that_a_host_has_left_is_old_and_the_advice_fits_the_family() {
 }
 
 #[test]
-fn an_announcement_ends_load_sharing() {
+fn announcement_resets_load_sharing() {
     in_each_case(|mut segment, address| {
         segment.learn(address, A, 3);
         for mac in [A, B, A, B, A] {
@@ -228,9 +229,10 @@ fn an_announcement_ends_load_sharing() {
 }
 
 #[test]
-fn two_replies_to_one_request_are_a_duplicate_at_the_next_reading() {
+fn double_reply_is_reported_at_next_reading() {
     in_each_case(|mut segment, address| {
-        // Both are long known, and requests are too seldom for a count of changes.
+        // Both hosts have been known for a long time, and requests are too infrequent to reach the
+        // MAC change threshold.
         for _ in 0..2 {
             segment.resolve(address, &[A, B]);
             segment.advance(1);
@@ -248,7 +250,7 @@ fn two_replies_to_one_request_are_a_duplicate_at_the_next_reading() {
 }
 
 #[test]
-fn a_late_second_reply_may_be_a_failover_once() {
+fn late_second_reply_is_tolerated_once_as_failover() {
     in_each_case(|mut segment, address| {
         segment.learn(address, B, 3);
         for expected in [0, 1] {
@@ -262,7 +264,7 @@ fn a_late_second_reply_may_be_a_failover_once() {
 }
 
 #[test]
-fn a_second_reply_from_a_vrrp_mac_or_from_the_same_card_gets_its_own_advice() {
+fn vrrp_and_same_nic_duplicates_have_specific_advice() {
     let vrrp = [[0, 0, 0x5e, 0, 1, 19], [0, 0, 0x5e, 0, 2, 20]];
     let card = [
         [0, 0x23, 0x8b, 0xbd, 0x87, 0xff],

@@ -1,4 +1,5 @@
-//! Requests that leave by the uplink, and what follows from their replies.
+//! Tests for address resolution failures (`no-answer`, `answer-lost`, `scan` and `old-mac`) and the
+//! advice reported with them.
 
 use super::*;
 use crate::model::topology::AgeThreshold;
@@ -13,7 +14,7 @@ fn fast_aging_segment() -> Segment {
 }
 
 #[test]
-fn a_dead_next_hop_is_named_as_such_within_six_seconds_without_a_packet_in() {
+fn dead_next_hop_is_reported_within_6s_without_packet_ins() {
     let mut segment = Segment::new();
     segment.group.on_link = Arc::new(OnLink::new([], [ip(HOST)]));
     let mut changes = Vec::new();
@@ -31,7 +32,7 @@ fn a_dead_next_hop_is_named_as_such_within_six_seconds_without_a_packet_in() {
 }
 
 #[test]
-fn the_advice_for_a_next_hop_that_may_have_a_new_mac_fits_its_address_family() {
+fn next_hop_advice_matches_address_family() {
     for (hop, command) in [(HOST, "`arping -U"), ("fd00:18::9", "`ndptool -t na")] {
         let mut segment = Segment::new();
         segment.group.on_link =
@@ -50,7 +51,7 @@ fn the_advice_for_a_next_hop_that_may_have_a_new_mac_fits_its_address_family() {
 }
 
 #[test]
-fn probes_of_unused_rows_for_a_host_that_is_gone_are_no_incident_and_a_pods_requests_are() {
+fn pod_requests_raise_no_answer_but_ovn_probes_do_not() {
     let mut segment = fast_aging_segment();
     segment.learn(HOST, A, 3);
     for _ in 0..8 {
@@ -65,7 +66,7 @@ fn probes_of_unused_rows_for_a_host_that_is_gone_are_no_incident_and_a_pods_requ
 }
 
 #[test]
-fn a_first_round_of_probes_that_is_late_and_spans_two_readings_is_no_incident() {
+fn late_probe_round_spanning_two_readings_is_ignored() {
     let mut segment = fast_aging_segment();
     segment.learn(HOST, A, 3);
     for requests in [1, 2, 3, 3, 3] {
@@ -75,7 +76,7 @@ fn a_first_round_of_probes_that_is_late_and_spans_two_readings_is_no_incident() 
 }
 
 #[test]
-fn probes_that_a_stall_has_put_into_one_reading_are_no_incident() {
+fn probes_batched_by_stall_are_ignored() {
     let mut segment = fast_aging_segment();
     segment.learn(HOST, A, 1);
     segment.request(ip(HOST), 5);
@@ -85,7 +86,7 @@ fn probes_that_a_stall_has_put_into_one_reading_are_no_incident() {
 }
 
 #[test]
-fn a_probe_whose_packet_in_comes_after_its_row_has_aged_out_is_no_incident() {
+fn probe_packet_in_after_row_expiry_is_ignored() {
     let mut segment = fast_aging_segment();
     for router in segment.group.followers.clone() {
         segment
@@ -97,7 +98,7 @@ fn a_probe_whose_packet_in_comes_after_its_row_has_aged_out_is_no_incident() {
 }
 
 #[test]
-fn requests_for_no_neighbour_are_no_incident() {
+fn requests_for_non_neighbour_addresses_are_ignored() {
     let mut segment = Segment::new();
     segment.host_addresses = vec![segment.group.node_addresses[0], ip("172.18.0.60")];
     let port = Arc::clone(&segment.group.followers[0].external_port);
@@ -112,7 +113,7 @@ fn requests_for_no_neighbour_are_no_incident() {
 }
 
 #[test]
-fn a_host_that_only_announces_itself_is_named_with_that_form() {
+fn announce_only_host_raises_answer_lost() {
     let mut segment = Segment::new();
     for _ in 0..4 {
         segment.request(ip(HOST), 1);
@@ -126,7 +127,7 @@ fn a_host_that_only_announces_itself_is_named_with_that_form() {
 }
 
 #[test]
-fn rows_that_are_deleted_between_readings_show_that_replies_arrive() {
+fn short_lived_rows_prove_replies_are_learnt() {
     let mut segment = Segment::new();
     let mut resolve = |learnt: &str| {
         segment.request(ip(HOST), 1);
@@ -144,13 +145,13 @@ fn rows_that_are_deleted_between_readings_show_that_replies_arrive() {
     for _ in 0..10 {
         assert_eq!(resolve(HOST), []);
     }
-    // Neither earlier deletions nor those of another address hide a fault.
+    // Earlier deletions, and deletions for other addresses, must not mask a fault.
     assert_eq!(resolve("172.18.0.222"), []);
     assert_eq!(resolve("172.18.0.222"), [Cause::AnswerLost]);
 }
 
 #[test]
-fn a_scan_of_any_size_is_tracked_in_bounded_memory_and_hides_no_next_hop() {
+fn large_scan_stays_bounded_and_does_not_mask_next_hop() {
     let mut segment = Segment::new();
     let hop = ip("10.255.255.1");
     segment.group.on_link = Arc::new(OnLink::new(["10.0.0.3/8".parse().unwrap()], [hop]));
@@ -163,7 +164,7 @@ fn a_scan_of_any_size_is_tracked_in_bounded_memory_and_hides_no_next_hop() {
             );
         }
         segment.request(hop, 1);
-        // Without any live neighbour, the routers would count as cut off.
+        // Keep one neighbour active so that the routers are not considered cut off.
         let uplink = Arc::clone(segment.group.uplink_name());
         segment.send(ip("10.0.0.9"), A, Some(&uplink), [1, 0, 0]);
         segment.advance(1);
@@ -184,19 +185,20 @@ fn a_scan_of_any_size_is_tracked_in_bounded_memory_and_hides_no_next_hop() {
 }
 
 #[test]
-fn advice_names_only_what_helps_in_the_agents_present_mode() {
+fn advice_matches_agent_mode() {
     let steering = |limits_scans| AgentMode::Steering { limits_scans };
     let hints = [
         "neighsteer status",
         "neighsteer resume",
         "an agent that steers",
     ];
+    let [status_hint, resume_hint, steer_hint] = hints;
     for (mode, old_mac, scan) in [
-        (AgentMode::Observing, None, Some(hints[2])),
-        (AgentMode::Paused, Some(hints[1]), Some(hints[1])),
+        (AgentMode::Observing, None, Some(steer_hint)),
+        (AgentMode::Paused, Some(resume_hint), Some(resume_hint)),
         (AgentMode::StandingDown, None, None),
-        (steering(false), Some(hints[0]), None),
-        (steering(true), Some(hints[0]), None),
+        (steering(false), Some(status_hint), None),
+        (steering(true), Some(status_hint), None),
     ] {
         let mut segment = Segment::new();
         segment.mode = mode;
@@ -223,7 +225,7 @@ fn advice_names_only_what_helps_in_the_agents_present_mode() {
 }
 
 #[test]
-fn a_row_of_the_source_alone_is_an_incident_only_if_another_program_steers_and_requests_repeat() {
+fn unmirrored_row_is_reported_only_on_retries_while_standing_down() {
     for (mode, rows, requests, is_incident) in [
         (AgentMode::StandingDown, 1, 3, true),
         (AgentMode::StandingDown, 1, 2, false),
@@ -260,7 +262,7 @@ fn a_row_of_the_source_alone_is_an_incident_only_if_another_program_steers_and_r
 }
 
 #[test]
-fn a_next_hop_whose_rows_have_stayed_is_repaired_once_it_forwards_answers() {
+fn next_hop_with_existing_rows_recovers_when_forwarding_resumes() {
     let mut segment = Segment::new();
     let gateway = "172.18.0.1";
     let networks = ["172.18.0.0/16".parse().unwrap()];
@@ -288,7 +290,7 @@ fn a_next_hop_whose_rows_have_stayed_is_repaired_once_it_forwards_answers() {
 }
 
 #[test]
-fn a_sweep_of_the_subnet_is_one_incident_from_its_first_address_to_its_last() {
+fn subnet_sweep_raises_single_incident() {
     for per_reading in [3, 5, 10, 40] {
         let mut segment = Segment::new();
         segment.mode = AgentMode::Observing;
@@ -311,7 +313,8 @@ fn a_sweep_of_the_subnet_is_one_incident_from_its_first_address_to_its_last() {
     }
 }
 
-/// The `old-mac` incident after a next hop has sent these requests, replies and announcements from a new MAC.
+/// Sends `[requests, replies, announcements]` from a next hop's new MAC, and returns the resulting
+/// `old-mac` diagnosis.
 fn old_mac(mut segment: Segment, hop: &str, frames: [u64; 3]) -> Diagnosis {
     segment.group.on_link = Arc::new(OnLink::new(segment.group.on_link.networks(), [ip(hop)]));
     segment.learn(hop, A, 3);
@@ -323,7 +326,7 @@ fn old_mac(mut segment: Segment, hop: &str, frames: [u64; 3]) -> Diagnosis {
 }
 
 #[test]
-fn a_solicitation_that_ovn_ignores_is_not_blamed_on_the_mirror() {
+fn mirror_is_not_blamed_when_ovn_ignores_solicitation() {
     let advice = old_mac(Segment::new(), "fd00:18::9", [1, 0, 0]).advice;
     assert!(
         advice.contains("OVN ignores") && !advice.contains("mirror"),
@@ -336,7 +339,7 @@ fn a_solicitation_that_ovn_ignores_is_not_blamed_on_the_mirror() {
 }
 
 #[test]
-fn an_old_mac_cuts_off_no_network_in_local_gateway_mode_unless_the_host_has_it_too() {
+fn local_gateway_is_cut_off_only_if_host_entry_is_stale() {
     for (is_local, host_entry, is_cut_off) in [(false, B, true), (true, B, false), (true, A, true)]
     {
         let mut segment = Segment::new();
@@ -348,7 +351,7 @@ fn an_old_mac_cuts_off_no_network_in_local_gateway_mode_unless_the_host_has_it_t
 }
 
 #[test]
-fn in_local_gateway_mode_the_old_mac_of_a_udn_is_an_incident_only_with_an_egress_ip() {
+fn local_gateway_reports_stale_udn_only_with_egress_ip() {
     for (without_egress_ip, incidents) in [(2, 0), (1, 1)] {
         let mut segment = Segment::new();
         segment.is_local_gateway = true;

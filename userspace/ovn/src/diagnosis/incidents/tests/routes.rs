@@ -1,10 +1,11 @@
-//! Next hops with ECMP and BFD, and those that are other nodes.
+//! Tests how an unresponsive next hop is reported when it uses ECMP or BFD, or is another cluster
+//! node.
 
 use super::*;
 use crate::model::routes::tests::{FAMILIES, Zone};
 
 impl Segment {
-    fn routed(zone: &Zone) -> Self {
+    fn from_zone(zone: &Zone) -> Self {
         let mut segment = Self::of(zone.group.clone());
         segment.update_routes(zone);
         segment
@@ -15,7 +16,7 @@ impl Segment {
             .update(&zone.routing(), &self.group, [], self.now.at);
     }
 
-    /// Requests for these addresses stay unanswered for 10 s. Returns the open incidents.
+    /// Simulates 10 s of unanswered requests for `addresses`, and returns the open incidents.
     fn lose_requests(&mut self, addresses: &[&str]) -> Vec<Incident> {
         for _ in 0..5 {
             for address in addresses {
@@ -28,13 +29,13 @@ impl Segment {
 }
 
 #[test]
-fn a_drained_node_that_routes_lead_through_is_no_incident_and_the_gateway_still_is() {
+fn dead_gateway_is_reported_but_drained_node_is_not() {
     for family in FAMILIES {
         let mut zone = Zone::new();
         zone.route(family.subnets[0], family.hops[0]);
         let hops = [family.hops[0], family.default_gateway];
         zone.group.on_link = Arc::new(OnLink::new(zone.group.on_link.networks(), hops.map(ip)));
-        let open = Segment::routed(&zone).lose_requests(&hops);
+        let open = Segment::from_zone(&zone).lose_requests(&hops);
         let [incident] = open.as_slice() else {
             panic!("{open:?}");
         };
@@ -44,18 +45,21 @@ fn a_drained_node_that_routes_lead_through_is_no_incident_and_the_gateway_still_
 }
 
 #[test]
-fn a_dead_next_hop_that_bfd_has_taken_out_is_no_incident() {
+fn next_hop_withdrawn_by_bfd_is_not_reported() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["down", "up"]);
-        assert_eq!(Segment::routed(&zone).lose_requests(&family.hops[..1]), []);
+        assert_eq!(
+            Segment::from_zone(&zone).lose_requests(&family.hops[..1]),
+            []
+        );
     }
 }
 
 #[test]
-fn a_dead_next_hop_of_several_without_bfd_loses_only_its_share() {
+fn dead_ecmp_hop_without_bfd_is_reported_as_partial_loss() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["", ""]);
-        let open = Segment::routed(&zone).lose_requests(&family.hops[..1]);
+        let open = Segment::from_zone(&zone).lose_requests(&family.hops[..1]);
         let Diagnosis { effect, advice, .. } = &open[0].issue;
         assert!(
             effect.starts_with("the connections that ECMP sends through"),
@@ -66,16 +70,16 @@ fn a_dead_next_hop_of_several_without_bfd_loses_only_its_share() {
 }
 
 #[test]
-fn a_route_whose_sessions_all_stay_down_is_one_incident_until_one_is_up() {
+fn bfd_down_stays_open_until_any_session_recovers() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["down", "down"]);
-        let mut segment = Segment::routed(&zone);
-        // No incident opens during the time that a handshake may take.
+        let mut segment = Segment::from_zone(&zone);
+        // Nothing is reported during the handshake grace period.
         assert_eq!(segment.advance(2), []);
         segment.update_routes(&zone);
-        let begun = segment.advance(1);
-        let [incident] = begun.as_slice() else {
-            panic!("{begun:?}");
+        let new_incidents = segment.advance(1);
+        let [incident] = new_incidents.as_slice() else {
+            panic!("{new_incidents:?}");
         };
         assert_eq!(incident.cause().to_string(), "bfd-down");
         let released = crate::incidents::Finding {
@@ -98,10 +102,10 @@ fn a_route_whose_sessions_all_stay_down_is_one_incident_until_one_is_up() {
 }
 
 #[test]
-fn if_no_next_hop_of_a_route_answers_that_is_the_cause_and_not_bfd() {
+fn no_answer_supersedes_bfd_down_when_all_hops_are_dead() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["down", "down"]);
-        let open = Segment::routed(&zone).lose_requests(&family.hops);
+        let open = Segment::from_zone(&zone).lose_requests(&family.hops);
         let causes = open.iter().map(|incident| incident.issue.cause);
         assert_eq!(causes.collect::<Vec<_>>(), [Cause::NoAnswer; 2]);
         assert!(open[0].issue.effect.starts_with("BFD has taken out"));
@@ -109,12 +113,12 @@ fn if_no_next_hop_of_a_route_answers_that_is_the_cause_and_not_bfd() {
 }
 
 #[test]
-fn many_drained_nodes_are_no_scan() {
+fn drained_nodes_are_not_mistaken_for_scan() {
     let mut zone = Zone::new();
     let nodes: Vec<_> = (100..120).map(|node| format!("172.18.0.{node}")).collect();
     for (subnet, node) in (100..).zip(&nodes) {
         zone.route(&format!("10.244.{subnet}.0/24"), node);
     }
     let nodes: Vec<_> = nodes.iter().map(String::as_str).collect();
-    assert_eq!(Segment::routed(&zone).lose_requests(&nodes), []);
+    assert_eq!(Segment::from_zone(&zone).lose_requests(&nodes), []);
 }

@@ -1,22 +1,23 @@
-//! Hosts that fail or move without an announcement, and hosts that only filter packets.
+//! Tests that `silent-host` catches hosts that fail or move without announcing it, but not hosts
+//! that merely filter packets.
 
 use super::*;
 
-/// A host, the gateway and a remote address of each family.
+/// The `[host, gateway, remote]` addresses for each family.
 const FAMILIES: [[&str; 3]; 2] = [
     ["172.18.0.9", "172.18.0.1", "192.0.2.1"],
     ["fd00:18::9", "fd00:18::1", "2001:db8::1"],
 ];
 
-/// Attempts for a port that has answered before.
+/// Leaves the default scenario unchanged, where the port has answered before.
 fn answered_before(_: &mut Destination) {}
 
-/// Attempts for a port that has never answered, on a host whose other ports do.
+/// Simulates a port that has never answered, on an otherwise responsive host.
 fn filtered(destination: &mut Destination) {
     destination.expected = Default::default();
 }
 
-/// Echo requests to a host that has never sent a packet.
+/// Simulates pinging a host that has never sent a packet.
 fn first_pings(destination: &mut Destination) {
     filtered(destination);
     destination.has_echoes = true;
@@ -24,7 +25,7 @@ fn first_pings(destination: &mut Destination) {
     destination.all.silent_since = None;
 }
 
-/// An address whose last attempt, sent to `mac` at that instant, has an answer.
+/// Builds a destination whose last attempt, sent to `mac` at time `at`, was answered.
 fn answered(address: &str, mac: Mac, at: Millis) -> Destination {
     let mut destination = unanswered(address, at, at);
     destination.all.count = 0;
@@ -100,7 +101,7 @@ impl Segment {
 const NONE: [&str; 0] = [];
 
 #[test]
-fn a_host_that_has_answered_and_is_silent_now_is_named_with_its_routers() {
+fn newly_silent_host_is_reported_with_router_count() {
     for [host, ..] in FAMILIES {
         let mut segment = Segment::with_resolved(host);
         assert_eq!(segment.attempt(host, answered_before), [host]);
@@ -117,7 +118,7 @@ fn a_host_that_has_answered_and_is_silent_now_is_named_with_its_routers() {
 }
 
 #[test]
-fn a_filtered_port_is_no_incident_of_a_host_or_of_the_gateway() {
+fn filtered_port_is_not_reported() {
     for [host, gateway, remote] in FAMILIES {
         for (neighbor, address) in [(host, host), (gateway, gateway), (gateway, remote)] {
             for start in [Segment::with_resolved, Segment::with_row] {
@@ -132,7 +133,7 @@ fn a_filtered_port_is_no_incident_of_a_host_or_of_the_gateway() {
 }
 
 #[test]
-fn pings_that_never_had_an_answer_count_only_without_a_reply_to_a_request() {
+fn never_answered_pings_are_reported_only_if_resolution_fails() {
     for [host, ..] in FAMILIES {
         assert_eq!(
             Segment::with_resolved(host).attempt(host, first_pings),
@@ -147,7 +148,7 @@ fn pings_that_never_had_an_answer_count_only_without_a_reply_to_a_request() {
 }
 
 #[test]
-fn any_port_counts_if_a_probe_has_no_reply_either() {
+fn filtered_port_is_reported_if_probe_also_fails() {
     for [host, gateway, remote] in FAMILIES {
         for (neighbor, address) in [(host, host), (gateway, remote)] {
             let mut segment = Segment::with_resolved(neighbor);
@@ -158,19 +159,19 @@ fn any_port_counts_if_a_probe_has_no_reply_either() {
 }
 
 #[test]
-fn requests_of_why_to_a_former_mac_count_only_if_no_request_of_its_probe_has_a_reply() {
+fn single_reply_satisfies_entire_why_probe() {
     for [host, gateway, remote] in FAMILIES {
         for (neighbor, address) in [(host, host), (gateway, remote)] {
             for has_reply in [true, false] {
                 let mut segment = Segment::with_resolved(neighbor);
-                let began = segment.now.at;
+                let started_at = segment.now.at;
                 segment.request(ip(neighbor), 1);
                 if has_reply {
                     segment.answer(neighbor, A, 1);
                 }
-                segment.now.at = began.after(1_000);
+                segment.now.at = started_at.after(1_000);
                 segment.request(ip(neighbor), 2);
-                segment.requests.note_probe(ip(neighbor), began);
+                segment.requests.note_probe(ip(neighbor), started_at);
                 let silent = segment.attempt(address, filtered);
                 let expected = if has_reply {
                     Vec::new()
@@ -184,7 +185,7 @@ fn requests_of_why_to_a_former_mac_count_only_if_no_request_of_its_probe_has_a_r
 }
 
 #[test]
-fn a_reply_to_a_probe_does_not_end_the_incident_and_an_answer_does() {
+fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
     for ([host, gateway, remote], protocol) in FAMILIES.into_iter().zip(["ARP", "NDP"]) {
         for (neighbor, address) in [(host, host), (gateway, remote)] {
             let mut segment = Segment::with_resolved(neighbor);
@@ -207,7 +208,7 @@ fn a_reply_to_a_probe_does_not_end_the_incident_and_an_answer_does() {
 }
 
 #[test]
-fn a_few_lost_packets_are_no_incident() {
+fn brief_packet_loss_is_ignored() {
     let [[host, ..], _] = FAMILIES;
     let few = |destination: &mut Destination| destination.expected.0 = 2;
     assert_eq!(Segment::with_resolved(host).attempt(host, few), NONE);
@@ -216,7 +217,7 @@ fn a_few_lost_packets_are_no_incident() {
 }
 
 #[test]
-fn a_next_hop_is_named_only_if_it_forwards_nothing_any_more() {
+fn next_hop_is_reported_only_when_it_stops_forwarding() {
     for [_, gateway, remote] in FAMILIES {
         for address in [gateway, remote] {
             let attempt = |change: fn(&mut Attempts)| {
@@ -235,7 +236,7 @@ fn a_next_hop_is_named_only_if_it_forwards_nothing_any_more() {
 }
 
 #[test]
-fn single_attempts_for_many_remote_addresses_add_up_against_their_next_hop() {
+fn remote_attempts_are_aggregated_by_next_hop() {
     for [_, gateway, remote] in FAMILIES {
         let attempt = |change: fn(&mut Destination)| {
             let mut segment = Segment::with_resolved(gateway);
@@ -277,10 +278,11 @@ fn single_attempts_for_many_remote_addresses_add_up_against_their_next_hop() {
 }
 
 #[test]
-fn a_mac_that_still_answers_packets_is_not_old_after_a_stray_request() {
+fn stray_request_does_not_make_working_mac_stale() {
     for [host, gateway, remote] in FAMILIES {
         for (neighbor, address) in [(host, host), (gateway, remote)] {
-            // Answers from the new MAC, or from before the request, do not show that the former MAC is alive.
+            // An answer does not prove that the old MAC is alive if it came from the new MAC or
+            // predates the request.
             for (answered_by, is_later, is_old) in
                 [(A, true, false), (B, true, true), (A, false, true)]
             {
@@ -313,13 +315,13 @@ fn a_mac_that_still_answers_packets_is_not_old_after_a_stray_request() {
 }
 
 #[test]
-fn a_silent_mac_that_has_only_sent_a_request_is_named_with_the_mac_that_replied() {
+fn silent_request_only_mac_is_reported_with_last_replier() {
     for [_, gateway, remote] in FAMILIES {
         let mut segment = Segment::with_resolved(gateway);
         segment.send(ip(gateway), B, Some("eth1"), [1, 0, 0]);
         segment.learn(gateway, B, 2);
         segment.advance(1);
-        // Other routers have kept the first MAC, which still sends to them.
+        // Other routers still use the original MAC and keep receiving traffic from it.
         let to_new_mac = |read: &mut Destination| {
             read.all.mac = B;
             read.all.silent_since = None;
@@ -334,7 +336,7 @@ fn a_silent_mac_that_has_only_sent_a_request_is_named_with_the_mac_that_replied(
 }
 
 #[test]
-fn a_dead_server_behind_a_pair_of_switches_is_not_blamed_on_the_one_that_sends_requests() {
+fn switch_pair_is_not_blamed_for_dead_server() {
     for [_, gateway, remote] in FAMILIES {
         let mut segment = Segment::with_resolved(gateway);
         for (mac, frames) in [(B, [1, 0, 0]), (A, [0, 1, 0]), (B, [1, 0, 0])] {
@@ -351,7 +353,7 @@ fn a_dead_server_behind_a_pair_of_switches_is_not_blamed_on_the_one_that_sends_r
 }
 
 #[test]
-fn a_gateway_that_has_lost_one_address_family_is_named_once_its_probe_fails() {
+fn single_family_gateway_outage_is_reported_when_probe_fails() {
     let still_sends = |read: &mut Destination| read.all.silent_since = None;
     for [_, gateway, remote] in FAMILIES {
         let mut segment = Segment::with_resolved(gateway);
@@ -361,7 +363,7 @@ fn a_gateway_that_has_lost_one_address_family_is_named_once_its_probe_fails() {
 }
 
 #[test]
-fn of_two_next_hops_with_one_mac_the_one_whose_probe_fails_is_named() {
+fn failed_probe_disambiguates_next_hops_sharing_a_mac() {
     for [second, first, remote] in FAMILIES {
         let mut segment = Segment::with_resolved(first);
         let on_link = OnLink::new(segment.group.on_link.networks(), [first, second].map(ip));
@@ -372,10 +374,10 @@ fn of_two_next_hops_with_one_mac_the_one_whose_probe_fails_is_named() {
     }
 }
 
-/// A VRRP master that does not own the address drops pings to it (RFC 5798, `Accept_Mode`), and forwards from a MAC of
-/// its own.
+/// A VRRP master that does not own the address drops pings to it (RFC 5798, `Accept_Mode`), but
+/// still forwards traffic from its own MAC.
 #[test]
-fn a_gateway_that_drops_pings_after_a_failover_and_forwards_is_no_incident() {
+fn forwarding_gateway_is_not_reported_for_dropping_pings() {
     for [_, gateway, remote] in FAMILIES {
         for (mac, expected) in [(A, &NONE[..]), (B, &[gateway])] {
             let mut segment = Segment::with_resolved(gateway);
@@ -392,7 +394,7 @@ fn a_gateway_that_drops_pings_after_a_failover_and_forwards_is_no_incident() {
 }
 
 #[test]
-fn the_record_keeps_replies_apart_from_answers_and_their_macs() {
+fn record_separates_neighbour_replies_from_ip_answers() {
     for [host, gateway, remote] in FAMILIES {
         for (neighbor, address) in [(host, host), (gateway, remote)] {
             let mut segment = Segment::with_resolved(neighbor);
@@ -424,7 +426,7 @@ fn the_record_keeps_replies_apart_from_answers_and_their_macs() {
 }
 
 #[test]
-fn attempts_while_the_uplink_was_down_do_not_count() {
+fn attempts_during_uplink_outage_are_ignored() {
     let [[host, ..], _] = FAMILIES;
     let mut segment = Segment::with_resolved(host);
     let mut destinations = Destinations::default();
@@ -441,7 +443,7 @@ fn attempts_while_the_uplink_was_down_do_not_count() {
 }
 
 #[test]
-fn offload_and_a_bond_are_blind_spots() {
+fn offload_and_bonds_are_blind_spots() {
     let spot = |node: &Node, hardware_offload| {
         let mut topology = node.topology();
         topology.hardware_offload = hardware_offload;
@@ -456,7 +458,7 @@ fn offload_and_a_bond_are_blind_spots() {
 }
 
 #[test]
-fn attempts_during_a_stall_of_the_agent_blame_no_neighbour() {
+fn attempts_during_agent_stall_are_ignored() {
     let [host, ..] = FAMILIES[0];
     let mut segment = Segment::with_row(host);
     segment.stalled = segment.now.at.after(2 * PERIOD);

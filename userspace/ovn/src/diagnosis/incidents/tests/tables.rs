@@ -1,13 +1,13 @@
-//! The FDB and OVN's meters at their limits.
+//! Tests what is reported when the FDB fills up or traffic exceeds OVN's meters.
 
 use super::*;
 
 #[test]
-fn a_full_forwarding_table_names_the_port_that_fills_it_while_it_is_listed() {
+fn full_fdb_reports_busiest_port_when_listing_is_available() {
     let mut segment = Segment::new();
     let port = |host| if host < 12 { "vm0" } else { "eth1" };
     let ports = (0..16).map(|host| ((0, Mac([2, 0, 0, 0, 0, host])), port(host).into()));
-    for (ports, end) in [
+    for (ports, expected_suffix) in [
         (Some(ports.collect()), "; the port with most is vm0: 12"),
         (None, " entries"),
     ] {
@@ -21,13 +21,13 @@ fn a_full_forwarding_table_names_the_port_that_fills_it_while_it_is_listed() {
             .take(snapshot, &segment.neighbors, segment.now.at);
         segment.advance(1);
         let (_, _, what) = segment.open()[0];
-        assert!(what.ends_with(end), "{what}");
+        assert!(what.ends_with(expected_suffix), "{what}");
     }
 }
 
 #[test]
-fn the_meter_for_router_solicitations_is_no_incident() {
-    let is_found = |meter: &str| {
+fn router_solicitation_meter_is_ignored() {
+    let is_reported = |meter: &str| {
         let mut history = MeterHistory::default();
         let drops = [MeterDrops {
             meter: meter.to_owned(),
@@ -37,11 +37,11 @@ fn the_meter_for_router_solicitations_is_no_incident() {
         !history.take_findings(AgentMode::Observing, None).is_empty()
     };
     let meters = ["arp-resolve-rate-limiter", "nd-ns-resolve", "nd-ra-opts"];
-    assert_eq!(meters.map(is_found), [true, true, false]);
+    assert_eq!(meters.map(is_reported), [true, true, false]);
 }
 
 #[test]
-fn only_a_scan_by_arp_gets_the_advice_of_a_scan_limit() {
+fn scan_limit_is_advised_only_for_arp_scans() {
     for (prefix, is_advised) in [("172.18.0.", true), ("fe80::", false)] {
         let mut segment = Segment::new();
         let port = Arc::clone(&segment.group.followers[0].external_port);

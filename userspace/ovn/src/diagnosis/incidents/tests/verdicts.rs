@@ -1,4 +1,5 @@
-//! How long incidents last, and that their texts claim only what the evidence shows.
+//! Tests that incidents close at the right time, and that their messages are supported by the
+//! evidence.
 
 use super::{
     replies::{ANNOUNCEMENT, in_each_case},
@@ -14,8 +15,8 @@ impl Segment {
         Self::of(group)
     }
 
-    /// A meter drops 200 packets in the next period.
-    fn drop_at(&mut self, meter: &str) {
+    /// Simulates `meter` dropping 200 packets, then advances one period.
+    fn simulate_drops(&mut self, meter: &str) {
         let drops = [MeterDrops {
             meter: meter.to_owned(),
             packets: 200,
@@ -26,7 +27,7 @@ impl Segment {
 }
 
 #[test]
-fn a_duplicate_outlasts_unicast_probes_until_its_evidence_is_as_old_as_a_binding() {
+fn dispute_survives_unicast_probes_until_evidence_expires() {
     in_each_case(|mut segment, address| {
         segment.resolve(address, &[A, B]);
         segment.learn(address, B, 3);
@@ -42,18 +43,18 @@ fn a_duplicate_outlasts_unicast_probes_until_its_evidence_is_as_old_as_a_binding
 }
 
 #[test]
-fn a_duplicate_ends_if_at_most_one_host_replies_to_a_broadcast() {
+fn dispute_closes_when_at_most_one_host_answers_broadcast() {
     for (repliers, open) in [(&[B][..], 0), (&[], 0), (&[A, B], 1)] {
         in_each_case(|mut segment, address| {
             segment.resolve(address, &[A, B]);
             segment.learn(address, B, 3);
             segment.advance(30);
             let place = *segment.neighbors.neighbours().next().unwrap().0;
-            let began = segment.now.at;
+            let started_at = segment.now.at;
             segment.resolve(address, repliers);
             segment
                 .neighbors
-                .note_broadcast(place, began, segment.now.at);
+                .note_broadcast(place, started_at, segment.now.at);
             segment.advance(20);
             assert_eq!(segment.open().len(), open);
         });
@@ -61,7 +62,7 @@ fn a_duplicate_ends_if_at_most_one_host_replies_to_a_broadcast() {
 }
 
 #[test]
-fn an_address_that_moves_every_four_seconds_is_a_flapping_failover_until_it_stays() {
+fn flapping_failover_is_reported_until_address_settles() {
     in_each_case(|mut segment, address| {
         for (old, new) in [(A, B), (B, A)].into_iter().cycle().take(8) {
             segment.host_sends(address, old, [1, 0, 0]);
@@ -80,7 +81,7 @@ fn an_address_that_moves_every_four_seconds_is_a_flapping_failover_until_it_stay
 }
 
 #[test]
-fn the_nodes_address_stays_taken_until_the_node_announces_it() {
+fn node_address_taken_stays_open_until_node_announces() {
     let mut segment = Segment::new();
     let own = segment.group.node_addresses[0];
     segment.host_sends(&own.to_string(), B, ANNOUNCEMENT);
@@ -92,7 +93,7 @@ fn the_nodes_address_stays_taken_until_the_node_announces_it() {
 }
 
 #[test]
-fn a_dead_gateway_stays_open_while_no_pod_sends_and_ends_with_any_frame_from_it() {
+fn dead_gateway_incident_stays_open_until_gateway_is_seen() {
     let mut segment = Segment::with_gateway("172.18.0.3/16");
     for _ in 0..3 {
         segment.resolve(GATEWAY, &[]);
@@ -107,7 +108,7 @@ fn a_dead_gateway_stays_open_while_no_pod_sends_and_ends_with_any_frame_from_it(
 }
 
 #[test]
-fn a_gateway_outside_the_nodes_subnet_must_announce_itself_with_a_reply() {
+fn off_subnet_gateway_is_advised_to_announce_with_reply() {
     for (network, command) in [
         ("172.18.0.3/32", "arping -A"),
         ("172.18.0.3/16", "arping -U"),
@@ -125,7 +126,7 @@ fn a_gateway_outside_the_nodes_subnet_must_announce_itself_with_a_reply() {
 }
 
 #[test]
-fn an_exhausted_meter_points_only_to_incidents_that_exist() {
+fn meter_advice_only_refers_to_existing_incidents() {
     for meter in ["arp-resolve-rate-limiter", "arp-rate-limiter"] {
         let mut segment = Segment::new();
         segment.learn("172.18.0.9", A, 3);
@@ -137,7 +138,7 @@ fn an_exhausted_meter_points_only_to_incidents_that_exist() {
                 [90, 0, 0],
             );
             segment.answer("172.18.0.9", A, 90);
-            segment.drop_at(meter);
+            segment.simulate_drops(meter);
         }
         let advice = &segment.only_incident().advice;
         assert!(
@@ -152,13 +153,13 @@ fn an_exhausted_meter_points_only_to_incidents_that_exist() {
         segment.request([172, 18, 0, host].into(), 1);
     }
     segment.advance(1);
-    segment.drop_at("arp-resolve-rate-limiter");
+    segment.simulate_drops("arp-resolve-rate-limiter");
     let advice = &segment.incidents.open().last().unwrap().issue.advice;
     assert!(advice.contains("the `scan` incident"), "{advice}");
 }
 
 #[test]
-fn drops_while_256_addresses_move_are_a_loss_only_for_rows_that_stay_old() {
+fn drops_during_mass_move_are_reported_only_for_stale_rows() {
     for last in [B, A] {
         let mut segment = Segment::new();
         segment.group.on_link = Segment::with_gateway("172.18.0.3/16").group.on_link;
@@ -169,7 +170,7 @@ fn drops_while_256_addresses_move_are_a_loss_only_for_rows_that_stay_old() {
             segment.learn(&address, if host == 255 { last } else { B }, 3);
         }
         segment.advance(1);
-        segment.drop_at("arp-rate-limiter");
+        segment.simulate_drops("arp-rate-limiter");
         segment.advance(1);
         if last == B {
             assert_eq!(segment.open(), []);
