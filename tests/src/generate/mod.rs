@@ -95,7 +95,7 @@ fn node_addresses() -> impl Strategy<Value = NodeAddresses> {
         HOST_IP6.into(),
     ];
     prop::sample::subsequence(addresses.to_vec(), 0..=addresses.len())
-        .prop_map(NodeAddresses::from_iter)
+        .prop_map(|addresses| addresses.into_iter().collect())
 }
 
 /// Generates a frame of up to about 3,000 bytes, which fits the one page of `BPF_PROG_TEST_RUN`.

@@ -139,7 +139,10 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
             Some(line) if line.chars().count() + word.len() < width => {
                 line.extend([' '].into_iter().chain(word))
             }
-            _ => lines.extend(word.chunks(width.max(1)).map(String::from_iter)),
+            _ => lines.extend(
+                word.chunks(width.max(1))
+                    .map(|chunk| chunk.iter().collect::<String>()),
+            ),
         }
     }
     lines
