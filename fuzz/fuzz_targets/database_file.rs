@@ -1,4 +1,4 @@
-//! See `neighsteer_fuzz_checks`.
+//! libFuzzer entry point. The checks themselves live in `neighsteer_fuzz_checks`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| neighsteer_fuzz_checks::run("database_file", data));

@@ -7,7 +7,7 @@ use std::{
 
 const PAGE: &str = include_str!("../../docs/contributing/architecture.md");
 
-/// Expands one of the page's short paths, by the rule that the page states.
+/// Expands an abbreviated path using the convention described on the page.
 fn expand(path: &str) -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));
@@ -20,20 +20,23 @@ fn expand(path: &str) -> PathBuf {
 }
 
 #[test]
-fn each_path_on_the_page_exists() {
+fn documented_paths_exist() {
     let quoted = PAGE
         .lines()
         .flat_map(|line| line.split('`').skip(1).step_by(2));
-    // An HTTP route starts with a slash.
+    // Anything with a leading slash is an HTTP route rather than a file.
     let is_path = |text: &&str| text.ends_with(".rs") || text.find('/').is_some_and(|at| at > 0);
     let paths: Vec<_> = quoted.filter(is_path).collect();
     assert!(paths.contains(&"ovn/model/constants.rs"), "{paths:?}");
     let missing: Vec<_> = paths.iter().filter(|path| !expand(path).exists()).collect();
-    assert!(missing.is_empty(), "the page names {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "documented paths not found: {missing:?}"
+    );
 }
 
 #[test]
-fn each_folder_of_ovn_uses_only_those_below_it() {
+fn ovn_layers_only_depend_on_lower_layers() {
     let order = [
         "base",
         "model",
@@ -44,11 +47,11 @@ fn each_folder_of_ovn_uses_only_those_below_it() {
         "diagnosis",
     ];
     for next in 1..order.len() {
-        let folder = order[next - 1];
+        let layer = order[next - 1];
         let above = order[next..].join("|");
         let mut grep = Command::new("grep");
         grep.args(["-rnE", &format!(r"^[^/]*\b({above})::")]);
-        let found = grep.arg(expand(&format!("ovn/{folder}"))).output().unwrap();
+        let found = grep.arg(expand(&format!("ovn/{layer}"))).output().unwrap();
         assert_eq!(found.status.code(), Some(1), "{found:?}");
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// The target of BlueField DPUs and of arm64 nodes.
+/// The target triple for BlueField DPUs and arm64 nodes.
 const TARGET: &str = "aarch64-unknown-linux-gnu";
 /// The linker and C compiler for arm64.
 const LINKER: &str = "aarch64-linux-gnu-gcc";
@@ -48,12 +48,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         crates::hide_source_folders(workspace, &mut cargo)?;
         cargo.arg("--release");
     }
-    let text = format!("building the agent for arm64 with {}", compiler.origin);
-    exec::step(text, &mut cargo)?;
+    let message = format!("building the agent for arm64 with {}", compiler.origin);
+    exec::step(message, &mut cargo)?;
     let profile = if args.release { "release" } else { "debug" };
-    let binary = folder(workspace).join(format!("{TARGET}/{profile}/neighsteer"));
-    let shown = binary.strip_prefix(&workspace.root).unwrap_or(&binary);
-    println!("{}", shown.display());
+    let binary = dir(workspace).join(format!("{TARGET}/{profile}/neighsteer"));
+    let relative_path = binary.strip_prefix(&workspace.root).unwrap_or(&binary);
+    println!("{}", relative_path.display());
     Ok(ExitCode::SUCCESS)
 }
 
@@ -64,13 +64,13 @@ pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
     let compiler = match compiler() {
         Ok(compiler) => compiler,
         Err(missing) => {
-            eprintln!("warning: no tests of arm64: {missing:#}");
+            eprintln!("warning: skipping arm64 tests: {missing:#}");
             return Ok(());
         }
     };
     trees::ARM64.ensure(workspace)?;
     let origin = &compiler.origin;
-    let step = progress::step(format!("checking what is arm64's own with {origin}"));
+    let step = progress::step(format!("checking arm64-specific code with {origin}"));
     let mut check = cargo(workspace, &compiler, "check");
     exec::with_progress(check.arg("--package=neighsteer-datapath"), &step)?;
     let mut build = cargo(workspace, &compiler, "build");
@@ -95,16 +95,17 @@ fn find_compiler() -> Option<Compiler> {
     let has_library = |compiler: &Compiler| {
         let mut rustc = Command::new(&compiler.rustc);
         rustc.args(["--print=target-libdir", "--target", TARGET]);
-        let folder = exec::stdout(&mut rustc).unwrap_or_default();
-        let mut files = files::list(Path::new(folder.trim()));
+        let dir = exec::stdout(&mut rustc).unwrap_or_default();
+        let mut files = files::list(Path::new(dir.trim()));
         files.any(|file| files::name(&file).starts_with("libstd-"))
     };
     let compilers = if is_ready { compiler::find() } else { vec![] };
     compilers.into_iter().find(has_library)
 }
 
-/// Returns a separate target folder, so that two compilers do not invalidate each other's builds.
-fn folder(workspace: &Workspace) -> PathBuf {
+/// Returns a separate target directory, so that two compilers do not invalidate each other's
+/// builds.
+fn dir(workspace: &Workspace) -> PathBuf {
     workspace.target.join("arm64")
 }
 
@@ -115,7 +116,7 @@ fn cargo(workspace: &Workspace, compiler: &Compiler, subcommand: &str) -> Comman
         .current_dir(&workspace.root)
         // No nightly feature is needed, and dependencies would try to use them.
         .env_remove("RUSTC_BOOTSTRAP")
-        .env("CARGO_TARGET_DIR", folder(workspace))
+        .env("CARGO_TARGET_DIR", dir(workspace))
         .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", LINKER)
         .env("CC_aarch64_unknown_linux_gnu", LINKER)
         // Debug information is not needed, and takes a third of the time.

@@ -24,7 +24,7 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Checks whether this flag is given, alone or as `flag=value`.
+    /// Returns `true` if `flag` was passed, with or without `=value`.
     fn has(&self, flag: &str) -> bool {
         self.arguments
             .iter()
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn all_arguments_go_to_the_suite_in_their_order() {
+    fn forwards_arguments_in_order() {
         for line in ["nodes --output json", "--report --quick", "--help"] {
             let words: Vec<_> = line.split(' ').collect();
             let args = Cli::parse_from(["xtask"].iter().chain(&words)).args;
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_is_found_with_its_value_in_either_form() {
+    fn finds_flags_with_inline_or_separate_values() {
         let args = Cli::parse_from(["xtask", "--ovn=25.03", "--from", "run.json"]).args;
         assert!(args.has("--ovn") && args.has("--from") && !args.has("--help"));
     }

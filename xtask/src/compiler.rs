@@ -1,5 +1,5 @@
-//! Compilers that can build the eBPF crate: with the source of `core`, and an LLVM that bpf-linker can be
-//! built against.
+//! Finds Rust compilers that can build the eBPF crate. A compiler needs the `core` sources and an
+//! LLVM version that bpf-linker supports.
 
 use std::{
     env, iter,
@@ -9,12 +9,12 @@ use std::{
 
 use crate::exec;
 
-/// The LLVM majors that our bpf-linker has a feature for.
+/// LLVM major versions supported by our bpf-linker.
 const LINKABLE_LLVM: std::ops::RangeInclusive<u32> = 21..=23;
-/// The compiler of the distribution's packages.
+/// Path to the distribution's packaged rustc.
 const DISTRIBUTION: &str = "/usr/bin/rustc";
 
-/// A `rustc`, with its cargo beside it.
+/// A `rustc` with a matching cargo in the same directory.
 pub(crate) struct Compiler {
     /// The compiler's origin, for progress and error messages.
     pub(crate) origin: String,
@@ -22,7 +22,7 @@ pub(crate) struct Compiler {
     pub(crate) rustc: PathBuf,
     /// The major version of its LLVM.
     pub(crate) llvm: u32,
-    /// The source folder of the standard library.
+    /// The source directory of the standard library.
     pub(crate) library: PathBuf,
 }
 
@@ -41,17 +41,18 @@ impl Compiler {
     pub(crate) fn cargo(&self) -> Command {
         let mut cargo = Command::new(self.rustc.with_file_name("cargo"));
         cargo.env("RUSTC", &self.rustc);
-        // `-Z build-std` is for nightly compilers, or for those set to behave like one.
+        // `-Z build-std` is nightly-only, so enable unstable features on stable compilers too.
         cargo.env("RUSTC_BOOTSTRAP", "1");
-        // `cargo clippy` looks for `clippy-driver` in PATH, where rustup's would be found.
-        if let Some(folder) = self.rustc.parent() {
+        // Put this toolchain first on PATH, or `cargo clippy` would pick up rustup's
+        // `clippy-driver`.
+        if let Some(dir) = self.rustc.parent() {
             let path = env::var_os("PATH").unwrap_or_default();
-            let folders = iter::once(folder.to_path_buf()).chain(env::split_paths(&path));
+            let folders = iter::once(dir.to_path_buf()).chain(env::split_paths(&path));
             if let Ok(path) = env::join_paths(folders) {
                 cargo.env("PATH", path);
             }
         }
-        // Remove the variables that belong to the toolchain which runs xtask.
+        // Don't inherit settings from the toolchain running xtask.
         for variable in ["RUSTUP_TOOLCHAIN", "CARGO", "RUSTFLAGS", "RUSTDOC"] {
             cargo.env_remove(variable);
         }
@@ -62,8 +63,8 @@ impl Compiler {
 /// Returns the compilers that can build the eBPF crate, best first: rustup toolchains with `rust-src`
 /// (nightly ones first), then the distribution's.
 pub(crate) fn find() -> Vec<Compiler> {
-    let listed = exec::stdout(Command::new("rustup").args(["toolchain", "list", "-v"]));
-    let mut candidates = rustup_toolchains(&listed.unwrap_or_default());
+    let output = exec::stdout(Command::new("rustup").args(["toolchain", "list", "-v"]));
+    let mut candidates = rustup_toolchains(&output.unwrap_or_default());
     candidates.push(("the distribution's rustc".to_owned(), DISTRIBUTION.into()));
     candidates
         .into_iter()
@@ -71,14 +72,14 @@ pub(crate) fn find() -> Vec<Compiler> {
         .collect()
 }
 
-/// Returns the compilers that `rustup toolchain list -v` prints, nightly ones first.
-fn rustup_toolchains(listed: &str) -> Vec<(String, PathBuf)> {
+/// Parses `rustup toolchain list -v` output, sorting nightly toolchains first.
+fn rustup_toolchains(output: &str) -> Vec<(String, PathBuf)> {
     let toolchain = |line: &str| {
         let name = line.split_whitespace().next()?;
-        let folder = Path::new(line.get(line.find('/')?..)?.trim());
-        Some((format!("rustup's {name}"), folder.join("bin/rustc")))
+        let dir = Path::new(line.get(line.find('/')?..)?.trim());
+        Some((format!("rustup's {name}"), dir.join("bin/rustc")))
     };
-    let mut candidates: Vec<_> = listed.lines().filter_map(toolchain).collect();
+    let mut candidates: Vec<_> = output.lines().filter_map(toolchain).collect();
     candidates.sort_by_key(|(name, _)| !name.contains("nightly"));
     candidates
 }
@@ -98,7 +99,7 @@ fn inspect(origin: String, rustc: PathBuf) -> Option<Compiler> {
     if is_usable { Some(compiler) } else { None }
 }
 
-/// Returns the LLVM major of `rustc -vV`.
+/// Parses the LLVM major version from `rustc -vV` output.
 fn llvm_major(version: &str) -> Option<u32> {
     let mut lines = version.lines();
     let version = lines.find_map(|line| line.strip_prefix("LLVM version: "))?;
@@ -110,10 +111,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nightly_toolchains_come_before_stable_ones() {
-        let listed = "stable-x86_64-unknown-linux-gnu (active, default)\t/opt/.rustup/toolchains/stable\n\
+    fn nightly_toolchains_sort_first() {
+        let output = "stable-x86_64-unknown-linux-gnu (active, default)\t/opt/.rustup/toolchains/stable\n\
                       nightly-x86_64-unknown-linux-gnu /opt/my toolchains/nightly\n";
-        let found = rustup_toolchains(listed);
+        let found = rustup_toolchains(output);
         let paths: Vec<_> = found.iter().map(|(_, rustc)| rustc.to_str()).collect();
         let wanted = [
             "/opt/my toolchains/nightly/bin/rustc",
@@ -124,12 +125,12 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_without_toolchains_lists_none() {
+    fn parses_empty_toolchain_list() {
         assert_eq!(rustup_toolchains("no installed toolchains\n"), []);
     }
 
     #[test]
-    fn the_llvm_major_is_read_from_the_version_text() {
+    fn parses_llvm_major_version() {
         let text = "rustc 1.96.0 (ac68faa20 2026-05-25)\nhost: x86_64-unknown-linux-gnu\nLLVM version: 22.1.8\n";
         assert_eq!(llvm_major(text), Some(22));
         assert_eq!(llvm_major("rustc 1.96.0\n"), None);

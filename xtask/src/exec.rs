@@ -1,4 +1,4 @@
-//! Runs other programs. An error includes the command line and the end of its output.
+//! Helpers for running subprocesses. Errors include the command line and the tail of its output.
 
 use std::{
     io::{self, BufRead as _, BufReader},
@@ -13,22 +13,22 @@ use crate::progress::{self, Step};
 /// How much of a failed program's output is shown.
 const TAIL_LINES: usize = 30;
 
-/// Folders of system programs that an unprivileged user's PATH often lacks.
+/// System binary directories that are often missing from an unprivileged user's PATH.
 const SYSTEM_FOLDERS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 
-/// Returns the path of a program, as root's shell would find it.
+/// Searches for a program in PATH and the sbin directories.
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         .chain(SYSTEM_FOLDERS.map(PathBuf::from))
-        .map(|folder| folder.join(name))
+        .map(|dir| dir.join(name))
         .find(|candidate| candidate.is_file())
 }
 
 /// Runs a program and returns what it wrote to standard output.
 ///
 /// # Errors
-/// If it cannot be started or fails; the message ends with its standard error.
+/// Fails if the program cannot be started or exits unsuccessfully. The error includes its stderr.
 pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
     let output = command
         .stdin(Stdio::null())
@@ -55,10 +55,11 @@ pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
     check(command, status, "")
 }
 
-/// Runs a program behind a progress step, which shows its latest line.
+/// Runs a program, showing its latest output line in the progress indicator.
 ///
 /// # Errors
-/// If it cannot be started or fails; the message holds the last lines that it printed.
+/// Fails if the program cannot be started or exits unsuccessfully. The error includes its last
+/// output lines.
 pub(crate) fn with_progress(command: &mut Command, step: &Step) -> anyhow::Result<()> {
     let mut output = String::new();
     let status = each_line(command, |line| {
@@ -68,7 +69,7 @@ pub(crate) fn with_progress(command: &mut Command, step: &Step) -> anyhow::Resul
     check(command, status, &output)
 }
 
-/// Runs a program with [`with_progress`], as a progress step of its own.
+/// Like [`with_progress`], but creates a new progress step.
 pub(crate) fn step(text: impl Into<String>, command: &mut Command) -> anyhow::Result<()> {
     let step = progress::step(text);
     with_progress(command, &step)?;
@@ -76,12 +77,11 @@ pub(crate) fn step(text: impl Into<String>, command: &mut Command) -> anyhow::Re
     Ok(())
 }
 
-/// Runs a program and hands over each line of its standard output and standard error, as they
-/// come.
+/// Runs a program and streams its combined stdout and stderr to a callback, line by line.
 ///
 /// # Errors
-/// If it cannot be started or its output cannot be read. A failure of the program is in the
-/// status.
+/// Fails if the program cannot be started or its output cannot be read. The caller must check the
+/// exit status.
 pub(crate) fn each_line(
     command: &mut Command,
     mut line: impl FnMut(&str),
@@ -115,7 +115,7 @@ fn check(command: &Command, status: ExitStatus, output: &str) -> anyhow::Result<
     Ok(())
 }
 
-/// Returns the last lines of a text, each on a new line and indented.
+/// Returns the last `max_lines` lines, each indented and preceded by a newline.
 pub(crate) fn tail(text: &str, max_lines: usize) -> String {
     let last = text
         .lines()

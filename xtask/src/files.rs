@@ -22,7 +22,7 @@ pub(crate) fn read_bytes(file: &Path) -> anyhow::Result<Vec<u8>> {
     fs::read(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
-/// Writes a file, and creates its parent folders.
+/// Writes a file, and creates its parent directories.
 pub(crate) fn write(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
     file.parent()
         .map_or(Ok(()), fs::create_dir_all)
@@ -37,29 +37,29 @@ pub(crate) fn write_program(file: &Path, content: impl AsRef<[u8]>) -> anyhow::R
         .with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// Creates a folder and its parents.
-pub(crate) fn make_folder(folder: &Path) -> anyhow::Result<()> {
-    fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))
+/// Creates a directory and its parents.
+pub(crate) fn make_folder(dir: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))
 }
 
 /// Copies a file.
 pub(crate) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let copied = fs::copy(from, to).map(drop);
-    copied.with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
+    let result = fs::copy(from, to).map(drop);
+    result.with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
 }
 
-/// Copies a folder as it is, with its links, owners and times.
+/// Copies a directory recursively, preserving links, ownership and timestamps.
 pub(crate) fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
     exec::stdout(Command::new("cp").arg("-a").args([from, to])).map(drop)
 }
 
-/// Copies a program or library without its symbols, and creates the parent folders.
+/// Writes a stripped copy of a binary or library, creating parent directories as needed.
 pub(crate) fn copy_stripped(strip: &str, from: &Path, to: &Path) -> anyhow::Result<()> {
     to.parent().map_or(Ok(()), make_folder)?;
     exec::stdout(Command::new(strip).arg("-o").args([to, from])).map(drop)
 }
 
-/// Moves a file or a folder, and creates the parent folders.
+/// Moves a file or a directory, and creates the parent directories.
 pub(crate) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
     to.parent()
         .map_or(Ok(()), fs::create_dir_all)
@@ -67,23 +67,23 @@ pub(crate) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
 }
 
-/// Removes a folder if it exists.
-pub(crate) fn remove(folder: &Path) -> anyhow::Result<()> {
-    match fs::remove_dir_all(folder) {
+/// Removes a directory if it exists.
+pub(crate) fn remove(dir: &Path) -> anyhow::Result<()> {
+    match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove {}", folder.display()))
+            Err(error).with_context(|| format!("cannot remove {}", dir.display()))
         }
         _ => Ok(()),
     }
 }
 
-/// Lists a folder. A missing folder counts as empty.
-pub(crate) fn list(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = fs::read_dir(folder).into_iter().flatten();
+/// Lists a directory's entries. A missing directory is treated as empty.
+pub(crate) fn list(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(dir).into_iter().flatten();
     entries.filter_map(|entry| Some(entry.ok()?.path()))
 }
 
-/// Returns a path's last part.
+/// Returns the final path component.
 pub(crate) fn name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default();
     name.to_string_lossy().into_owned()
@@ -98,6 +98,6 @@ pub(crate) fn lock(file: &Path) -> anyhow::Result<File> {
 
 /// Returns the SHA-256 of a file, in hex.
 pub(crate) fn sha256(file: &Path) -> anyhow::Result<String> {
-    let printed = exec::stdout(Command::new("sha256sum").arg(file))?;
-    Ok(printed.split(' ').next().unwrap_or_default().to_owned())
+    let output = exec::stdout(Command::new("sha256sum").arg(file))?;
+    Ok(output.split(' ').next().unwrap_or_default().to_owned())
 }

@@ -7,7 +7,7 @@ use anyhow::ensure;
 
 use crate::{exec, files, workspace::Workspace};
 
-/// The argument of `rustup toolchain install`.
+/// The rustup toolchain to fuzz with.
 const TOOLCHAIN: &str = "nightly";
 
 /// Arguments of `fuzz`.
@@ -20,11 +20,11 @@ pub(crate) struct Args {
     minutes: u32,
 }
 
-/// Runs the subcommand: every target, even after one has failed.
+/// Runs the selected targets, continuing after failures.
 ///
 /// # Errors
-/// If something is missing, a build fails or there is no such target; inputs at which a target
-/// panicked only affect the exit code.
+/// Fails if a tool is missing or the target is unknown. A target that panics or fails to build only
+/// affects the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let targets = targets(workspace);
     let wanted: Vec<&String> = targets
@@ -51,7 +51,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         return Ok(ExitCode::SUCCESS);
     }
     eprintln!(
-        "✗ failed: {}; inputs that were found are in {}, and belong into fuzz/corpus once mended",
+        "✗ failed: {}; inputs that were found are in {}, and should be added to fuzz/corpus once fixed",
         failed.join(", "),
         workspace.target.join("fuzz/artifacts").display()
     );
@@ -88,10 +88,10 @@ fn missing() -> Vec<String> {
 
 fn run_target(workspace: &Workspace, name: &str, minutes: u32) -> anyhow::Result<()> {
     let fuzz = workspace.target.join("fuzz");
-    let found = fuzz.join("corpus").join(name);
+    let new_inputs = fuzz.join("corpus").join(name);
     let artifacts = fuzz.join("artifacts").join(name);
-    for folder in [&found, &artifacts] {
-        files::make_folder(folder)?;
+    for dir in [&new_inputs, &artifacts] {
+        files::make_folder(dir)?;
     }
     let mut command = Command::new("rustup");
     command
@@ -99,14 +99,14 @@ fn run_target(workspace: &Workspace, name: &str, minutes: u32) -> anyhow::Result
         .args(["run", TOOLCHAIN, "cargo", "fuzz", "run", "--target-dir"])
         .arg(&fuzz)
         .arg(name)
-        // New inputs go to the first folder.
-        .arg(&found)
+        // libFuzzer saves new inputs in the first corpus directory.
+        .arg(&new_inputs)
         .arg(workspace.root.join("fuzz/corpus").join(name))
         .arg("--")
         .arg(format!("-artifact_prefix={}/", artifacts.display()))
         .arg(format!("-max_total_time={}", u64::from(minutes) * 60))
         .args(["-max_len=65536", "-timeout=10"]);
-    // Remove the variables that belong to the toolchain which runs xtask.
+    // Don't inherit settings from the toolchain running xtask.
     for variable in ["RUSTUP_TOOLCHAIN", "CARGO", "RUSTC", "RUSTDOC", "RUSTFLAGS"] {
         command.env_remove(variable);
     }

@@ -1,4 +1,5 @@
-//! `lab`, `demo` and `twins`: download the tools, build, and run the lab's binary.
+//! The `lab`, `demo` and `twins` subcommands. Each downloads the required tools, then builds and
+//! runs the lab binary.
 
 use std::{
     env,
@@ -13,7 +14,7 @@ use crate::{build_ebpf, exec, setup::trees, workspace::Workspace};
 
 /// The name of the lab's binary in the tests crate.
 pub(crate) const BINARY: &str = "neighsteer-lab";
-/// The environment variable with the default of `--ovn`.
+/// Environment variable that sets the default for `--ovn`.
 pub(crate) const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
 
 /// Runs the lab's binary with these arguments. Returns only on an error.
@@ -37,7 +38,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Resu
     Err(anyhow!(lab.exec()).context(format!("cannot run {}", exec::command_line(&lab))))
 }
 
-/// Downloads the OVN releases that `--ovn` or the environment selects, as a comma-separated list.
+/// Downloads each OVN release in the comma-separated list from `--ovn` or the environment.
 pub(crate) fn fetch_selected_ovn(
     workspace: &Workspace,
     arguments: &[OsString],
@@ -62,14 +63,14 @@ fn ovn_option(arguments: &[OsString]) -> Option<String> {
     words.next().map(str::to_owned)
 }
 
-/// Downloads the default tools of a lab, and makes sure that the eBPF objects are current.
+/// Downloads the default lab tools and rebuilds the eBPF objects if they are stale.
 pub(crate) fn prepare(workspace: &Workspace) -> anyhow::Result<()> {
     trees::LAB.ensure(workspace)?;
     trees::NEWER.ensure(workspace)?;
     build_ebpf::ensure(workspace)
 }
 
-/// Builds all programs in a way that the tests reuse.
+/// Builds all binaries with the same features as the tests, so the artifacts can be reused.
 pub(crate) fn build(workspace: &Workspace) -> anyhow::Result<()> {
     prepare(workspace)?;
     let mut cargo = workspace.cargo();
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ovn_option_is_parsed_with_a_space_or_an_equals_sign() {
+    fn parses_ovn_option() {
         let parse = |line: &str| {
             let arguments: Vec<_> = line.split(' ').map(OsString::from).collect();
             ovn_option(&arguments)

@@ -1,4 +1,4 @@
-//! `lint`: all static checks.
+//! `lint`: runs the static checks, from formatting and clippy to link and API compatibility checks.
 
 use std::{
     panic,
@@ -13,9 +13,10 @@ use crate::{
     api, build_ebpf, chart, exec, files, links, setup, setup::tools, workspace::Workspace,
 };
 
-/// Folders that are specific to one developer or build machine.
+/// Directories that are specific to one developer or build machine.
 const LOCAL_FOLDERS: [&str; 4] = ["/home/", "/root/", "/Users/", "/registry/src/"];
-/// Folders that every machine has. Scripts may name them, even if the clone lies directly in one.
+/// Directories that exist everywhere. Scripts may refer to them even if one is the checkout's
+/// parent.
 const STANDARD_FOLDERS: [&str; 2] = ["/tmp/", "/opt/"];
 
 /// Arguments of `lint`.
@@ -26,16 +27,16 @@ pub(crate) struct Args {
     check: Vec<Check>,
 }
 
-/// One check, in the order in which they run: the quick ones first.
+/// The available checks in execution order, fastest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Check {
-    /// rustfmt, the eBPF crate and the fuzz targets included
+    /// rustfmt, including the eBPF crate and the fuzz targets
     Fmt,
-    /// Paths of one machine's folders, in the eBPF objects too
+    /// Machine-specific paths, including inside the eBPF objects
     Paths,
     /// The committed eBPF objects, against their sources
     Objects,
-    /// Links and anchors in Markdown files, and pages of docs/ that other files name
+    /// Markdown links and anchors, and references to docs/ pages from other files
     Links,
     /// The Helm chart, and the manifests that it renders
     Chart,
@@ -43,9 +44,9 @@ enum Check {
     Workflows,
     /// cargo-deny, by deny.toml: licences, sources and advisories of all dependencies
     Deny,
-    /// clippy of the eBPF crate, warnings denied
+    /// clippy on the eBPF crate, warnings denied
     Ebpf,
-    /// clippy of all else, warnings denied
+    /// clippy on everything else, warnings denied
     Clippy,
     /// rustdoc, warnings denied
     Docs,
@@ -53,16 +54,16 @@ enum Check {
     Api,
 }
 
-/// Runs the subcommand: every check, even after one has failed.
+/// Runs the selected checks, continuing after failures.
 ///
 /// # Errors
-/// If a check cannot be made; faults found only affect the exit code.
+/// Failed checks are reported through the exit code rather than as an error.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let selected = match args.check.as_slice() {
         [] => Check::value_variants(),
         selected => selected,
     };
-    // These checks use separate target folders, so they can run in parallel with the others.
+    // These checks use separate target directories, so they can run in parallel with the others.
     let (parallel, others) = selected
         .iter()
         .partition(|check| matches!(check, Check::Deny | Check::Ebpf));
@@ -81,7 +82,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::FAILURE)
 }
 
-/// Runs checks one after the other. Returns those that fail.
+/// Runs checks sequentially and returns the names of any that failed.
 fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
     let mut failed = Vec::new();
     for check in checks {
@@ -111,15 +112,15 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
 fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
     component("cargo-fmt", "rustfmt")?;
     exec::inherit(workspace.cargo().args(["fmt", "--all", "--check"]))?;
-    for folder in ["ebpf", "fuzz"] {
+    for dir in ["ebpf", "fuzz"] {
         let mut cargo = workspace.cargo();
         cargo.args(["fmt", "--check", "--manifest-path"]);
-        exec::inherit(cargo.arg(workspace.manifest(folder)))?;
+        exec::inherit(cargo.arg(workspace.manifest(dir)))?;
     }
     Ok(())
 }
 
-/// Checks all targets with the feature `log`, and then the crates as they are shipped.
+/// Lints all targets with the `log` feature, then the crates as shipped.
 fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
     let mut all = userspace(workspace, "check")?;
     // Nothing is executed, so the shipped object can replace the one with logging.
@@ -130,7 +131,8 @@ fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
     exec::inherit(&mut userspace(workspace, "check")?)
 }
 
-/// Runs cargo on all crates with clippy as their compiler, as `cargo clippy` does. So rustdoc reuses clippy's work.
+/// Builds a workspace-wide cargo command with clippy as the rustc wrapper, like `cargo clippy`.
+/// This lets rustdoc reuse clippy's artifacts.
 fn userspace(workspace: &Workspace, subcommand: &str) -> anyhow::Result<Command> {
     component("clippy-driver", "clippy")?;
     let mut cargo = workspace.cargo();
@@ -178,7 +180,7 @@ fn objects(workspace: &Workspace) -> anyhow::Result<()> {
 
 /// Checks that no tracked or new file contains a machine-specific path.
 fn paths(workspace: &Workspace) -> anyhow::Result<()> {
-    // Also reject paths in the clone's parent folder.
+    // Also reject paths in the clone's parent directory.
     let parent_folder = workspace
         .root
         .parent()
@@ -189,22 +191,22 @@ fn paths(workspace: &Workspace) -> anyhow::Result<()> {
     grep.current_dir(&workspace.root)
         .args(["grep", "--untracked", "--text", "--fixed-strings"])
         .args(["--line-number", "--only-matching"]);
-    for folder in LOCAL_FOLDERS.into_iter().chain(parent_folder.as_deref()) {
-        grep.args(["-e", folder]);
+    for dir in LOCAL_FOLDERS.into_iter().chain(parent_folder.as_deref()) {
+        grep.args(["-e", dir]);
     }
     grep.args(["--", ".", ":!xtask/src/lint.rs"]);
     let found = grep.output().context("cannot run git")?;
     match found.status.code() {
         Some(1) => Ok(()),
         Some(0) => bail!(
-            "these lines name a folder of one machine:\n{}",
+            "these lines contain machine-specific paths:\n{}",
             String::from_utf8_lossy(&found.stdout).trim_end()
         ),
         _ => bail!("git grep: {}", String::from_utf8_lossy(&found.stderr)),
     }
 }
 
-/// Runs actionlint without the linters that it would take from `PATH`, so that each machine finds the same.
+/// Runs actionlint with external linters disabled, so results don't depend on what is in `PATH`.
 fn workflows(workspace: &Workspace) -> anyhow::Result<()> {
     let mut actionlint = Command::new(setup::conda::ACTIONLINT.ensure(workspace)?);
     actionlint.args(["-shellcheck=", "-pyflakes="]);
@@ -225,10 +227,10 @@ fn deny(workspace: &Workspace) -> anyhow::Result<()> {
     match exec::stdout(deny().args(["fetch", "db"])) {
         Ok(_) => checks.push("advisories"),
         Err(_) => eprintln!(
-            "advisories are NOT checked: the database of RustSec cannot be fetched from here"
+            "advisories are NOT checked: the RustSec database cannot be fetched from here"
         ),
     }
-    for manifest in ["", "ebpf", "fuzz"].map(|folder| workspace.manifest(folder)) {
+    for manifest in ["", "ebpf", "fuzz"].map(|dir| workspace.manifest(dir)) {
         let mut deny = deny();
         deny.arg("--manifest-path").arg(manifest).arg("check");
         exec::inherit(deny.args(&checks))?;

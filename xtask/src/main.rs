@@ -43,7 +43,7 @@ struct Cli {
 enum Subcommand {
     /// Download the programs that the lab and the tests need
     Setup(setup::Args),
-    /// Run the demo on a minimal Debian system, created in the target folder
+    /// Run the demo on a minimal Debian system, created in the target directory
     Fresh(setup::fresh::Args),
     /// Rebuild the eBPF objects that are committed in ebpf/objects
     BuildEbpf(build_ebpf::Args),
@@ -82,11 +82,11 @@ enum Subcommand {
     Lint(lint::Args),
     /// Run the benchmark scenarios, and print tables or write a page with charts
     Bench(bench::Args),
-    /// Give the Helm chart the workspace's version, and render it into deploy/manifests
+    /// Sync the Helm chart's version with the workspace, and render it into deploy/manifests
     Chart(chart::Args),
-    /// Make a Debian package, an RPM and an image of the agent
+    /// Package the agent as a Debian package, an RPM and a container image
     Package(package::Args),
-    /// Make all files of a release: packages, image, chart, plugin, krew manifest and checksums
+    /// Build all release artifacts: packages, image, chart, plugin, krew manifest and checksums
     Release(release::Args),
     /// Fuzz the parsers, with cargo-fuzz and a nightly compiler
     Fuzz(fuzz::Args),

@@ -8,7 +8,7 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// Width to which a program's latest line is cut beside the spinner.
+/// Maximum width of the output line shown next to the spinner.
 const DETAIL_CHARS: usize = 70;
 
 /// The interval between progress lines if there is no terminal.
@@ -18,13 +18,13 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) fn step(text: impl Into<String>) -> Step {
     let text = text.into();
     let bar = ProgressBar::new_spinner();
-    let (running, ended) = mpsc::channel();
+    let (stop_tx, stop_rx) = mpsc::channel();
     if bar.is_hidden() {
         eprintln!("… {text}");
         let bar = bar.clone();
         let text = text.clone();
         thread::spawn(move || {
-            while ended.recv_timeout(LOG_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            while stop_rx.recv_timeout(LOG_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 eprintln!("… {text} ({} s) {}", bar.elapsed().as_secs(), bar.message());
             }
         });
@@ -37,7 +37,7 @@ pub(crate) fn step(text: impl Into<String>) -> Step {
     Step {
         bar,
         text,
-        _running: running,
+        _stop_tx: stop_tx,
     }
 }
 
@@ -46,14 +46,14 @@ pub(crate) struct Step {
     bar: ProgressBar,
     text: String,
     /// Dropping this sender stops the thread that prints progress lines.
-    _running: Sender<()>,
+    _stop_tx: Sender<()>,
 }
 
 impl Step {
     /// Shows the latest output line of the running program.
     pub(crate) fn detail(&self, line: &str) {
-        let cut: String = line.trim().chars().take(DETAIL_CHARS).collect();
-        self.bar.set_message(cut);
+        let preview: String = line.trim().chars().take(DETAIL_CHARS).collect();
+        self.bar.set_message(preview);
     }
 
     /// Reports that the step has succeeded, with its duration.

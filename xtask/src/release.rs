@@ -1,4 +1,4 @@
-//! `release`: all files of a release in one folder, with their checksums.
+//! `release`: builds all release artifacts and collects them in one directory with their checksums.
 
 use std::{
     path::Path,
@@ -20,10 +20,11 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Arguments of `release`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The profile that the programs are built with. Any other than `release` is a trial, which allows uncommitted changes
+    /// Cargo profile to build with. Anything other than `release` is a trial run, which allows
+    /// uncommitted changes
     #[arg(long, default_value = "release")]
     profile: String,
-    /// Add the packages and the image for nodes and DPUs of arm64
+    /// Also build packages and an image for arm64 nodes and DPUs
     #[arg(long)]
     arm64: bool,
     /// Build the plugin for this Rust target too, such as aarch64-apple-darwin, or take its programs from FOLDER. Repeatable
@@ -37,11 +38,11 @@ pub(crate) struct Args {
 /// Runs the subcommand.
 ///
 /// # Errors
-/// If the clone is not ready for a release, or a file cannot be made.
+/// Fails if the checkout is not ready for release or an artifact cannot be built.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    // A run that fails must not leave the files of an earlier one.
-    let folder = workspace.target.join("release-files");
-    files::remove(&folder)?;
+    // Clean up first, so a failed run doesn't leave stale artifacts behind.
+    let dir = workspace.target.join("release-files");
+    files::remove(&dir)?;
     for format in Format::ALL {
         format.check()?;
     }
@@ -57,7 +58,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     );
     ensure!(
         build_ebpf::changed(workspace)?.is_empty(),
-        "the eBPF objects are not those of their sources: run `cargo xtask build-ebpf`, and \
+        "the eBPF objects are out of date: run `cargo xtask build-ebpf`, and \
          commit what it writes"
     );
     chart::check(workspace)?;
@@ -70,7 +71,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     ] {
         // `--plugin-target` may have replaced this machine's plugin.
         if program == &host_agent || args.plugin_target.is_empty() {
-            ensure_names_commit(workspace, program)?;
+            check_version_output(workspace, program)?;
         }
     }
     let mut agents = vec![Agent::read(host_agent.clone())?];
@@ -88,24 +89,25 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         )?);
     }
 
-    files::make_folder(&folder)?;
+    files::make_folder(&dir)?;
     for file in artifacts {
-        files::copy(&file, &folder.join(files::name(&file)))?;
+        files::copy(&file, &dir.join(files::name(&file)))?;
     }
     let helm = Helm::new(workspace)?;
     let source = workspace.target.join("package/chart");
     copy_chart(workspace, &source, args.image_repository.as_deref())?;
-    helm.package(&source, &folder)?;
-    let packed = folder.join(format!("neighsteer-{VERSION}.tgz"));
+    helm.package(&source, &dir)?;
+    let chart_archive = dir.join(format!("neighsteer-{VERSION}.tgz"));
     ensure!(
-        helm.template(&packed, &[], "")? == helm.template(&source, &[], "")?,
-        "the packaged chart renders other objects than its source"
+        helm.template(&chart_archive, &[], "")? == helm.template(&source, &[], "")?,
+        "the packaged chart renders differently from its source"
     );
-    write_checksums(&folder)?;
+    write_checksums(&dir)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Copies the chart. The repository goes into the template, because one in `values.yaml` would override `global.image`.
+/// Copies the chart and sets its default image repository. This patches the template, because a
+/// default in `values.yaml` would override `global.image`.
 fn copy_chart(workspace: &Workspace, to: &Path, repository: Option<&str>) -> anyhow::Result<()> {
     files::remove(to)?;
     files::copy_folder(&workspace.root.join(chart::PATH), to)?;
@@ -120,7 +122,7 @@ fn copy_chart(workspace: &Workspace, to: &Path, repository: Option<&str>) -> any
     files::write(&file, text.replace(old, &new))
 }
 
-/// Returns the first word of the changelog's first section.
+/// Returns the version from the changelog's first section heading.
 fn newest_version(changelog: &str) -> Option<&str> {
     let heading = changelog
         .lines()
@@ -128,29 +130,29 @@ fn newest_version(changelog: &str) -> Option<&str> {
     heading.split(' ').next()
 }
 
-/// Fails unless `--version` of a program prints the workspace's version and the clone's commit.
-fn ensure_names_commit(workspace: &Workspace, program: &Path) -> anyhow::Result<()> {
+/// Checks that `program --version` reports the workspace version and the current commit.
+fn check_version_output(workspace: &Workspace, program: &Path) -> anyhow::Result<()> {
     let head = git(workspace, &["rev-parse", "HEAD"])?;
     let wanted = format!("{VERSION} (commit {head:.12})");
-    let printed = exec::stdout(Command::new(program).arg("--version"))?;
+    let version_output = exec::stdout(Command::new(program).arg("--version"))?;
     ensure!(
-        printed.contains(&wanted),
-        "{} prints {printed:?}, not {wanted}",
+        version_output.contains(&wanted),
+        "{} prints {version_output:?}, not {wanted}",
         program.display()
     );
     Ok(())
 }
 
-/// Writes `SHA256SUMS` for `sha256sum --check`, and prints all files of the folder.
-fn write_checksums(folder: &Path) -> anyhow::Result<()> {
-    let mut all: Vec<_> = files::list(folder).collect();
+/// Writes `SHA256SUMS` in `sha256sum --check` format and lists the artifacts.
+fn write_checksums(dir: &Path) -> anyhow::Result<()> {
+    let mut all: Vec<_> = files::list(dir).collect();
     all.sort();
     let mut sums = String::new();
     for file in &all {
         sums += &format!("{}  {}\n", files::sha256(file)?, files::name(file));
         package::announce(file)?;
     }
-    let file = folder.join("SHA256SUMS");
+    let file = dir.join("SHA256SUMS");
     files::write(&file, sums)?;
     package::announce(&file)
 }
@@ -166,16 +168,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_published_chart_defaults_to_the_published_image() {
+    fn published_chart_defaults_to_published_image() {
         let workspace = Workspace::discover().unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        copy_chart(&workspace, folder.path(), Some("example.org/agent")).unwrap();
-        let template = files::read(&folder.path().join("templates/_pod.tpl")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        copy_chart(&workspace, dir.path(), Some("example.org/agent")).unwrap();
+        let template = files::read(&dir.path().join("templates/_pod.tpl")).unwrap();
         assert!(template.contains(r#""repository" "example.org/agent""#));
     }
 
     #[test]
-    fn the_newest_version_of_the_changelog_is_that_of_the_workspace() {
+    fn changelog_matches_workspace_version() {
         let changelog = include_str!("../../CHANGELOG.md").replacen("## Unreleased\n", "", 1);
         assert_eq!(newest_version(&changelog), Some(VERSION));
     }

@@ -13,13 +13,13 @@ use serde::Deserialize;
 
 use crate::{exec, files};
 
-/// The clone that this xtask was built from.
+/// The checkout that xtask was built from.
 pub(crate) struct Workspace {
-    /// The top of the clone.
+    /// The repository root.
     pub(crate) root: PathBuf,
-    /// Where cargo puts what it builds.
+    /// Cargo's target directory.
     pub(crate) target: PathBuf,
-    /// Everything that the workspace's packages can build.
+    /// All build targets in the workspace.
     pub(crate) targets: Vec<Target>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Metadata {
     target_directory: PathBuf,
 }
 
-/// A package of the workspace, or one that it depends on.
+/// A workspace member or dependency.
 #[derive(Deserialize)]
 pub(crate) struct Package {
     pub(crate) name: String,
@@ -51,14 +51,14 @@ impl Package {
     }
 }
 
-/// One thing that cargo can build: a library, a binary, an integration test.
+/// A cargo build target, such as a library, binary or integration test.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Target {
-    /// Its name, as `--bin` or `--test` takes it.
+    /// The name to pass to `--bin` or `--test`.
     pub(crate) name: String,
     /// `lib`, `bin`, `test`, `bench` …
     pub(crate) kind: Vec<String>,
-    /// Whether the manifest lets it be tested.
+    /// Whether the manifest enables tests for this target.
     #[serde(rename = "test")]
     pub(crate) is_tested: bool,
 }
@@ -71,7 +71,7 @@ impl Target {
 }
 
 impl Workspace {
-    /// Reads cargo's metadata of the workspace that holds this crate.
+    /// Loads the enclosing workspace using `cargo metadata`.
     pub(crate) fn discover() -> anyhow::Result<Self> {
         let xtask = env::var_os("CARGO_MANIFEST_DIR")
             .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
@@ -85,26 +85,28 @@ impl Workspace {
         })
     }
 
-    /// Returns the manifest in a folder of the clone, `""` for its top: `ebpf` and `fuzz` are workspaces of their own.
-    pub(crate) fn manifest(&self, folder: &str) -> PathBuf {
-        self.root.join(folder).join("Cargo.toml")
+    /// Returns the manifest path for a subdirectory, or for the root if given `""`. `ebpf` and
+    /// `fuzz` are separate workspaces.
+    pub(crate) fn manifest(&self, dir: &str) -> PathBuf {
+        self.root.join(dir).join("Cargo.toml")
     }
 
-    /// Replaces a folder with the files of a commit. They get the commit's time, so cargo builds them only once.
-    pub(crate) fn unpack(&self, commit: &str, folder: &Path) -> anyhow::Result<()> {
-        files::remove(folder)?;
-        files::make_folder(folder)?;
-        let archive = folder.join("source.tar");
+    /// Extracts `commit` into `dir`, replacing its contents. Files use the commit's timestamp,
+    /// so cargo doesn't rebuild them each time.
+    pub(crate) fn unpack(&self, commit: &str, dir: &Path) -> anyhow::Result<()> {
+        files::remove(dir)?;
+        files::make_folder(dir)?;
+        let archive = dir.join("source.tar");
         let mut git = Command::new("git");
         git.current_dir(&self.root).args(["archive", "--output"]);
         exec::stdout(git.arg(&archive).arg(commit)).with_context(|| {
             format!("cannot read commit {commit}; a shallow clone needs `git fetch --unshallow`")
         })?;
         let mut tar = Command::new("tar");
-        exec::stdout(tar.arg("-xf").arg(&archive).arg("-C").arg(folder)).map(drop)
+        exec::stdout(tar.arg("-xf").arg(&archive).arg("-C").arg(dir)).map(drop)
     }
 
-    /// Returns a `cargo` command of the toolchain that runs this xtask, in the clone's top folder.
+    /// Returns a `cargo` command that uses the current toolchain and runs in the repository root.
     pub(crate) fn cargo(&self) -> Command {
         let mut cargo = Command::new(cargo());
         cargo.current_dir(&self.root);
@@ -129,7 +131,7 @@ pub(crate) fn metadata(manifest: &Path, arguments: &[&str]) -> anyhow::Result<Me
         .arg(manifest)
         .args(arguments);
     let text = exec::stdout(&mut command)?;
-    serde_json::from_str(&text).context("cargo metadata printed something else than metadata")
+    serde_json::from_str(&text).context("cargo metadata printed invalid output")
 }
 
 fn cargo() -> OsString {

@@ -1,13 +1,13 @@
-//! A capture or hex text, as `classify` and `trace` read it.
+//! Fuzzes the reader that `classify` and `trace` use for packet captures and hex dumps.
 
 use std::io::{self, Read};
 
 use neighsteer::cli::capture::read::{Capture, CaptureError, CapturedFrame, MAX_FRAME};
 
-/// A small gzip file holds millions of frames.
+/// Limits the work per input, since a small gzip file can expand to millions of frames.
 const MAX_FRAMES: usize = 1_000;
 
-/// A pipe that gives one byte at a time.
+/// A reader that yields one byte at a time.
 struct Trickle<'a>(&'a [u8]);
 
 impl Read for Trickle<'_> {
@@ -40,7 +40,8 @@ pub(crate) fn run(data: &[u8]) {
     for frame in frames.iter().flatten() {
         assert!(frame.bytes.len() <= MAX_FRAME.min(frame.length));
     }
-    // How much comes out of a damaged gzip stream before the error depends on the buffers.
+    // Skip gzip input: how much of a corrupt stream is decoded before the error depends on
+    // buffering.
     if !data.starts_with(&[0x1f, 0x8b]) {
         assert_eq!(frames, read(Trickle(data)));
     }

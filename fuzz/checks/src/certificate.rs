@@ -1,4 +1,5 @@
-//! The API server's certificate: no other bytes can take the place of a certificate that a trusted authority has signed.
+//! Fuzzes verification of the API server's certificate chain. Replacing a signed certificate with
+//! any other bytes must make verification fail.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use tokio_rustls::rustls::{
     client::danger::ServerCertVerifier as _, crypto::ring::default_provider, pki_types::UnixTime,
 };
 
-// Their signatures are Ed25519, which has only one encoding.
+// These use Ed25519, so each signature has exactly one valid encoding.
 const ROOT: &[u8] = include_bytes!("../../corpus/certificate/root");
 const INTERMEDIATE: &[u8] = include_bytes!("../../corpus/certificate/intermediate");
 const SERVER: &[u8] = include_bytes!("../../corpus/certificate/server");
@@ -15,7 +16,7 @@ const SERVER: &[u8] = include_bytes!("../../corpus/certificate/server");
 pub(crate) fn run(data: &[u8]) {
     assert_eq!(is_accepted(ROOT, INTERMEDIATE, data), data == SERVER);
     assert_eq!(is_accepted(ROOT, data, SERVER), data == INTERMEDIATE);
-    // A trusted certificate needs no signature, so these only must not panic.
+    // Trusted roots need no signature, so either result is fine. Just check for panics.
     is_accepted(data, INTERMEDIATE, SERVER);
     is_accepted(data, INTERMEDIATE, data);
 }

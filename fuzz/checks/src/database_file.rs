@@ -1,4 +1,5 @@
-//! Files of standalone databases. A fuzzer cannot guess checksums, so each line of the input also becomes a record.
+//! Fuzzes the parser for standalone OVSDB files. The fuzzer cannot guess checksums, so the input is
+//! parsed a second time with a valid record header before each line.
 
 use std::io::Read as _;
 
@@ -8,7 +9,7 @@ use neighsteer::ovsdb::{
 };
 use sha1::{Digest as _, Sha1};
 
-/// Reads `file`, which arrives in two pieces.
+/// Parses `file`, delivering it in two chunks divided at offset `split`.
 fn read(file: &[u8], split: usize) -> Result<Contents, FileError> {
     let (first, second) = file.split_at(split);
     let request = MonitorRequest::new().table(TableRequest::new("T", ["one", "set", "map"]));
@@ -37,9 +38,10 @@ pub(super) fn run(data: &[u8]) {
     }
     let file = with_headers(data);
     let Ok(whole) = read(&file, 0) else { return };
-    let split = read(&file, file.len() / 2).expect("the same bytes");
+    let split = read(&file, file.len() / 2).expect("chunked input should parse too");
     assert_eq!(split.snapshot.tables, whole.snapshot.tables);
-    // A further record that is cut off changes no row. The first transaction must be whole.
+    // A truncated trailing record must not change any rows. Parsing may still fail, because the
+    // first transaction has to be complete.
     if let Ok(cut) = read(&[&file[..], b"OVSDB JSON 9 0\n{\"T\":"].concat(), 0) {
         assert_eq!(cut.snapshot.tables, whole.snapshot.tables);
     }

@@ -1,8 +1,9 @@
-//! Flows as `ovs-ofctl dump-flows` prints them.
+//! Fuzzes the parser for `ovs-ofctl dump-flows` output. Fully parsed flows must round-trip through
+//! `Display`.
 
 use neighsteer::openflow::{Action, Flow, parse_dump};
 
-/// Checks that the flow has no unparsed match or action. Those hold arbitrary text.
+/// Returns `true` if no match or action was left as raw, unparsed text.
 pub(super) fn is_fully_parsed(flow: &Flow) -> bool {
     let is_text = |action: &Action| matches!(action, Action::Other(_));
     flow.matches.other.is_empty() && !flow.actions.iter().any(is_text)

@@ -47,7 +47,7 @@ pub(super) fn run(data: &[u8]) {
     );
     assert!(
         whole.0.starts_with(&frames),
-        "a larger limit finds other messages"
+        "a larger limit changed the messages"
     );
     for frame in &frames {
         assert!(frame.len() <= limit && frame.starts_with(b"{"));

@@ -1,6 +1,6 @@
-//! Splits the input of a fuzz target.
+//! Helpers for splitting up fuzzer input.
 
-/// Returns the lines of an input.
+/// Splits `data` on newlines.
 pub(crate) fn lines(data: &[u8]) -> impl Iterator<Item = &[u8]> {
     data.split(|byte| *byte == b'\n')
 }

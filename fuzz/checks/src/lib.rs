@@ -1,6 +1,7 @@
 //! The checks that the fuzz targets run on arbitrary bytes. A check panics if it finds a bug.
 //!
-//! The targets in `fuzz/fuzz_targets` and the test `fuzz_corpus`, which replays their corpus, call the same checks.
+//! They are shared between the targets in `fuzz/fuzz_targets` and the `fuzz_corpus` test, which
+//! replays the corpus.
 
 mod capture;
 mod certificate;
@@ -16,7 +17,7 @@ mod updates;
 /// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// The name of the target and of its folder in `fuzz/corpus`.
+    /// The target's name, which is also its directory name under `fuzz/corpus`.
     pub name: &'static str,
     /// Checks one input, and panics if an invariant is violated.
     pub run: fn(&[u8]),
@@ -62,12 +63,12 @@ pub const TARGETS: [Target; 9] = [
     },
 ];
 
-/// Runs the target of this name.
+/// Runs the named target on `data`.
 ///
 /// # Panics
 /// If an invariant is violated, or there is no such target.
 pub fn run(name: &str, data: &[u8]) {
     let mut targets = TARGETS.iter();
     let target = targets.find(|target| target.name == name);
-    (target.expect("a target of this name").run)(data);
+    (target.expect("unknown fuzz target").run)(data);
 }

@@ -1,8 +1,8 @@
-//! Parses rows of the monitored tables, builds the topology from them, and mirrors their MAC
-//! bindings.
+//! Fuzzes the pipeline from OVSDB updates through row parsing and topology building to MAC binding
+//! mirroring.
 //!
-//! Input: the first line is a schema, or empty for the real schema. Each further line has the
-//! params of an `update3` for the monitor "m".
+//! The first input line is a schema; if it is empty, the real schema is used. Every other line
+//! holds the params of an `update3` notification for monitor "m".
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -17,7 +17,7 @@ use neighsteer::{
 
 use super::input::lines;
 
-/// The columns that are monitored, as the schemas of OVN 23.03 and Open vSwitch 3.1 have them.
+/// The monitored columns, as defined in the OVN 23.03 and Open vSwitch 3.1 schemas.
 const SCHEMA: &str = include_str!("rows/schema.json");
 
 /// Builds one request for the tables that the agent monitors in all three databases.
@@ -35,7 +35,7 @@ pub(super) fn request() -> MonitorRequest {
         .table(TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS))
 }
 
-/// The database contents after all updates of an input.
+/// The database contents once every update has been applied.
 struct Contents {
     cache: Cache,
     rows: Rows,
@@ -157,7 +157,7 @@ fn check_mirroring(topology: &Topology, rows: &[BindingRow]) {
     let bridges = groups.len();
     watch.set_groups(groups, now);
     let records = watch.take(now);
-    assert_eq!(records.len(), bridges, "one line a bridge");
+    assert_eq!(records.len(), bridges, "expected one record per bridge");
     for record in &records {
         let _ = record.to_string();
     }
@@ -185,12 +185,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_real_node_of_the_corpus_is_understood() {
+    fn parses_real_node_corpus_files() {
         for data in [
             include_bytes!("../../corpus/rows/real-node").as_slice(),
             include_bytes!("../../corpus/rows/real-node-with-schema"),
         ] {
-            let contents = parse_input(data).expect("a schema that is understood");
+            let contents = parse_input(data).expect("schema should parse");
             assert!(contents.rows.unreadable.is_empty(), "{:?}", contents.rows);
             let topology = build_topology(&contents.rows);
             let group = topology.group("br-ex").expect("the lab's group");

@@ -1,4 +1,4 @@
-//! Parses a `get_schema` reply into the layouts of the monitored tables.
+//! Fuzzes the parser that turns a `get_schema` reply into table layouts.
 
 use neighsteer::ovsdb::wire::schema::layouts;
 

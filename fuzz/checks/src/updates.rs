@@ -1,7 +1,7 @@
 //! Applies a `monitor_cond_since` reply and a series of `update3` notifications to the cache.
 //!
-//! Input: the first line is the reply. Each further line has the params of an `update3` for the
-//! monitor "m".
+//! The first input line is the reply. Every other line holds the params of an `update3`
+//! notification for monitor "m".
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -49,18 +49,18 @@ pub(super) fn run(data: &[u8]) {
     let mut shadow = Shadow::new();
     let first = lines.next().unwrap_or_default();
     let mut changes = Vec::new();
-    let replied = cache.monitor_reply(first, &mut changes);
+    let reply_result = cache.monitor_reply(first, &mut changes);
     apply_and_compare(&cache, changes, &mut shadow);
-    if replied.is_ok() && first.trim_ascii_start().starts_with(b"[false") {
+    if reply_result.is_ok() && first.trim_ascii_start().starts_with(b"[false") {
         let mut changes = Vec::new();
         assert!(cache.monitor_reply(first, &mut changes).is_ok());
-        assert_eq!(changes, [], "the same snapshot again");
+        assert_eq!(changes, [], "reapplying a snapshot should be a no-op");
     }
     for line in lines {
         let mut changes = Vec::new();
-        let updated = cache.update3(line, "m", &mut changes);
+        let update_result = cache.update3(line, "m", &mut changes);
         apply_and_compare(&cache, changes, &mut shadow);
-        if let Err(error) = updated {
+        if let Err(error) = update_result {
             let _ = error.to_string();
             // After an error, the real client requests a new snapshot.
             return;

@@ -1,4 +1,4 @@
-//! Runs `cargo xtask` in the stage `tools` of the Containerfile, with podman or docker.
+//! Runs `cargo xtask` in a podman or docker container built from the Containerfile's `tools` stage.
 
 use std::{
     env, fs,
@@ -7,12 +7,12 @@ use std::{
     process::Command,
 };
 
-/// The variable that selects the engine; `none` runs everything on the machine.
+/// Environment variable that selects the container engine. `none` runs everything on the host.
 const ENGINE: &str = "CONTAINER_ENGINE";
-/// The variable, and the Containerfile's argument, for the base image.
+/// Environment variable that overrides the base image. The build argument has the same name.
 const BUILDER: &str = "BUILDER_IMAGE";
 const IMAGE: &str = "localhost/neighsteer-tools";
-/// The prefixes of the variables that the container inherits, in upper case.
+/// Environment variables with these prefixes (ignoring case) are passed to the container.
 const INHERITED: [&str; 9] = [
     "CARGO_BUILD_JOBS",
     "CARGO_INCREMENTAL",
@@ -29,7 +29,7 @@ pub(crate) fn is_disabled() -> bool {
     env::var(ENGINE).is_ok_and(|engine| engine == "none")
 }
 
-/// Runs a program silently. The error has what it printed.
+/// Runs a program silently. On failure, the error includes its stderr.
 pub(crate) fn probe(program: &str, argument: &str) -> Result<(), String> {
     let reason = match Command::new(program).arg(argument).output() {
         Ok(output) if output.status.success() => return Ok(()),
@@ -39,7 +39,7 @@ pub(crate) fn probe(program: &str, argument: &str) -> Result<(), String> {
     Err(format!("`{program} {argument}` failed: {reason}"))
 }
 
-/// Returns the engines to try, at least one.
+/// Returns the installed container engines, or an error if there are none.
 pub(crate) fn installed_engines() -> Result<Vec<String>, String> {
     let mut engines = match env::var(ENGINE) {
         Ok(engine) if !engine.is_empty() => vec![engine],
@@ -71,7 +71,8 @@ fn working_engine() -> Result<String, String> {
 /// Builds the image, and returns the command that starts xtask in it.
 pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
     let engine = working_engine()?;
-    let (clone, target) = folders().ok_or("cannot find the clone: run `cargo xtask` in it")?;
+    let (clone, target) =
+        repo_and_target_dirs().ok_or("cannot find the clone: run `cargo xtask` in it")?;
     let kind = if is_privileged { "privileged " } else { "" };
     eprintln!("… this is not Debian with apt, so the command runs in a {kind}{engine} container");
     build(&engine, &clone)?;
@@ -80,7 +81,7 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
     run.args(["run", "--rm", "--network=host", "--pids-limit=-1"]);
     // Relabelling the clone for SELinux would change the user's files.
     run.arg("--security-opt=label=disable");
-    // `rpm --root` and the image's check change their root folder.
+    // `rpm --root` and the image check both call chroot.
     run.arg(if is_privileged {
         "--privileged"
     } else {
@@ -108,13 +109,13 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
     }
     run.arg(format!("--env={ENGINE}=none"));
     run.arg("--workdir").arg(clone);
-    // tini reaps the labs' daemons. `--init` needs a program that not every podman has.
+    // tini reaps the lab daemons. `--init` relies on a helper that some podman installations lack.
     run.args([IMAGE, "tini", "-g", "--", "cargo", "xtask"]);
     Ok(run)
 }
 
-/// Returns the top of the clone, and cargo's target folder.
-fn folders() -> Option<(PathBuf, PathBuf)> {
+/// Returns the repository root and cargo's target directory.
+fn repo_and_target_dirs() -> Option<(PathBuf, PathBuf)> {
     let grandparent = |path: PathBuf| Some(path.parent()?.parent()?.to_owned());
     let clone = grandparent(env::var_os("CARGO_MANIFEST_DIR")?.into())?;
     let target = grandparent(env::current_exe().ok()?)?;
@@ -130,7 +131,7 @@ fn build(engine: &str, clone: &Path) -> Result<(), String> {
     if let Ok(image) = env::var(BUILDER) {
         build.arg(format!("--build-arg={BUILDER}={image}"));
     }
-    // Standard output is for the command's result, which may be JSON.
+    // Keep stdout free for the command's result, which may be JSON.
     match build.arg(clone).stdout(io::stderr()).status() {
         Ok(status) if status.success() => Ok(()),
         _ => Err(format!(
@@ -144,16 +145,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_containerfile_has_the_stage_and_the_workspaces_rust() {
+    fn containerfile_has_tools_stage_and_matching_rust_version() {
         let file = include_str!("../../../Containerfile");
         let rust = env!("CARGO_PKG_RUST_VERSION");
         assert!(file.contains(&format!("ARG {BUILDER}=docker.io/library/rust:{rust}-")));
         assert!(file.contains(" AS tools\n"));
     }
 
-    /// A link would be a text file in a clone on Windows.
+    /// A symlink won't do, because Windows would check it out as a plain text file.
     #[test]
-    fn the_dockerfile_is_a_copy_of_the_containerfile() {
+    fn dockerfile_matches_containerfile() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../Dockerfile");
         assert!(!Path::new(file).is_symlink());
         let original = include_str!("../../../Containerfile");

@@ -36,15 +36,15 @@ fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Returns the command that starts xtask, or everything that is missing.
+/// Returns the command that starts xtask, or an error message for each missing prerequisite.
 fn command() -> Result<Command, Vec<String>> {
-    let words: Vec<_> = env::args_os()
+    let args: Vec<_> = env::args_os()
         .skip(1)
-        .map(|word| word.display().to_string())
+        .map(|arg| arg.display().to_string())
         .collect();
-    let words: Vec<_> = words.iter().map(String::as_str).collect();
-    let needs = Needs::of(&words);
-    let command_line = format!("cargo xtask {}", words.join(" "));
+    let args: Vec<_> = args.iter().map(String::as_str).collect();
+    let needs = Needs::of(&args);
+    let command_line = format!("cargo xtask {}", args.join(" "));
     if !cfg!(target_os = "linux") && needs.debian == Debian::Required {
         return Err(vec![format!(
             "`{command_line}` needs Linux: run it in a virtual machine"
@@ -71,7 +71,8 @@ fn command() -> Result<Command, Vec<String>> {
                 Err(error) => errors.push(error),
             }
         } else {
-            // An engine that refuses this user may work for root.
+            // Only check that an engine is installed. It may deny this user access but still work
+            // for root.
             errors.extend(container::installed_engines().err());
         }
     }
@@ -87,7 +88,8 @@ fn command() -> Result<Command, Vec<String>> {
     }
 }
 
-/// Returns whether apt can fetch Debian's packages here. Ubuntu has apt, but another archive.
+/// Returns `true` if apt can fetch Debian packages. Ubuntu doesn't qualify, as it uses a different
+/// archive.
 fn is_debian() -> bool {
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let runs = |program| container::probe(program, "--version").is_ok();

@@ -21,14 +21,14 @@ pub(crate) enum Root {
     Required,
 }
 
-/// The needs of one command line.
+/// The prerequisites for running a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Needs {
     pub(crate) root: Root,
     pub(crate) debian: Debian,
 }
 
-/// Options of `package` that use the machine's own compilers or files.
+/// `package` options that rely on the host's compilers or files.
 const LOCAL_OPTIONS: [&str; 5] = [
     "--agent",
     "--arm64",
@@ -46,7 +46,7 @@ impl Needs {
         let has = |options: &[&str]| words.iter().any(|word| options.contains(word));
         let wants_help = has(&["--help", "-h"]);
         let (root, debian) = match words.as_slice() {
-            // The lab's program prints their help.
+            // Even `--help` needs Debian here, because the lab binary prints it.
             ["demo" | "twins", ..] => (!wants_help, Debian::Required),
             _ if wants_help => (false, Debian::Unused),
             ["test", ..] => {

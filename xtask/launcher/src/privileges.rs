@@ -1,8 +1,8 @@
-//! Whether this process may create the labs' namespaces and load eBPF programs.
+//! Checks whether this process has the privileges to create lab namespaces and load eBPF programs.
 
 use std::{fs, os::unix::fs::MetadataExt as _, process::Command};
 
-/// The variable that tells xtask which privileges are missing.
+/// Environment variable used to pass the missing privileges to xtask.
 pub(crate) const VARIABLE: &str = "XTASK_MISSING_PRIVILEGES";
 
 /// A hint that lists commands which need no privileges.
@@ -11,13 +11,13 @@ These commands need no privileges:
   cargo run --package neighsteer-kubectl --bin kubectl-neighsteer -- check --from tests/sample   # the verdict on a sample must-gather
   cargo test --workspace --lib                                                                   # the unit tests";
 
-/// The capabilities that labs need, by their bits.
+/// The capabilities a lab requires, as (bit number, name) pairs.
 const CAPABILITIES: [(u8, &str); 2] = [(12, "CAP_NET_ADMIN"), (21, "CAP_SYS_ADMIN")];
 
 /// The privileges that this process lacks.
 pub(crate) enum Missing {
     Root,
-    /// The process is root, as in an ordinary container, but lacks this.
+    /// Running as root but without the named privilege, as in an unprivileged container.
     Confined(String),
 }
 
@@ -32,7 +32,7 @@ impl Missing {
         if !missing.is_empty() {
             return Some(Self::Confined(missing.join(" and ")));
         }
-        // seccomp or AppArmor may refuse what the capabilities allow.
+        // Even with the right capabilities, seccomp or AppArmor may block the calls, so try them.
         let probe = Command::new("unshare")
             .args(["--mount", "--net", "true"])
             .output();
@@ -52,12 +52,12 @@ impl Missing {
         }
     }
 
-    /// Returns the error for the command line `typed`.
-    pub(crate) fn error(&self, typed: &str) -> String {
+    /// Formats an error that explains how to rerun `command_line` with enough privileges.
+    pub(crate) fn error(&self, command_line: &str) -> String {
         let advice = match self {
             Self::Root => format!(
                 "Run:\n  sudo env PATH=\"$PATH:/usr/sbin\" \
-                 RUSTUP_HOME=\"${{RUSTUP_HOME:-$HOME/.rustup}}\" {typed}"
+                 RUSTUP_HOME=\"${{RUSTUP_HOME:-$HOME/.rustup}}\" {command_line}"
             ),
             Self::Confined(_) => {
                 "In a container, root is not enough: start it with --privileged.".to_owned()
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn root_in_an_ordinary_container_lacks_both_capabilities() {
+    fn detects_missing_capabilities() {
         let missing_with = |mask| missing_capabilities(&format!("CapPrm:\t0\nCapEff:\t{mask}\n"));
         assert_eq!(
             missing_with("00000000a80425fb"),
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_that_is_offered_exists() {
+    fn hint_points_to_existing_sample() {
         assert!(UNPRIVILEGED_HINT.contains("--from tests/sample "));
         assert!(fs::exists(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/sample")).unwrap());
     }

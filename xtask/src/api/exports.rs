@@ -1,11 +1,12 @@
-//! Compares the exports that cargo-semver-checks ignores: re-exports of another crate's items, such as `neighsteer::mirror`, type
-//! aliases, and traits that are not built-in derives, such as `Display` and `Serialize`.
+//! Detects API removals that cargo-semver-checks misses: cross-crate re-exports such as
+//! `neighsteer::mirror`, type aliases, and impls of traits without a built-in derive, such as
+//! `Display` and `Serialize`.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// The traits that a public type must keep, derived or not.
+/// Traits that public types must keep implementing, whether derived or written by hand.
 const TRAITS: [&str; 12] = [
     "Clone",
     "Copy",
@@ -21,11 +22,12 @@ const TRAITS: [&str; 12] = [
     "Serialize",
 ];
 
-/// Returns the public paths and their traits that the former JSON of a crate has, and the present one lacks.
-pub(super) fn lost(former: &str, present: &str) -> anyhow::Result<Vec<String>> {
-    let former = exports(former)?;
-    let present = exports(present)?;
-    Ok(former.difference(&present).cloned().collect())
+/// Compares two rustdoc JSON documents and returns the public paths and trait impls that were
+/// removed.
+pub(super) fn lost(old: &str, current: &str) -> anyhow::Result<Vec<String>> {
+    let old = exports(old)?;
+    let current = exports(current)?;
+    Ok(old.difference(&current).cloned().collect())
 }
 
 fn exports(json: &str) -> anyhow::Result<BTreeSet<String>> {
@@ -35,8 +37,8 @@ fn exports(json: &str) -> anyhow::Result<BTreeSet<String>> {
     if let Some(root) = root {
         source.add_module(name(root), root, &[], &mut found);
     }
-    // Another format must not pass as a crate that exports nothing.
-    anyhow::ensure!(!found.is_empty(), "it has no public item");
+    // Don't mistake an unknown JSON format for a crate with no exports.
+    anyhow::ensure!(!found.is_empty(), "no public items found");
     Ok(found)
 }
 
@@ -54,7 +56,8 @@ impl Crate {
         ids.into_iter().flatten().filter_map(|id| self.item(id))
     }
 
-    /// Adds what a module exports at `path`. `ancestors` are the modules that led here: re-exports may form a loop.
+    /// Collects a module's exports under `path`. `ancestors` tracks the enclosing modules to break
+    /// re-export cycles.
     fn add_module(
         &self,
         path: &str,
@@ -119,7 +122,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns a crate whose root has these items. The type `Mac` has these `impl` blocks.
+    /// Builds rustdoc JSON for a test crate. `root` lists the IDs of the top-level items, and
+    /// `impls` lists the `impl` blocks on `Mac`.
     fn document(root: &[u8], impls: &[u8]) -> String {
         let item = |id: u8, name: &str, visibility: &str, inner: Value| {
             let item = json!({"id": id, "name": name, "visibility": visibility, "inner": inner});
@@ -141,19 +145,19 @@ mod tests {
     }
 
     #[test]
-    fn a_re_export_of_another_crate_and_a_trait_are_missed() {
+    fn reports_removed_reexport_and_trait_impl() {
         let lost = lost(&document(&[1, 3], &[2]), &document(&[1, 4], &[])).unwrap();
         assert_eq!(lost, ["agent::Mac: Display", "agent::mirror"]);
     }
 
     #[test]
-    fn items_may_move_to_a_private_module_that_a_glob_re_exports() {
+    fn moving_items_behind_glob_reexport_is_compatible() {
         let lost = lost(&document(&[1, 3], &[2]), &document(&[4, 5], &[2])).unwrap();
         assert_eq!(lost, [""; 0]);
     }
 
     #[test]
-    fn json_of_another_format_is_an_error() {
+    fn rejects_unknown_json_format() {
         assert!(lost("{}", "{}").is_err());
     }
 }

@@ -1,7 +1,9 @@
-//! The check `api` of `lint`: code that compiled against the library crates of the last release still compiles.
+//! The `api` lint, which checks that the library crates are backwards compatible with the last
+//! release.
 //!
-//! cargo-semver-checks compares rustdoc's JSON of the release with today's. Left to itself, it would skip crates with
-//! `publish = false`, and compile all dependencies twice for each crate. So the JSON is made here.
+//! cargo-semver-checks compares the rustdoc JSON for both versions. We generate the JSON ourselves,
+//! because the tool would skip `publish = false` crates and compile all dependencies twice per
+//! crate.
 
 mod exports;
 
@@ -18,24 +20,25 @@ use crate::{
     workspace::{self, Workspace},
 };
 
-/// The commit of the last release. Its API includes all that remains of earlier releases.
+/// The last release's commit. It also covers every API still supported from earlier releases.
 const BASELINE: &str = "ca3b8118";
 
-/// The folders of the product's crates. Test and tool crates have no stable API.
+/// Directories containing the product crates. Test and tool crates have no stable API.
 const PRODUCT: [&str; 2] = ["common", "userspace"];
 
-/// rustdoc with the unstable JSON output. Only rustdoc gets `RUSTC_BOOTSTRAP`: build scripts watch that variable, and
-/// all dependencies would be compiled again.
+/// A rustdoc wrapper that unlocks the unstable JSON output. Setting `RUSTC_BOOTSTRAP` globally
+/// would rebuild all dependencies, because build scripts watch it.
 const RUSTDOC: &str = "#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc \"$@\"\n";
 
-/// The flags that cargo-semver-checks itself gives to rustdoc.
+/// The same flags that cargo-semver-checks passes to rustdoc.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
                              --document-hidden-items --cap-lints=allow";
 
-/// Compares each library crate of the release with today's.
+/// Compares each library crate against the last release.
 ///
 /// # Errors
-/// If a change breaks users of a crate, or a crate does not compile with or without its module `released`.
+/// Fails on a breaking change, or unless every crate compiles both with and without its `released`
+/// module.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     check_without_released(workspace)?;
     let program = tools::cargo_semver_checks(workspace)?;
@@ -46,10 +49,10 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     released.sort();
 
     let mut broken = Vec::new();
-    for former in released {
-        let file = files::name(&former);
+    for old in released {
+        let file = files::name(&old);
         let name = file.trim_end_matches(".json");
-        if !is_compatible(&program, name, &former, &current.join(&file))? {
+        if !is_compatible(&program, name, &old, &current.join(&file))? {
             broken.push(name.to_owned());
         }
     }
@@ -61,43 +64,41 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Compares two JSON files of a crate, and prints what breaks.
-fn is_compatible(
-    program: &Path,
-    name: &str,
-    former: &Path,
-    current: &Path,
-) -> anyhow::Result<bool> {
+/// Compares a crate's old and new rustdoc JSON and prints any breaking changes.
+fn is_compatible(program: &Path, name: &str, old: &Path, current: &Path) -> anyhow::Result<bool> {
     if !current.exists() {
         eprintln!("the crate {name} is gone");
         return Ok(false);
     }
-    let former_text = files::read(former)?;
-    let text = files::read(current)?;
-    if former_text == text {
+    let old_json = files::read(old)?;
+    let new_json = files::read(current)?;
+    if old_json == new_json {
         return Ok(true);
     }
-    let lost = exports::lost(&former_text, &text)
-        .with_context(|| format!("cannot read rustdoc's JSON of {name}"))?;
+    let lost = exports::lost(&old_json, &new_json)
+        .with_context(|| format!("cannot read the rustdoc JSON for {name}"))?;
     for export in &lost {
         eprintln!("gone: {export}");
     }
 
-    // Below 1.0, SemVer would let a new minor version break anything. Ours may only add and deprecate.
+    // SemVer allows breaking changes in 0.x minor releases, but we only allow additions and
+    // deprecations.
     let mut compare = Command::new(program);
     compare.args(["semver-checks", "--release-type=minor"]);
-    compare.arg("--baseline-rustdoc").arg(former);
+    compare.arg("--baseline-rustdoc").arg(old);
     compare.arg("--current-rustdoc").arg(current);
     let mut report = String::new();
     let status = exec::each_line(&mut compare, |line| report.extend([line, "\n"]))?;
-    // Warnings, such as for reordered variants that `PartialOrd` compares, do not fail it.
+    // Warnings (e.g. for reordered variants in a `PartialOrd` enum) are printed but don't fail the
+    // check.
     if !status.success() || report.contains("--- warning") {
         eprint!("cargo-semver-checks on {name}:\n{report}");
     }
     Ok(status.success() && lost.is_empty())
 }
 
-/// Returns the folder with the JSON of the release. It is made once for each version of rustdoc, whose format changes.
+/// Returns the directory holding the last release's JSON. It is cached per rustdoc version, since
+/// the format is unstable.
 fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let rustdoc = exec::stdout(Command::new("rustdoc").arg("--version"))?;
     let version = rustdoc.split(' ').nth(1).unwrap_or_default();
@@ -117,7 +118,7 @@ fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
     let generated = document(workspace, &source, cargo, BASELINE)?;
 
-    // An interrupted copy must not count as a release with fewer crates.
+    // Copy and then rename, so an interrupted run can't leave an incomplete baseline.
     let partial = cached.with_added_extension("partial");
     files::remove(&partial)?;
     files::make_folder(&partial)?;
@@ -134,7 +135,8 @@ fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     Ok(cached)
 }
 
-/// Writes the JSON of each library crate below `root`, with the features that the product has. Returns its folder.
+/// Generates rustdoc JSON for the library crates under `root`, using the product's feature set.
+/// Returns the output directory.
 fn document(
     workspace: &Workspace,
     root: &Path,
@@ -151,7 +153,7 @@ fn document(
     cargo.arg(&manifest).arg("--target-dir").arg(&output);
     select_product(root, &mut cargo)?;
     cargo
-        // Dependencies that clippy has checked are not checked again.
+        // Reuse the dependency artifacts from clippy.
         .env("CARGO_BUILD_BUILD_DIR", &workspace.target)
         .env("RUSTDOC", rustdoc)
         .env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
@@ -159,9 +161,10 @@ fn document(
     Ok(output.join("doc"))
 }
 
-/// Compiles the product's libraries without their modules `released`, which fails if other code uses one.
+/// Compiles the libraries without their `released` modules to verify that nothing else depends on
+/// them.
 fn check_without_released(workspace: &Workspace) -> anyhow::Result<()> {
-    // `RUSTFLAGS` would compile all dependencies again.
+    // Use a wrapper, since changing `RUSTFLAGS` would rebuild all dependencies.
     let wrapper = workspace.target.join("api/rustc-without-released");
     let script = "#!/bin/sh\nexec \"$@\" --cfg without_released -A warnings\n";
     files::write_program(&wrapper, script)?;

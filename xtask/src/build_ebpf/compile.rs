@@ -1,4 +1,5 @@
-//! Compiles the eBPF crate, `core` included, so that any clone on any machine gives the same bytes.
+//! Compiles the eBPF crate and `core` reproducibly, so the output doesn't depend on the machine or
+//! checkout path.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,22 +19,22 @@ use crate::{
     workspace::{self, Workspace},
 };
 
-/// Little-endian eBPF: every machine that the agent is built for.
+/// Every platform the agent supports is little-endian.
 const TARGET: &str = "bpfel-unknown-none";
 
-/// The compiler's flags. Debug information is enabled here and not in a profile, so
-/// that `core` has it too: BTF of functions whose types are missing is refused by the kernel.
+/// Flags for rustc. Debug info is enabled here rather than in a profile so that it also applies to
+/// `core`. The kernel rejects BTF with missing function types.
 pub(super) const FLAGS: [&str; 2] = ["-Cdebuginfo=2", "-Clink-arg=--btf"];
 
-/// A wrapper that runs the linker in a folder where the remapped source paths resolve. The linker
-/// copies source lines into the BTF, for the verifier and bpftool.
+/// A wrapper that runs the linker in a directory where the remapped source paths resolve. The
+/// linker copies source lines into the BTF, for the verifier and bpftool.
 const LINK: &str = "#!/bin/sh\ncd \"${0%/*}\" && exec \"$BPF_LINKER\" \"$@\"\n";
 
 /// The result of a build.
 pub(super) struct Build {
     /// The objects, in the order in which they were requested.
     pub(super) objects: Vec<Vec<u8>>,
-    /// The input files from this clone.
+    /// The source files in this repository that the build read.
     pub(super) sources: BTreeSet<PathBuf>,
 }
 
@@ -63,7 +64,7 @@ pub(super) fn build(
         sources: manifests.map(|name| workspace.root.join(name)).into(),
     };
     for binary in binaries {
-        let built = folder(workspace).join(TARGET).join("release").join(binary);
+        let built = dir(workspace).join(TARGET).join("release").join(binary);
         build.objects.push(stripped(toolchain, &built)?);
         let dependencies = files::read(&built.with_extension("d"))?;
         build.sources.extend(sources(&dependencies));
@@ -72,38 +73,38 @@ pub(super) fn build(
     Ok(build)
 }
 
-/// Completes a cargo command (`build`, `clippy`) for the eBPF crate, `core` included.
+/// Configures a cargo command (`build` or `clippy`) to compile the eBPF crate and `core`.
 pub(crate) fn cargo(
     workspace: &Workspace,
     toolchain: &Toolchain,
     mut cargo: Command,
 ) -> anyhow::Result<Command> {
-    let names = folder(workspace).join("names");
+    let names = dir(workspace).join("names");
     let linker = names.join("bpf-linker");
     files::write_program(&linker, LINK)?;
     let mut flags = FLAGS.map(OsString::from).to_vec();
     let mut linker_flag = OsString::from("-Clinker=");
     linker_flag.push(&linker);
     flags.push(linker_flag);
-    for (name, folder) in sources_by_name(workspace, toolchain)? {
+    for (name, dir) in sources_by_name(workspace, toolchain)? {
         let remap = OsStr::new("--remap-path-prefix=");
-        let parts = [remap, folder.as_os_str(), "=".as_ref(), &name];
+        let parts = [remap, dir.as_os_str(), "=".as_ref(), &name];
         flags.push(parts.into_iter().collect::<OsString>());
-        link(&folder, &names.join(name))?;
+        link(&dir, &names.join(name))?;
     }
     cargo
         .args(["--release", "--locked", "-Zbuild-std=core"])
         .args(["--target", TARGET, "--manifest-path"])
         .arg(workspace.manifest("ebpf"))
-        // A separate target folder, because the compiler differs from the workspace's.
-        .env("CARGO_TARGET_DIR", folder(workspace))
+        // A separate target directory, because the compiler differs from the workspace's.
+        .env("CARGO_TARGET_DIR", dir(workspace))
         .env("BPF_LINKER", &toolchain.linker)
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f".as_ref()));
     Ok(cargo)
 }
 
-/// Maps each crate's name in the object to its local folder. Real paths would differ between
-/// machines.
+/// Maps the path prefix embedded in the object for each crate to its source directory. Real paths
+/// would differ between machines.
 fn sources_by_name(
     workspace: &Workspace,
     toolchain: &Toolchain,
@@ -113,7 +114,7 @@ fn sources_by_name(
     let crates = crates.filter_map(|package| Some(package.manifest_path.parent()?.to_owned()));
     Ok(crates
         .chain([toolchain.compiler.library.clone()])
-        .filter_map(|folder| Some((folder.file_name()?.to_owned(), folder)))
+        .filter_map(|dir| Some((dir.file_name()?.to_owned(), dir)))
         .collect())
 }
 
@@ -138,7 +139,8 @@ fn stripped(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u8>> {
                 .arg(built),
         )
     };
-    // The symbol of a function that is not inlined has a hash of the clone's path.
+    // Rename non-inlined functions, since their mangled symbols include a hash of the checkout
+    // path.
     let mangled = symbols("--no-demangle")?;
     let plain = symbols("--demangle")?;
     for (mangled, plain) in mangled.lines().zip(plain.lines()) {
@@ -157,7 +159,7 @@ pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
     let rustc = exec::stdout(Command::new(&toolchain.compiler.rustc).arg("--version"))?;
     let llvm = exec::stdout(Command::new(toolchain.llvm.join("bin/llvm-config")).arg("--version"))?;
     let linker = tools::BPF_LINKER;
-    // aya's bindings are those of the architecture that compiles.
+    // aya selects its bindings based on the host architecture.
     let machine = env::consts::ARCH;
     let rustc = rustc.trim();
     let llvm = llvm.trim();
@@ -166,10 +168,10 @@ pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
     ))
 }
 
-/// Returns the files that a binary was made of, as cargo lists them: `BINARY: FILE FILE…`.
+/// Parses the source paths from a cargo dep-info file (`BINARY: FILE FILE…`).
 fn sources(dependencies: &str) -> BTreeSet<PathBuf> {
     let (_, files) = dependencies.split_once(": ").unwrap_or_default();
-    // A blank within a name is escaped.
+    // Spaces in file names are backslash-escaped.
     let files = files.trim().replace("\\ ", "\0");
     files
         .split(' ')
@@ -177,7 +179,7 @@ fn sources(dependencies: &str) -> BTreeSet<PathBuf> {
         .collect()
 }
 
-fn folder(workspace: &Workspace) -> PathBuf {
+fn dir(workspace: &Workspace) -> PathBuf {
     workspace.target.join("ebpf")
 }
 
@@ -186,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sources_of_a_binary_are_read_from_cargos_list() {
+    fn parses_dep_info_with_escaped_spaces() {
         let list = "/a/ebpf/neighsteer: /a/common/src/arp.rs /a/my\\ clone/main.rs\n";
         let wanted = ["/a/common/src/arp.rs", "/a/my clone/main.rs"].map(PathBuf::from);
         assert_eq!(sources(list), BTreeSet::from(wanted));

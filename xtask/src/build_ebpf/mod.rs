@@ -1,5 +1,5 @@
-//! `build-ebpf`: the eBPF crate's binaries as object files in `ebpf/objects`. They are committed, so that
-//! other builds do not need the eBPF compilers.
+//! `build-ebpf`: compiles the eBPF programs into `ebpf/objects`. The objects are committed so that
+//! regular builds don't need the eBPF toolchain.
 
 mod compile;
 mod stamp;
@@ -50,8 +50,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         None => build(workspace)?,
     };
     for object in objects {
-        let shown = object.strip_prefix(&workspace.root).unwrap_or(&object);
-        println!("{}", shown.display());
+        let relative_path = object.strip_prefix(&workspace.root).unwrap_or(&object);
+        println!("{}", relative_path.display());
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -72,7 +72,7 @@ pub(crate) fn changed(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
     stamp::changed(&workspace.root, &stamp(workspace), &flags)
 }
 
-/// Builds the object that logs; returns its path.
+/// Builds the object with logging enabled and returns its path.
 fn build_log(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let toolchain = setup::toolchain(workspace)?;
     let build = compile::build(workspace, &toolchain, &[SHIPPED], Some(LOG))?;
@@ -104,8 +104,8 @@ fn build(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Builds the sources, and compares the result with what is committed. Another compiler gives other bytes. If
-/// the stamp's compiler is not available, the check prints a note and passes.
+/// Rebuilds the objects and compares them with the committed ones. The output depends on the
+/// compiler, so if the version recorded in the stamp is unavailable, this prints a note and passes.
 fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
     let changed = changed(workspace)?;
     ensure!(changed.is_empty(), "{}", changed.join("\n"));
@@ -113,7 +113,7 @@ fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
         Ok(toolchain) => toolchain,
         Err(error) => {
             eprintln!(
-                "the committed eBPF objects are of these sources by their stamp; their bytes \
+                "the committed eBPF objects are up to date according to the stamp; their bytes \
                  are not compared: {error:#}"
             );
             return Ok(ExitCode::SUCCESS);
@@ -124,11 +124,11 @@ fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
         let path = object(workspace, name);
         ensure!(
             files::read_bytes(&path)? == *bytes,
-            "{} is not what the sources give: run `cargo xtask build-ebpf` and commit it",
+            "{} does not match the sources: run `cargo xtask build-ebpf` and commit it",
             path.display()
         );
     }
-    eprintln!("✓ the committed eBPF objects are what the sources give");
+    eprintln!("✓ the committed eBPF objects match the sources");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -162,7 +162,7 @@ fn write_if_different(path: &Path, new: &[u8]) -> anyhow::Result<()> {
     if fs::read(path).is_ok_and(|old| old == new) {
         return Ok(());
     }
-    // A build or a loader that runs at this moment sees the old object or the new one.
+    // Replace the file atomically, so a concurrent build or loader never sees a partial object.
     let partial = path.with_extension("part");
     files::write(&partial, new)?;
     files::rename(&partial, path)

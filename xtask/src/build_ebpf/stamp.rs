@@ -10,7 +10,7 @@ use std::{
 use crate::{exec, files};
 
 /// The stamp's header.
-const HEAD: &str = "# Written by `cargo xtask build-ebpf`: what made the objects beside this file, and the\n\
+const HEADER: &str = "# Written by `cargo xtask build-ebpf`: what made the objects beside this file, and the\n\
                     # SHA-256 of all sources and of the objects.\n";
 const COMPILERS: &str = "compilers: ";
 const FLAGS: &str = "flags: ";
@@ -23,7 +23,7 @@ pub(super) fn compilers(stamp: &Path) -> anyhow::Result<String> {
     Ok(compilers.unwrap_or_default().to_owned())
 }
 
-/// Writes the stamp of objects that have just been built; files below `root` get relative paths.
+/// Writes the stamp after a build. Paths under `root` are stored relative to it.
 pub(super) fn write(
     root: &Path,
     stamp: &Path,
@@ -35,7 +35,7 @@ pub(super) fn write(
     let names = names.map(|path| path.strip_prefix(root).unwrap_or(path));
     let mut sums = Command::new("sha256sum");
     let sums = exec::stdout(sums.current_dir(root).arg("--").args(names))?;
-    let text = format!("{HEAD}{COMPILERS}{compilers}\n{FLAGS}{flags}\n{sums}");
+    let text = format!("{HEADER}{COMPILERS}{compilers}\n{FLAGS}{flags}\n{sums}");
     files::write(stamp, text)
 }
 
@@ -55,7 +55,7 @@ pub(super) fn changed(root: &Path, stamp: &Path, flags: &str) -> anyhow::Result<
     if !status.success() && changed.is_empty() {
         changed.push("the eBPF objects have no stamp".to_owned());
     } else if !files::read(stamp)?.contains(&format!("\n{FLAGS}{flags}\n")) {
-        changed.push("the eBPF crate has other flags than its objects were built with".to_owned());
+        changed.push("compiler flags have changed since the eBPF objects were built".to_owned());
     }
     Ok(changed)
 }
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changed_files_changed_flags_and_a_missing_stamp_are_reported() {
+    fn detects_stale_or_missing_stamp() {
         let root = std::env::temp_dir().join(format!("xtask-stamp-{}", std::process::id()));
         let stamp = root.join("STAMP");
         let sources = ["a.rs", "b.rs", "c.rs"];

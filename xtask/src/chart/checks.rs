@@ -1,4 +1,5 @@
-//! Checks cases that the manifests do not cover: the chart as a subchart, bad values, and values that no profile has.
+//! Chart checks for cases the committed manifests don't cover: use as a subchart, invalid values,
+//! and values that no profile sets.
 
 use std::path::Path;
 
@@ -11,12 +12,14 @@ use super::{
 };
 use crate::files;
 
-/// Keys that an umbrella chart has at its top. All other keys are under `neighsteer`.
+/// Keys that stay at the top level in an umbrella chart. Everything else is nested under
+/// `neighsteer`.
 const SHARED_KEYS: [&str; 2] = ["global", "tags"];
 
-/// Checks that an umbrella chart, created in `folder`, renders the same objects as the chart alone.
-pub(super) fn as_subchart(helm: &Helm, chart: &Path, folder: &Path) -> anyhow::Result<()> {
-    let umbrella = folder.join("umbrella");
+/// Creates an umbrella chart in `dir` and checks that it renders the same objects as the
+/// standalone chart.
+pub(super) fn as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow::Result<()> {
+    let umbrella = dir.join("umbrella");
     files::remove(&umbrella)?;
     files::make_folder(&umbrella.join("charts"))?;
     files::copy_folder(chart, &umbrella.join("charts/neighsteer"))?;
@@ -37,7 +40,7 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, folder: &Path) -> anyhow::R
         let nested = values.iter().map(nested).collect::<Result<Vec<_>, _>>()?;
         ensure!(
             helm.template(&umbrella, &nested, "")? == helm.template(chart, &values, "")?,
-            "{name}: as a subchart, the chart renders other objects"
+            "{name}: as a subchart, the chart renders different objects"
         );
     }
     let render = |values| helm.template(&umbrella, &[Values::Json(values)], "");
@@ -67,7 +70,7 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, folder: &Path) -> anyhow::R
     Ok(())
 }
 
-/// Nests values as the user of an umbrella chart writes them.
+/// Converts standalone values to the nested form used in an umbrella chart.
 fn nested(values: &Values) -> anyhow::Result<Values> {
     let mut own = match values {
         Values::File(file) => serde_saphyr::from_str(&files::read(file)?)?,
@@ -79,10 +82,11 @@ fn nested(values: &Values) -> anyhow::Result<Values> {
     Ok(Values::Json(top.into()))
 }
 
-/// Checks that bad values that no release accepted are refused, and for the right reason.
+/// Checks that invalid values are rejected with the expected error. No release has ever accepted
+/// these.
 pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let shared = |values| json!({ "global": { "neighsteer": values } });
-    let against_the_schema = [
+    let schema_violations = [
         shared(json!({ "localPort": 0 })),
         shared(json!({ "hostPaths": { "ovn": "run/ovn" } })),
         shared(json!({ "hostPaths": { "ovs": "/run/openvswitch" } })),
@@ -98,7 +102,7 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     ];
     let one_gate =
         json!({ "neighsteer-node": { "settings": { "disable-udn-arp-ndp-flood": true } } });
-    let cases = against_the_schema
+    let cases = schema_violations
         .map(|values| (values, "schema"))
         .into_iter();
     for (values, reason) in cases.chain([(one_gate, "needs enable-network-segmentation")]) {
@@ -111,7 +115,7 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that values that no profile has reach the agents.
+/// Checks that values not covered by any profile appear in the rendered manifest.
 pub(super) fn other_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let values: Value = json!({ "global": {
         "image": { "repository": "registry/agent", "tag": "1", "pullPolicy": "Never" },

@@ -1,4 +1,4 @@
-//! Runs Helm in the ways that need no cluster.
+//! Wraps the Helm commands that work without a cluster: `lint`, `package` and `template`.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,7 +18,7 @@ pub(crate) enum Values {
     Json(Value),
 }
 
-/// The pinned Helm.
+/// The path to the pinned Helm binary.
 pub(crate) struct Helm(PathBuf);
 
 impl Helm {
@@ -33,17 +33,18 @@ impl Helm {
         exec::inherit(lint.args(["lint", "--strict", "--quiet"]).arg(chart))
     }
 
-    /// Writes the chart as `NAME-VERSION.tgz` into a folder.
-    pub(crate) fn package(&self, chart: &Path, folder: &Path) -> anyhow::Result<()> {
+    /// Writes the chart as `NAME-VERSION.tgz` into a directory.
+    pub(crate) fn package(&self, chart: &Path, dir: &Path) -> anyhow::Result<()> {
         let mut package = Command::new(&self.0);
         package.arg("package").arg(chart).arg("--destination");
-        exec::stdout(package.arg(folder)).map(drop)
+        exec::stdout(package.arg(dir)).map(drop)
     }
 
-    /// Returns the objects of the templates whose paths end with `suffix`, in the order of these paths.
+    /// Renders the chart and returns the output from templates ending in `suffix`, sorted by
+    /// template path.
     ///
     /// # Errors
-    /// If the schema or a template refuses the values.
+    /// Fails if the schema or a template rejects the values.
     pub(crate) fn template(
         &self,
         chart: &Path,
@@ -63,7 +64,8 @@ impl Helm {
     }
 }
 
-/// Helm's output without the templates' paths, which differ in a subchart.
+/// Filters and sorts Helm's output. The `# Source:` lines are stripped because they differ in a
+/// subchart.
 fn manifest(output: &str, suffix: &str) -> String {
     let documents = output.split("---\n# Source: ");
     let mut objects: Vec<_> = documents
@@ -71,6 +73,6 @@ fn manifest(output: &str, suffix: &str) -> String {
         .collect();
     objects.retain(|(path, text)| path.ends_with(suffix) && !text.trim().is_empty());
     objects.sort_by_key(|(path, _)| *path);
-    let texts: Vec<_> = objects.iter().map(|(_, text)| text.trim()).collect();
-    texts.join("\n---\n") + "\n"
+    let bodies: Vec<_> = objects.iter().map(|(_, text)| text.trim()).collect();
+    bodies.join("\n---\n") + "\n"
 }

@@ -15,7 +15,7 @@ use anyhow::ensure;
 use self::helm::Helm;
 use crate::{files, workspace::Workspace};
 
-/// The chart's folder in the clone.
+/// The chart directory, relative to the repository root.
 pub(crate) const PATH: &str = "deploy/helm/neighsteer";
 
 /// Arguments of `chart`.
@@ -29,7 +29,7 @@ pub(crate) struct Args {
 /// Runs the subcommand.
 ///
 /// # Errors
-/// If the chart has a fault, or with `--check` when a manifest differs.
+/// Fails if a chart check fails or, with `--check`, if a manifest is out of date.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     if args.check {
         check(workspace)?;
@@ -40,10 +40,10 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// Lints the chart, checks its version, and compares what it renders with the manifests.
+/// Lints the chart and checks that its version and the committed manifests are up to date.
 ///
 /// # Errors
-/// If the chart has a fault, or a manifest differs.
+/// Fails if a chart check fails or a manifest is out of date.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     version::check(&workspace.root)?;
     let rendered = workspace.target.join("chart/manifests");
@@ -62,14 +62,14 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks the chart, and writes the manifest of each profile into a folder.
-fn render(workspace: &Workspace, to: &Path) -> anyhow::Result<()> {
+/// Checks the chart and renders one manifest per profile into `out_dir`.
+fn render(workspace: &Workspace, out_dir: &Path) -> anyhow::Result<()> {
     let helm = Helm::new(workspace)?;
     let chart = workspace.root.join(PATH);
     helm.lint(&chart)?;
     for profile in profiles::all(&chart) {
         let manifest = helm.template(&chart, &profile.values, profile.template)?;
-        files::write(&to.join(format!("{}.yaml", profile.name)), manifest)?;
+        files::write(&out_dir.join(format!("{}.yaml", profile.name)), manifest)?;
     }
     let scratch = workspace.target.join("chart");
     checks::as_subchart(&helm, &chart, &scratch)?;

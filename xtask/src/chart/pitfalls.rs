@@ -1,4 +1,5 @@
-//! Checks plausible values that could be harmful or ignored. Each must work, or cause a warning.
+//! Checks chart values that look reasonable but could do harm or be silently ignored. Each must
+//! either work or produce a warning.
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -8,18 +9,18 @@ use super::{
     usual::{CONTAINER, Chart},
 };
 
-/// Runs all checks of this file.
+/// Runs every check in this module.
 pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     probes_keep_their_paths(chart)?;
-    ignored_values_are_named(chart)?;
-    a_request_fits_its_limit(chart)?;
-    the_agent_stays_unconfined(chart)?;
-    a_tag_names_the_image_that_was_meant(chart)?;
+    ignored_values_are_reported(chart)?;
+    requests_stay_within_limits(chart)?;
+    agent_stays_unconfined(chart)?;
+    tag_resolves_to_intended_image(chart)?;
     names_stay_strings(chart)?;
-    the_agent_has_its_token_and_ports(chart)
+    missing_token_and_port_clash_warn(chart)
 }
 
-/// Checks that the manifest has one warning, which contains `text`.
+/// Checks that rendering produces exactly one warning and that it contains `text`.
 pub(super) fn expect_warning(chart: &Chart, values: &Value, text: &str) -> anyhow::Result<()> {
     let found = warnings(chart, values)?;
     ensure!(
@@ -39,8 +40,8 @@ pub(super) fn expect_no_warning(chart: &Chart, values: &Value) -> anyhow::Result
 }
 
 fn warnings(chart: &Chart, values: &Value) -> anyhow::Result<Vec<String>> {
-    let given = [Values::Json(values.clone())];
-    let manifest = chart.helm.template(chart.path, &given, "")?;
+    let input = [Values::Json(values.clone())];
+    let manifest = chart.helm.template(chart.path, &input, "")?;
     let warnings = manifest
         .lines()
         .filter_map(|line| line.strip_prefix("# WARNING: "));
@@ -49,13 +50,13 @@ fn warnings(chart: &Chart, values: &Value) -> anyhow::Result<Vec<String>> {
 
 fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
     let probe = |path| json!({ "httpGet": { "path": path, "port": "http" } });
-    let created = json!({ "livenessProbe": probe("/"), "readinessProbe": probe("/") });
+    let scaffold_values = json!({ "livenessProbe": probe("/"), "readinessProbe": probe("/") });
     let paths = [
         ("livenessProbe/httpGet/path", json!("/healthz")),
         ("readinessProbe/httpGet/path", json!("/readyz")),
     ];
-    chart.expect(&created, CONTAINER, &paths)?;
-    expect_no_warning(chart, &created)?;
+    chart.expect(&scaffold_values, CONTAINER, &paths)?;
+    expect_no_warning(chart, &scaffold_values)?;
     expect_no_warning(chart, &json!({ "readinessProbe": probe("/readyz") }))?;
     expect_warning(
         chart,
@@ -69,13 +70,14 @@ fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
     )
 }
 
-fn ignored_values_are_named(chart: &Chart) -> anyhow::Result<()> {
+fn ignored_values_are_reported(chart: &Chart) -> anyhow::Result<()> {
     let misspelt = json!({ "neighsteer-node": { "global": { "neighsteer": { "remov": true } } } });
     expect_warning(chart, &misspelt, "neighsteer-node.global.neighsteer.remov")?;
-    let released = json!({ "neighsteer-node": { "global": { "imagePullSecretName": "pull" } } });
+    let legacy_values =
+        json!({ "neighsteer-node": { "global": { "imagePullSecretName": "pull" } } });
     let secret = [("imagePullSecrets/0/name", json!("pull"))];
-    chart.expect(&released, "/spec/template/spec", &secret)?;
-    expect_no_warning(chart, &released)?;
+    chart.expect(&legacy_values, "/spec/template/spec", &secret)?;
+    expect_no_warning(chart, &legacy_values)?;
     let removed = json!({ "settings": { "nodes": null }, "hostPaths": null });
     expect_no_warning(chart, &json!({ "global": { "neighsteer": removed } }))?;
     expect_warning(
@@ -85,7 +87,7 @@ fn ignored_values_are_named(chart: &Chart) -> anyhow::Result<()> {
     )
 }
 
-fn a_request_fits_its_limit(chart: &Chart) -> anyhow::Result<()> {
+fn requests_stay_within_limits(chart: &Chart) -> anyhow::Result<()> {
     let request = |memory| json!({ "resources": { "requests": { "memory": memory } } });
     for (memory, limit) in [
         (json!("1Gi"), json!("1Gi")),
@@ -97,13 +99,13 @@ fn a_request_fits_its_limit(chart: &Chart) -> anyhow::Result<()> {
         chart.expect(&values, CONTAINER, &[("resources/limits/memory", limit)])?;
         expect_no_warning(chart, &values)?;
     }
-    let released = json!({ "neighsteer-node": request(json!("1Gi")) });
-    expect_warning(chart, &released, "above its limit of 512Mi")?;
+    let legacy_values = json!({ "neighsteer-node": request(json!("1Gi")) });
+    expect_warning(chart, &legacy_values, "above its limit of 512Mi")?;
     let low = json!({ "resources": { "limits": { "cpu": "5m" } } });
     expect_warning(chart, &low, "above its limit of 5m")
 }
 
-fn the_agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
+fn agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
     for context in ["podSecurityContext", "securityContext"] {
         for profile in ["appArmorProfile", "seccompProfile"] {
             let values = json!({ context: { profile: { "type": "RuntimeDefault" } } });
@@ -121,16 +123,16 @@ fn the_agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn a_tag_names_the_image_that_was_meant(chart: &Chart) -> anyhow::Result<()> {
+fn tag_resolves_to_intended_image(chart: &Chart) -> anyhow::Result<()> {
     let tag = |tag: Value| json!({ "image": { "tag": tag } });
     let digest = format!("sha256:{}", "0".repeat(64));
-    for (given, image) in [
+    for (input, image) in [
         (digest.clone(), format!("neighsteer@{digest}")),
         (format!("@{digest}"), format!("neighsteer@{digest}")),
         (format!("7@{digest}"), format!("neighsteer:7@{digest}")),
         ("1.0".to_owned(), "neighsteer:1.0".to_owned()),
     ] {
-        let values = tag(json!(given));
+        let values = tag(json!(input));
         chart.expect(&values, CONTAINER, &[("image", json!(image))])?;
         expect_no_warning(chart, &values)?;
     }
@@ -168,7 +170,7 @@ fn names_stay_strings(chart: &Chart) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn the_agent_has_its_token_and_ports(chart: &Chart) -> anyhow::Result<()> {
+fn missing_token_and_port_clash_warn(chart: &Chart) -> anyhow::Result<()> {
     let shared = |values| json!({ "serviceAccount": { "automount": false }, "global": { "neighsteer": values } });
     expect_warning(chart, &shared(json!({})), "no token")?;
     expect_no_warning(

@@ -9,10 +9,10 @@ use super::{
 
 const POD: &str = "/spec/template/spec";
 
-/// Runs all checks of this file.
+/// Runs every check in this module.
 pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
-    a_surge_pod_preempts_only_on_request(chart)?;
-    dpf_gets_agents_for_dpus(chart)?;
+    surge_pod_preemption_is_opt_in(chart)?;
+    dpf_deploys_dpu_agents(chart)?;
     let reserved = json!({
         "global": { "neighsteer": { "namespace": "openshift-ovn-kubernetes" } },
         "monitoring": { "enablePrometheusRule": true },
@@ -20,7 +20,7 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     expect_warning(chart, &reserved, "a namespace of its own")
 }
 
-fn a_surge_pod_preempts_only_on_request(chart: &Chart) -> anyhow::Result<()> {
+fn surge_pod_preemption_is_opt_in(chart: &Chart) -> anyhow::Result<()> {
     let critical = "system-node-critical";
     for (values, class) in [
         (json!({}), "neighsteer"),
@@ -37,7 +37,7 @@ fn a_surge_pod_preempts_only_on_request(chart: &Chart) -> anyhow::Result<()> {
     expect_warning(chart, &json!({ "priorityClassName": critical }), "evicts")
 }
 
-fn dpf_gets_agents_for_dpus(chart: &Chart) -> anyhow::Result<()> {
+fn dpf_deploys_dpu_agents(chart: &Chart) -> anyhow::Result<()> {
     expect_warning(
         chart,
         &json!({ "serviceDaemonSet": {} }),

@@ -1,4 +1,4 @@
-//! The values behind each file of `deploy/manifests`.
+//! Defines the Helm values used to render each file in `deploy/manifests`.
 
 use std::path::Path;
 
@@ -6,16 +6,17 @@ use serde_json::json;
 
 use super::helm::Values;
 
-/// The inputs of one manifest.
+/// The inputs for rendering one manifest.
 pub(super) struct Profile {
     /// The manifest's name, without `.yaml`.
     pub(super) name: &'static str,
     pub(super) values: Vec<Values>,
-    /// The one template of an add-on: applying its manifest leaves the agents as they are. Empty for all templates.
+    /// The template to render, or empty for all of them. Add-ons render a single template so that
+    /// applying them doesn't touch the agents.
     pub(super) template: &'static str,
 }
 
-/// Returns every profile of the chart in this folder.
+/// Returns all profiles for the chart at `chart`.
 pub(super) fn all(chart: &Path) -> [Profile; 8] {
     let file = |name| Values::File(chart.join(name));
     let profile = |name, values, template| Profile {

@@ -1,5 +1,5 @@
-//! Checks common Helm conventions: the values of `helm create`, simple on/off switches, and install
-//! notes.
+//! Checks that the chart follows common Helm conventions: the standard `helm create` values, simple
+//! on/off switches, and install notes.
 
 use std::path::Path;
 
@@ -16,37 +16,38 @@ pub(super) const CONTAINER: &str = "/spec/template/spec/containers/0";
 /// caller's cluster.
 const NOTES: &str = r#"notes: {{ include (print .Template.BasePath "/NOTES.txt") . | toJson }}"#;
 
-/// Runs all checks of this file. `scratch` is a folder for a copy of the chart.
+/// Runs every check in this module. The chart is copied into `scratch` where needed.
 pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result<()> {
     let chart = Chart { helm, path: chart };
     chart.values_reach_the_pod()?;
     chart.per_kind_values_take_precedence()?;
-    chart.a_kind_can_choose_a_default_quantity()?;
-    chart.empty_keys_have_their_defaults()?;
+    chart.per_kind_override_may_equal_default()?;
+    chart.null_keys_fall_back_to_defaults()?;
     chart.null_removes_the_limits()?;
-    chart.the_default_request_shrinks_to_a_smaller_limit()?;
-    chart.an_ipv6_address_needs_no_brackets()?;
-    chart.steer_and_heal_are_the_switches()?;
-    chart.an_upgrade_surges()?;
-    chart.notes_have_the_next_command(&scratch.join("with-notes"))
+    chart.default_request_is_clamped_to_limit()?;
+    chart.ipv6_brackets_are_optional()?;
+    chart.steer_and_heal_toggle_settings()?;
+    chart.upgrades_surge_by_default()?;
+    chart.notes_suggest_next_command(&scratch.join("with-notes"))
 }
 
-/// A chart's folder, and the Helm that renders it.
+/// A chart directory and the Helm binary to render it with.
 pub(super) struct Chart<'a> {
     pub(super) helm: &'a Helm,
     pub(super) path: &'a Path,
 }
 
 impl Chart<'_> {
-    /// Checks fields of the last DaemonSet, that of ordinary nodes, by their JSON pointers below `base`.
+    /// Renders the chart and checks `fields` on the last DaemonSet, which targets regular nodes.
+    /// Fields are JSON pointers relative to `base`.
     pub(super) fn expect(
         &self,
         values: &Value,
         base: &str,
         fields: &[(&str, Value)],
     ) -> anyhow::Result<()> {
-        let given = [Values::Json(values.clone())];
-        let manifest = self.helm.template(self.path, &given, "/daemonset.yaml")?;
+        let input = [Values::Json(values.clone())];
+        let manifest = self.helm.template(self.path, &input, "/daemonset.yaml")?;
         let last = manifest.rsplit("\n---\n").next().context("no DaemonSet")?;
         let daemon_set: Value = serde_saphyr::from_str(last)?;
         for (field, wanted) in fields {
@@ -145,7 +146,7 @@ impl Chart<'_> {
             .template(self.path, &[Values::Json(values)], "/rbac.yaml")?;
         ensure!(
             roles.contains("name: mine") && !roles.contains("\nkind: ServiceAccount"),
-            "the roles are not those of the user's service account"
+            "the roles are not bound to the user's service account"
         );
         Ok(())
     }
@@ -168,7 +169,7 @@ impl Chart<'_> {
         self.expect(&values, "/spec/template/spec", &fields)
     }
 
-    fn a_kind_can_choose_a_default_quantity(&self) -> anyhow::Result<()> {
+    fn per_kind_override_may_equal_default(&self) -> anyhow::Result<()> {
         let shared =
             json!({ "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } });
         for request in ["40Mi", "64Mi"] {
@@ -177,7 +178,8 @@ impl Chart<'_> {
             let chosen = json!({ "resources": shared, "neighsteer-node": kind });
             self.expect(&chosen, CONTAINER, &[("resources", own)])?;
 
-            // After `--reuse-values` from 0.3.0 or 0.4.0, the same quantities are that chart's defaults.
+            // When `--reuse-values` carries these quantities over from 0.3.0 or 0.4.0, they are
+            // just the old defaults, so the shared values win.
             let reused =
                 json!({ "resources": shared, "neighsteer-node": kind, "defaultsVersion": null });
             self.expect(&reused, CONTAINER, &[("resources", shared.clone())])?;
@@ -186,7 +188,7 @@ impl Chart<'_> {
     }
 
     /// A key whose value or entries are commented out is `null` in YAML.
-    fn empty_keys_have_their_defaults(&self) -> anyhow::Result<()> {
+    fn null_keys_fall_back_to_defaults(&self) -> anyhow::Result<()> {
         let render = |mut values: Value| {
             if let Some(values) = values.as_object_mut() {
                 values.insert("monitoring".into(), json!({ "enableServiceMonitor": true }));
@@ -229,8 +231,9 @@ impl Chart<'_> {
         )
     }
 
-    /// 0.3.0 requested 40Mi, so its users may have such a limit.
-    fn the_default_request_shrinks_to_a_smaller_limit(&self) -> anyhow::Result<()> {
+    /// 0.3.0 requested only 40Mi, so existing users may have set a limit below the current default
+    /// request.
+    fn default_request_is_clamped_to_limit(&self) -> anyhow::Result<()> {
         let values = json!({ "resources": { "limits": { "memory": "48Mi" } } });
         for values in [json!({ "neighsteer-node": values }), values] {
             self.expect(
@@ -242,7 +245,7 @@ impl Chart<'_> {
         Ok(())
     }
 
-    fn an_ipv6_address_needs_no_brackets(&self) -> anyhow::Result<()> {
+    fn ipv6_brackets_are_optional(&self) -> anyhow::Result<()> {
         for address in ["::", "[::]"] {
             let values = json!({ "global": { "neighsteer": { "metricsAddress": address } } });
             let manifest = self.helm.template(self.path, &[Values::Json(values)], "")?;
@@ -254,7 +257,7 @@ impl Chart<'_> {
         Ok(())
     }
 
-    fn steer_and_heal_are_the_switches(&self) -> anyhow::Result<()> {
+    fn steer_and_heal_toggle_settings(&self) -> anyhow::Result<()> {
         let render = |values: &[Values]| self.helm.template(self.path, values, "");
         let file = |name| Values::File(self.path.join(name));
         let steer = |is_on: bool| Values::Json(json!({ "steer": is_on }));
@@ -290,7 +293,7 @@ impl Chart<'_> {
         Ok(())
     }
 
-    fn an_upgrade_surges(&self) -> anyhow::Result<()> {
+    fn upgrades_surge_by_default(&self) -> anyhow::Result<()> {
         let node = |values| json!({ "neighsteer-node": values });
         let stops_first = |count: Value| (json!({ "maxUnavailable": count }), Value::Null);
         let surges = |count: Value| {
@@ -333,7 +336,7 @@ impl Chart<'_> {
         Ok(())
     }
 
-    fn notes_have_the_next_command(&self, copy: &Path) -> anyhow::Result<()> {
+    fn notes_suggest_next_command(&self, copy: &Path) -> anyhow::Result<()> {
         files::remove(copy)?;
         files::copy_folder(self.path, copy)?;
         files::write(&copy.join("templates/notes.yaml"), NOTES)?;
@@ -371,8 +374,8 @@ impl Chart<'_> {
                 "global.image.tga",
             ),
         ] {
-            let given = [Values::Json(values.clone())];
-            let notes = self.helm.template(copy, &given, "/notes.yaml")?;
+            let input = [Values::Json(values.clone())];
+            let notes = self.helm.template(copy, &input, "/notes.yaml")?;
             ensure!(
                 notes.contains(text),
                 "with {values}, the notes lack `{text}`"

@@ -1,4 +1,5 @@
-//! Writes the workspace's version into the chart and the manual's commands, and checks it there.
+//! Keeps the version in the Helm chart and the documented commands in sync with the workspace
+//! version.
 
 use std::path::Path;
 
@@ -7,7 +8,7 @@ use anyhow::ensure;
 use crate::files;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The files of the clone that name the version.
+/// Files that mention the version, relative to the repository root.
 const FILES: [&str; 5] = [
     "deploy/helm/neighsteer/Chart.yaml",
     "deploy/helm/neighsteer/charts/agent/Chart.yaml",
@@ -15,7 +16,7 @@ const FILES: [&str; 5] = [
     "docs/install.md",
     "docs/reference/plugin.md",
 ];
-/// The texts after which a number is our version: fields of `Chart.yaml`, the image's name, and the names of files.
+/// Strings that precede our version in `Chart.yaml` fields, image references and file names.
 const PREFIXES: [&str; 6] = [
     " version: ",
     "\nversion: ",
@@ -24,24 +25,25 @@ const PREFIXES: [&str; 6] = [
     "neighsteer_",
     "neighsteer-",
 ];
-/// The text after the version in the RPM's name, which has only characters that a version may have too.
+/// Follows the version in the RPM file name. It needs special handling because it looks like part
+/// of the version.
 const RPM_SUFFIX: &str = "-1.x86_64.rpm";
 
 /// Writes the workspace's version into the files.
-pub(super) fn write(clone: &Path) -> anyhow::Result<()> {
-    for file in FILES.map(|name| clone.join(name)) {
+pub(super) fn write(repo_root: &Path) -> anyhow::Result<()> {
+    for file in FILES.map(|name| repo_root.join(name)) {
         files::write(&file, with_version(&files::read(&file)?, VERSION))?;
     }
     Ok(())
 }
 
-/// Fails if a file names another version than the workspace's.
-pub(super) fn check(clone: &Path) -> anyhow::Result<()> {
+/// Fails if any file is out of sync with the workspace version.
+pub(super) fn check(repo_root: &Path) -> anyhow::Result<()> {
     for name in FILES {
-        let text = files::read(&clone.join(name))?;
+        let text = files::read(&repo_root.join(name))?;
         ensure!(
             text == with_version(&text, VERSION),
-            "{name} names another version than {VERSION}: run `cargo xtask chart`, and commit what it writes"
+            "{name} mentions a version other than {VERSION}: run `cargo xtask chart`, and commit what it writes"
         );
     }
     Ok(())
@@ -74,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn our_versions_are_replaced_and_other_numbers_stay() {
+    fn replaces_only_project_versions() {
         let text = |version| {
             format!(
                 "apiVersion: v2\nversion: {version}\nappVersion: \"{version}\"\n    version: {version}\n\

@@ -1,4 +1,4 @@
-//! The programs and images in a cluster's folder.
+//! Populates the cluster directory with the binaries and container images it needs.
 
 use std::{
     os::unix::fs::symlink,
@@ -20,10 +20,10 @@ use crate::{
 pub(super) fn write_programs(
     workspace: &Workspace,
     shape: &Shape,
-    folder: &Path,
+    dir: &Path,
 ) -> anyhow::Result<()> {
-    for given in shape.agent.iter().chain(&shape.plugin).chain(&shape.image) {
-        ensure!(given.is_file(), "{} is not a file", given.display());
+    for user_path in shape.agent.iter().chain(&shape.plugin).chain(&shape.image) {
+        ensure!(user_path.is_file(), "{} is not a file", user_path.display());
     }
     let mut programs = kubernetes::ensure(workspace)?;
     programs.push(HELM.ensure(workspace)?);
@@ -35,44 +35,40 @@ pub(super) fn write_programs(
         ("neighsteer", &shape.agent),
         ("kubectl-neighsteer", &shape.plugin),
     ];
-    let ours = ours.map(|(name, given)| {
+    let ours = ours.map(|(name, user_path)| {
         (
             name.to_owned(),
-            given_or_debug_build(workspace, given, name),
+            path_or_debug_build(workspace, user_path, name),
         )
     });
 
-    let bin = folder.join("bin");
+    let bin = dir.join("bin");
     files::remove(&bin)?;
     files::make_folder(&bin)?;
     let fetched = programs
         .into_iter()
         .map(|program| (files::name(&program), program));
     for (name, program) in fetched.chain(ours) {
-        let linked =
+        let result =
             path::absolute(&program).and_then(|absolute| symlink(absolute, bin.join(name)));
-        linked
+        result
             .with_context(|| format!("cannot link {} into {}", program.display(), bin.display()))?;
     }
     Ok(())
 }
 
-/// Writes the images of the agent and of the pod sandbox into `images`.
-pub(super) fn write_images(
-    workspace: &Workspace,
-    shape: &Shape,
-    folder: &Path,
-) -> anyhow::Result<()> {
+/// Writes the agent and pod sandbox images to `images`.
+pub(super) fn write_images(workspace: &Workspace, shape: &Shape, dir: &Path) -> anyhow::Result<()> {
     let step = progress::step("making the images");
-    let images = folder.join("images");
-    let scratch = folder.join("image");
+    let images = dir.join("images");
+    let scratch = dir.join("image");
     files::remove(&images)?;
     files::make_folder(&images)?;
     let archive = images.join("agent.tar");
-    if let Some(given) = &shape.image {
-        files::copy(given, &archive)?;
+    if let Some(user_path) = &shape.image {
+        files::copy(user_path, &archive)?;
     } else {
-        let agent = given_or_debug_build(workspace, &shape.agent, "neighsteer");
+        let agent = path_or_debug_build(workspace, &shape.agent, "neighsteer");
         image::write_bare(&agent, "neighsteer:built", &scratch, &archive)?;
     }
 
@@ -93,7 +89,7 @@ pub(super) fn write_images(
     Ok(())
 }
 
-fn given_or_debug_build(workspace: &Workspace, given: &Option<PathBuf>, name: &str) -> PathBuf {
+fn path_or_debug_build(workspace: &Workspace, user_path: &Option<PathBuf>, name: &str) -> PathBuf {
     let built = || workspace.target.join("debug").join(name);
-    given.clone().unwrap_or_else(built)
+    user_path.clone().unwrap_or_else(built)
 }

@@ -1,4 +1,5 @@
-//! `cluster`: prepares the programs and images of a Kubernetes cluster, and runs the lab's binary.
+//! `cluster`: prepares binaries and images for a Kubernetes cluster, then hands over to the lab
+//! binary.
 
 mod contents;
 mod releases;
@@ -16,7 +17,7 @@ use anyhow::{anyhow, ensure};
 use self::shape::Shape;
 use crate::{exec, lab, setup::trees, workspace::Workspace};
 
-/// The file in which the lab's binary records a cluster that is up.
+/// State file written by the lab binary. It exists while a cluster is running.
 const STATE_FILE: &str = "cluster.json";
 
 /// The subcommands of `cluster`.
@@ -28,7 +29,8 @@ pub(crate) enum Subcommand {
     Test {
         #[command(flatten)]
         shape: Shape,
-        /// A folder with the agents to upgrade from, named a98ed01, 5ecc4e67, 15b93395, cc9940c3 and ca3b8118 [default: they are built from git]
+        /// A directory with the agents to upgrade from, named a98ed01, 5ecc4e67, 15b93395, cc9940c3
+        /// and ca3b8118 [default: they are built from git]
         #[arg(long, value_name = "FOLDER")]
         released: Option<PathBuf>,
         /// Run only these steps, by their numbers in the test's output
@@ -50,10 +52,10 @@ pub(crate) enum Subcommand {
 
 /// Runs the subcommand. Returns only on an error, or if there is nothing to do.
 pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Result<ExitCode> {
-    let folder = workspace.target.join("cluster");
-    let is_up = folder.join(STATE_FILE).exists();
+    let dir = workspace.target.join("cluster");
+    let is_up = dir.join(STATE_FILE).exists();
     let mut command = Command::new(workspace.target.join("debug").join(lab::BINARY));
-    command.arg("cluster").arg(&folder);
+    command.arg("cluster").arg(&dir);
 
     match subcommand {
         Subcommand::Up(shape) | Subcommand::Test { shape, .. } => {
@@ -61,10 +63,10 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
                 !is_up,
                 "a cluster is up; `cargo xtask cluster down` ends it"
             );
-            contents::write_programs(workspace, shape, &folder)?;
+            contents::write_programs(workspace, shape, &dir)?;
             trees::ensure_ovn(workspace, &shape.ovn)?;
             lab::build(workspace)?;
-            contents::write_images(workspace, shape, &folder)?;
+            contents::write_images(workspace, shape, &dir)?;
 
             if let Subcommand::Test {
                 released,
@@ -73,7 +75,7 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
                 ..
             } = subcommand
             {
-                releases::write(workspace, released.as_deref(), &folder)?;
+                releases::write(workspace, released.as_deref(), &dir)?;
                 command.arg("test");
                 if *keep {
                     command.arg("--keep");

@@ -1,4 +1,4 @@
-//! The charts and images of the releases that `cluster test` upgrades from.
+//! Prepares charts and images for the past releases that `cluster test` upgrades from.
 
 use std::path::Path;
 
@@ -13,33 +13,34 @@ const RELEASES: [(&str, &str); 5] = [
     ("0.4.0", "ca3b8118"),
 ];
 
-/// Unpacks each release into the folder `VERSION-COMMIT`, and builds an image with the same tag.
-/// `agents` is a folder of prebuilt agents, named by commit. Without it, they are built from source.
+/// Unpacks each release into the directory `VERSION-COMMIT`, and builds an image with the same tag.
+/// `agents` is a directory of prebuilt agents, named by commit. Without it, they are built from
+/// source.
 pub(super) fn write(
     workspace: &Workspace,
     agents: Option<&Path>,
-    folder: &Path,
+    dir: &Path,
 ) -> anyhow::Result<()> {
     for (version, commit) in RELEASES {
         let tag = format!("{version}-{commit}");
-        let source = folder.join(&tag);
+        let source = dir.join(&tag);
         workspace.unpack(commit, &source)?;
 
         let agent = if let Some(agents) = agents {
             agents.join(commit)
         } else {
-            let target = folder.join(format!("{commit}-target"));
+            let target = dir.join(format!("{commit}-target"));
             let mut cargo = workspace.cargo();
             cargo.args(["build", "--locked", "--package=neighsteer"]);
             cargo.arg("--manifest-path").arg(source.join("Cargo.toml"));
             cargo.arg("--target-dir").arg(&target);
-            exec::step(format!("building the agent of {commit}"), &mut cargo)?;
+            exec::step(format!("building the agent at {commit}"), &mut cargo)?;
             target.join("debug/neighsteer")
         };
 
-        let step = progress::step(format!("making the image of {commit}"));
-        let scratch = folder.join("image");
-        let archive = folder.join(format!("images/{tag}.tar"));
+        let step = progress::step(format!("building the image for {commit}"));
+        let scratch = dir.join("image");
+        let archive = dir.join(format!("images/{tag}.tar"));
         image::write_bare(&agent, &format!("neighsteer:{tag}"), &scratch, &archive)?;
         files::remove(&scratch)?;
         step.done();

@@ -1,4 +1,5 @@
-//! What `test` and `vm` share: the tiers, the seed, and the counts in the output of Rust's test harness.
+//! Code shared by the `test` and `vm` subcommands: test tiers, seed handling and libtest output
+//! parsing.
 
 mod outcome;
 pub(crate) mod seed;

@@ -1,8 +1,8 @@
-//! Parses the output of the test harness: counts the results, and selects the lines to show.
+//! Parses libtest output to count results and decide which lines to display.
 
 use std::{env, fmt, ops::AddAssign, process::ExitCode};
 
-/// The prefix of the line that a test prints if the machine cannot run it.
+/// A test prints a line with this prefix when it cannot run on this machine.
 const SKIPPED: &str = "SKIPPED: ";
 
 /// The prefix of a table row.
@@ -33,21 +33,21 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Follows a `cargo test … -- --show-output` line by line.
+/// A streaming parser for `cargo test … -- --show-output`.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
-    /// The sum so far.
+    /// Running totals.
     pub(crate) counts: Counts,
     /// The number of tests in the current binary that passed by skipping themselves.
     skipped: usize,
-    /// Whether the test whose output is being read has been counted as skipped.
-    counted: bool,
+    /// Whether the current test has already been counted as skipped.
+    skip_recorded: bool,
     in_successes: bool,
 }
 
 impl Reader {
-    /// Reads a line, and returns it if it is to be shown. The output of tests that passed is not shown,
-    /// except for skip reasons and tables of measurements.
+    /// Parses a line and returns it if it should be displayed. Output from passing tests is hidden,
+    /// except for skip reasons and measurement tables.
     pub(crate) fn read<'a>(&mut self, line: &'a str) -> Option<&'a str> {
         match line {
             "successes:" => {
@@ -66,11 +66,11 @@ impl Reader {
             return Some(line);
         }
         if line.starts_with("---- ") {
-            self.counted = false;
+            self.skip_recorded = false;
         }
         let skipped = line.starts_with(SKIPPED);
-        if skipped && !self.counted {
-            self.counted = true;
+        if skipped && !self.skip_recorded {
+            self.skip_recorded = true;
             self.skipped += 1;
         }
         if skipped || line.starts_with(TABLE) {
@@ -98,7 +98,7 @@ impl Reader {
     }
 }
 
-/// Prints the sum of all counts as the last line, and returns the exit code for it.
+/// Prints the final totals and returns the corresponding exit code.
 pub(crate) fn verdict(sum: Counts) -> ExitCode {
     let skipped_in_ci = sum.skipped > 0 && env::var_os("CI").is_some_and(|value| value == "true");
     if skipped_in_ci {
@@ -158,7 +158,7 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
     }
 
     #[test]
-    fn a_test_that_skips_itself_is_not_one_that_passed() {
+    fn skipped_tests_are_not_counted_as_passed() {
         let (_, counts) = read(OUTPUT);
         assert_eq!(
             counts,
@@ -171,7 +171,7 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
     }
 
     #[test]
-    fn only_the_output_of_failed_tests_and_the_reasons_of_skips_are_shown() {
+    fn shows_only_failure_output_and_skip_reasons() {
         let (shown, _) = read(OUTPUT);
         assert!(shown.contains(&"no flow"));
         assert!(shown.contains(&"SKIPPED: no qemu"));
@@ -179,7 +179,7 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
     }
 
     #[test]
-    fn the_sums_of_several_test_programs_add_up() {
+    fn counts_accumulate_across_binaries() {
         let (_, counts) = read(&format!("{OUTPUT}{OUTPUT}"));
         assert_eq!(counts.skipped, 4);
         assert_eq!(counts.passed, 2);

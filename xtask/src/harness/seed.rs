@@ -1,4 +1,4 @@
-//! The seed of all tests that draw their input at random.
+//! Chooses the RNG seed for randomised tests.
 
 use std::{
     env,
@@ -7,17 +7,18 @@ use std::{
 
 use anyhow::Context as _;
 
-/// The environment variable with the seed, for proptest and `neighsteer_tests::seed`.
+/// The environment variable that proptest and `neighsteer_tests::seed` read the seed from.
 pub(crate) const VARIABLE: &str = "PROPTEST_RNG_SEED";
 
-/// Returns the seed that cargo has passed on: the user's, or the fixed one of `.cargo/config.toml`.
+/// Reads the seed from the environment. Unless the user sets one, cargo supplies the default from
+/// `.cargo/config.toml`.
 pub(crate) fn inherited() -> anyhow::Result<u64> {
-    // proptest would only warn of a wrong value, and draw seeds that nobody can repeat.
+    // Reject invalid values here. proptest would only warn and fall back to an unreproducible seed.
     let seed = env::var(VARIABLE).ok().and_then(|text| text.parse().ok());
     seed.with_context(|| format!("{VARIABLE} must be a number; `cargo xtask` sets it"))
 }
 
-/// Reads the value of `--seed`.
+/// Parses the `--seed` argument.
 pub(crate) fn parse(text: &str) -> anyhow::Result<u64> {
     match text {
         "new" => Ok(RandomState::new().hash_one(())),
@@ -30,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_is_a_number_or_random() {
+    fn parses_number_or_new() {
         assert_eq!(parse("7").unwrap(), 7);
         assert_ne!(parse("new").unwrap(), parse("new").unwrap());
         assert!(parse("-1").is_err());

@@ -1,4 +1,4 @@
-//! The test tiers. The prefix of a test binary's name selects its tier.
+//! Defines the test tiers and assigns each test binary to one based on its name prefix.
 
 use std::fmt;
 
@@ -13,14 +13,14 @@ pub(crate) enum Tier {
     Pure,
     /// Integration tests against this machine's kernel (kernel_*)
     Kernel,
-    /// One test of the lab tier for each feature
+    /// One lab test per feature
     Smoke,
     /// Integration tests against real OVS and OVN (lab_*, released)
     Lab,
-    /// The labs of steering, mirroring and incidents again, on the OVN of Debian's sid
+    /// The steering, mirroring and incident lab tests, rerun on OVN from Debian sid
     Newest,
-    /// The kernel tier again, and tests of the kernel's own Open vSwitch datapath (vm_*), in virtual
-    /// machines with other kernels
+    /// The kernel tier and the Open vSwitch kernel datapath tests (vm_*), run in VMs with other
+    /// kernels
     Vm,
 }
 
@@ -28,7 +28,7 @@ pub(crate) enum Tier {
 const LAB_PREFIXES: [&str; 2] = ["lab_", "released"];
 
 impl Tier {
-    /// Returns the tier of an integration test's binary.
+    /// Returns the tier an integration test binary belongs to.
     pub(crate) fn for_binary(test: &str) -> Self {
         if test.starts_with("kernel_") {
             Self::Kernel

@@ -1,19 +1,20 @@
-//! Pages of `docs/` that a comment, a message or a manifest names in plain text.
+//! Finds plain-text references to `docs/` pages in comments, messages and manifests.
 
 use super::markdown::anchor;
 
-/// The start of a URL that leads into this repository.
+/// URL prefix for files in this repository.
 pub(crate) const REPOSITORY: &str = "https://github.com/neighsteer/neighsteer/blob/main/";
-/// The kinds of files in `docs/`.
+/// File extensions used in `docs/`.
 const EXTENSIONS: [&str; 5] = [".md", ".json", ".png", ".svg", ".yaml"];
 
-/// Returns the named pages, as links from the repository's root. A heading is `PAGE#anchor` or `PAGE, "Heading"`.
+/// Returns the pages referenced in `text`, relative to the repository root. Sections can be cited
+/// as `PAGE#anchor` or `PAGE, "Heading"`.
 pub(super) fn find(text: &str) -> impl Iterator<Item = String> {
     text.match_indices("docs/").filter_map(|(start, _)| {
         let (before, rest) = text.split_at_checked(start)?;
-        let prefix = before.rsplit(|letter| !is_in_url(letter)).next()?;
+        let prefix = before.rsplit(|c| !is_url_char(c)).next()?;
         let is_ours = prefix == REPOSITORY || prefix.trim_matches(['.', '/']).is_empty();
-        let link = rest.split(|letter| !is_in_url(letter)).next()?;
+        let link = rest.split(|c| !is_url_char(c)).next()?;
         let link = link.trim_end_matches(['.', ':']);
         let file = link.split('#').next()?;
         if !is_ours || !EXTENSIONS.iter().any(|ending| file.ends_with(ending)) {
@@ -26,11 +27,12 @@ pub(super) fn find(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-fn is_in_url(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || "/.:#-_".contains(letter)
+fn is_url_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "/.:#-_".contains(c)
 }
 
-/// Returns the heading in a text that starts with `, "Heading"`. The quotes may be escaped, as in a Rust string.
+/// Extracts the heading if `text` starts with `, "Heading"`. The quotes may be escaped, as in a
+/// Rust string.
 fn quoted_heading(text: &str) -> Option<&str> {
     let quoted = text.strip_prefix(", ")?.trim_start_matches('\\');
     quoted.strip_prefix('"')?.split('"').next()
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_found_as_a_path_a_url_or_with_a_quoted_heading() {
+    fn finds_paths_urls_and_quoted_headings() {
         let text = format!(
             r#"See docs/a.md. include_str!("../../docs/b/c.yaml") {REPOSITORY}docs/d.md#e
             docs/f.md, "Upgrade and removal". "docs/g.md, \"A b\"" docs/h.md#{{{{ cause }}}}

@@ -1,10 +1,10 @@
-//! The links and the headings of a Markdown page.
+//! Extracts links and heading anchors from Markdown.
 
 use std::collections::BTreeSet;
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-/// Returns the targets of all links and images that have no scheme, such as `https:`.
+/// Returns all link and image targets, skipping URLs with a scheme such as `https:`.
 pub(crate) fn relative_links(text: &str) -> impl Iterator<Item = String> {
     Parser::new_ext(text, Options::ENABLE_TABLES).filter_map(|event| match event {
         Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. })
@@ -16,7 +16,7 @@ pub(crate) fn relative_links(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Returns the anchors that GitHub gives the page's headings. A repeated heading gets a number.
+/// Returns the heading anchors GitHub would generate, including numeric suffixes for duplicates.
 pub(super) fn anchors(text: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     let mut words = String::new();
@@ -39,7 +39,8 @@ pub(super) fn anchors(text: &str) -> BTreeSet<String> {
     anchors
 }
 
-/// Returns the anchor of a heading: lower case, without punctuation, with hyphens for spaces.
+/// Converts a heading to an anchor by lowercasing it, dropping punctuation and replacing spaces
+/// with hyphens.
 pub(super) fn anchor(heading: &str) -> String {
     let mut anchor = heading.to_lowercase().replace(' ', "-");
     anchor.retain(|letter| letter.is_alphanumeric() || "-_".contains(letter));
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headings_get_the_anchors_that_github_gives_them() {
+    fn anchors_match_github() {
         let page = "# OVN's `own` gate, 0.1\n```\n# code\n```\n## Limits\ntext\n## Limits\n";
         assert_eq!(
             anchors(page).into_iter().collect::<Vec<_>>(),
@@ -60,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn links_in_tables_count_and_links_in_code_or_to_other_sites_do_not() {
+    fn finds_table_links_but_skips_code_and_external_urls() {
         let page = "| a |\n| - |\n| [b](c.md#d) |\n\n`[e](f.md)` [g](https://h.example/i.md)";
         assert_eq!(relative_links(page).collect::<Vec<_>>(), ["c.md#d"]);
     }

@@ -1,4 +1,4 @@
-//! `lint links`: every link to a file of the repository leads to that file, and to the heading that the link names.
+//! `lint links`: checks that links within the repository point to existing files and headings.
 
 pub(crate) mod citations;
 pub(crate) mod markdown;
@@ -10,39 +10,40 @@ use anyhow::ensure;
 
 use crate::{exec, workspace::Workspace};
 
-/// Files that may name pages which no longer exist: history, recordings, and the examples of this check.
+/// Files allowed to mention nonexistent pages: the changelog, recordings and this module's
+/// examples.
 const HISTORY: [&str; 3] = ["CHANGELOG.md", "tests/tests/released/", "xtask/src/links/"];
 
-/// Checks the links in Markdown files, the pages that any file names, and the pages that released versions name.
+/// Checks Markdown links, plain-text page references, and links printed by released versions.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     let root = &workspace.root;
     let mut git = Command::new("git");
     git.current_dir(root)
         .args(["ls-files", "-z", "--cached", "--others"])
         .arg("--exclude-standard");
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for file in exec::stdout(&mut git)?.split_terminator('\0') {
-        // Binary files and deleted files have no links.
+        // Skip binary and deleted files.
         if let Ok(text) = std::fs::read_to_string(root.join(file)) {
-            faults.extend(broken_links(root, file, &text));
+            errors.extend(broken_links(root, file, &text));
         }
     }
     for link in released::links() {
-        if let Err(fault) = resolve(root, &link) {
-            faults.push(format!("a released version prints {link}: {fault}"));
+        if let Err(error) = resolve(root, &link) {
+            errors.push(format!("a released version prints {link}: {error}"));
         }
     }
-    ensure!(faults.is_empty(), "broken links:\n{}", faults.join("\n"));
+    ensure!(errors.is_empty(), "broken links:\n{}", errors.join("\n"));
     Ok(())
 }
 
-/// Returns one message for each broken link in `text`, which is the content of `file` below `root`.
+/// Returns a message for each broken link in `text`. `file` is its path relative to `root`.
 fn broken_links(root: &Path, file: &str, text: &str) -> Vec<String> {
     let path = root.join(file);
-    let mut faults = Vec::new();
-    let mut check = |folder: &Path, link: &str| {
-        if let Err(fault) = resolve(folder, link) {
-            faults.push(format!("{file}: {link}: {fault}"));
+    let mut errors = Vec::new();
+    let mut check = |dir: &Path, link: &str| {
+        if let Err(error) = resolve(dir, link) {
+            errors.push(format!("{file}: {link}: {error}"));
         }
     };
     if is_markdown(&path) {
@@ -59,14 +60,14 @@ fn broken_links(root: &Path, file: &str, text: &str) -> Vec<String> {
             check(root, &link);
         }
     }
-    faults.dedup();
-    faults
+    errors.dedup();
+    errors
 }
 
-/// Follows a link that is relative to `folder`. The error says what is missing.
-fn resolve(folder: &Path, link: &str) -> Result<(), &'static str> {
+/// Checks that `link` resolves relative to `dir`. The error describes what is missing.
+fn resolve(dir: &Path, link: &str) -> Result<(), &'static str> {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-    let target = folder.join(file);
+    let target = dir.join(file);
     if !target.exists() {
         return Err("no such file");
     }
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_file_or_heading_is_reported_in_markdown_and_in_code() {
+    fn reports_broken_links_in_markdown_and_code() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let page = "[a](rollout.md#upgrade-and-removal) [b](../deploy) [c](#scan) \
                     [d](rollout.md#gone) ![e](gone.png) [f](#gone)";

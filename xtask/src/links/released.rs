@@ -1,5 +1,7 @@
-//! The pages and headings that released agents, plugins, charts and alerts print. Never remove an entry: those versions
-//! keep printing the link. If the content moves, leave a heading that links to the new place.
+//! Documentation links printed by released agents, plugins, charts and alerts.
+//!
+//! Never remove an entry, since those versions will keep printing it. If the content moves, leave a
+//! heading behind that links to the new location.
 
 const PAGES: [&str; 5] = [
     "docs/cluster.md#rights",
@@ -9,7 +11,7 @@ const PAGES: [&str; 5] = [
     "docs/rollout.md#upgrade-and-removal",
 ];
 
-/// The causes of incidents, and then the alerts.
+/// Anchors on the troubleshooting page: incident causes first, then alerts.
 const TROUBLESHOOTING: [&str; 24] = [
     "address-disputed",
     "answer-lost",
@@ -37,7 +39,7 @@ const TROUBLESHOOTING: [&str; 24] = [
     "neighsteersilent",
 ];
 
-/// Returns all released links, from the repository's root.
+/// Returns all these links, relative to the repository root.
 pub(super) fn links() -> impl Iterator<Item = String> {
     let sections = TROUBLESHOOTING.map(|anchor| format!("docs/troubleshooting.md#{anchor}"));
     PAGES.map(str::to_owned).into_iter().chain(sections)

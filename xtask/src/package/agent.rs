@@ -1,4 +1,4 @@
-//! A build of the agent, and what is needed to pack it.
+//! Detects an agent binary's architecture and selects the libraries and tools needed to package it.
 
 use std::{env, path::PathBuf};
 
@@ -6,23 +6,23 @@ use anyhow::bail;
 
 use crate::{files, workspace::Workspace};
 
-/// The agent for one architecture.
+/// An agent binary and its architecture.
 pub(crate) struct Agent {
-    /// The architecture, by its name in Debian and in images.
+    /// The architecture name used by Debian and container images.
     pub(super) architecture: &'static str,
-    /// The architecture, by its name in Rust, GCC and RPM.
+    /// The architecture name used by Rust, GCC and RPM.
     pub(super) cpu: &'static str,
     pub(super) binary: PathBuf,
 }
 
 impl Agent {
-    /// Returns the build that `cargo xtask arm64 --release` makes.
+    /// Loads the binary produced by `cargo xtask arm64 --release`.
     pub(crate) fn arm64(workspace: &Workspace) -> anyhow::Result<Self> {
         let built = "arm64/aarch64-unknown-linux-gnu/release/neighsteer";
         Self::read(workspace.target.join(built))
     }
 
-    /// Takes the architecture from `e_machine` of the program's ELF header.
+    /// Detects the architecture from the ELF header's `e_machine` field (bytes 18..20).
     pub(crate) fn read(binary: PathBuf) -> anyhow::Result<Self> {
         let bytes = files::read_bytes(&binary)?;
         let (architecture, cpu) = match (bytes.get(..4), bytes.get(18..20)) {
@@ -40,12 +40,12 @@ impl Agent {
         })
     }
 
-    /// Returns whether this machine can run it.
+    /// Returns `true` if the binary can run on the host.
     pub(super) fn is_native(&self) -> bool {
         self.cpu == env::consts::ARCH
     }
 
-    /// Debian's folder of the shared libraries that the binary was linked with.
+    /// Returns the directory where Debian keeps the shared libraries for this architecture.
     pub(super) fn libraries(&self) -> PathBuf {
         if self.is_native() {
             format!("/lib/{}-linux-gnu", self.cpu).into()
@@ -54,7 +54,7 @@ impl Agent {
         }
     }
 
-    /// Returns the `strip` that knows the architecture.
+    /// Returns the `strip` command for this architecture.
     pub(super) fn strip(&self) -> String {
         if self.is_native() {
             "strip".to_owned()
@@ -69,9 +69,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_architecture_is_that_of_the_program() {
-        let own = Agent::read(env::current_exe().unwrap()).unwrap();
-        assert!(own.is_native());
+    fn detects_architecture_from_elf_header() {
+        let native = Agent::read(env::current_exe().unwrap()).unwrap();
+        assert!(native.is_native());
         let file = tempfile::NamedTempFile::new().unwrap();
         assert!(Agent::read(file.path().into()).is_err());
         files::write(file.path(), [&b"\x7fELF"[..], &[0; 14], &[183, 0]].concat()).unwrap();

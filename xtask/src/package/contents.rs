@@ -10,12 +10,12 @@ use crate::{
     workspace::{Package, Workspace},
 };
 
-/// The folder of the documentation.
+/// Where the documentation is installed.
 pub(super) const DOCS: &str = "usr/share/doc/neighsteer";
-/// The scripts that dpkg runs.
+/// Debian maintainer scripts.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Writes all files below `root`. `host_agent` is a build that runs on this machine.
+/// Stages the package contents under `root`. `host_agent` must be able to run on the host.
 pub(super) fn write(
     workspace: &Workspace,
     agent: &Agent,
@@ -63,21 +63,21 @@ pub(super) fn documents(
     root: &Path,
     crates: &[Package],
 ) -> anyhow::Result<()> {
-    let clone = &workspace.root;
+    let repo_root = &workspace.root;
     let docs = root.join(DOCS);
-    pages::copy(clone, &docs)?;
+    pages::copy(repo_root, &docs)?;
     let components: Vec<_> = crates.iter().map(sbom::component).collect();
     files::write(&root.join(sbom::PATH), sbom::document(&components)?)?;
-    let mut copyright = files::read(&clone.join("LICENSE"))?;
+    let mut copyright = files::read(&repo_root.join("LICENSE"))?;
     for name in ["LICENSE-MIT", "LICENSE-GPL-2.0"] {
         let subject = format!("The eBPF programs are MIT or GPL-2.0, at your choice: {name}");
-        copyright += &notices::section(&subject, &files::read(&clone.join("ebpf").join(name))?);
+        copyright += &notices::section(&subject, &files::read(&repo_root.join("ebpf").join(name))?);
     }
     files::write(&docs.join("copyright"), copyright)?;
     files::write(&docs.join(notices::NAME), notices::for_crates(crates)?)
 }
 
-/// Writes the man pages, and each shell's completion into that shell's folder.
+/// Generates the man pages and installs completions where each shell expects them.
 fn write_manual(host_agent: &Path, root: &Path) -> anyhow::Result<()> {
     let pages = root.join("usr/share/man/man1");
     files::make_folder(&pages)?;
@@ -111,6 +111,8 @@ pub(super) fn libc(binary: &Path) -> anyhow::Result<String> {
         let digits = std::str::from_utf8(digits).ok()?;
         digits.trim_end_matches('\0').parse::<u8>().ok()
     });
-    let newest = versions.max().context("the agent names no C library")?;
+    let newest = versions
+        .max()
+        .context("no glibc symbol versions found in the agent")?;
     Ok(format!("2.{newest}"))
 }

@@ -1,4 +1,5 @@
-//! The crates of other authors that are linked into a program.
+//! Lists the third-party crates linked into our binaries and keeps their local source paths out of
+//! builds.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +12,7 @@ use crate::{
     workspace::{self, Package, Workspace},
 };
 
-/// Returns the crates of the agent and of the eBPF object that it embeds.
+/// Returns the crates linked into the agent or its embedded eBPF object.
 pub(super) fn agent_dependencies(workspace: &Workspace) -> anyhow::Result<Vec<Package>> {
     let own = linked(workspace, "", "neighsteer", None)?;
     let ebpf = linked(workspace, "ebpf", "neighsteer-ebpf", None)?;
@@ -23,7 +24,7 @@ pub(super) fn agent_dependencies(workspace: &Workspace) -> anyhow::Result<Vec<Pa
     Ok(unique.into_values().collect())
 }
 
-/// Returns the crates of the plugin for a Rust target, or for this machine.
+/// Returns the crates linked into the plugin for `target`, which defaults to the host.
 pub(super) fn plugin_dependencies(
     workspace: &Workspace,
     target: Option<&str>,
@@ -33,12 +34,12 @@ pub(super) fn plugin_dependencies(
 
 fn linked(
     workspace: &Workspace,
-    folder: &str,
+    dir: &str,
     package: &str,
     target: Option<&str>,
 ) -> anyhow::Result<Vec<Package>> {
     let mut tree = workspace.cargo();
-    let manifest = workspace.manifest(folder);
+    let manifest = workspace.manifest(dir);
     tree.args(["tree", "--locked", "--package", package])
         .args(["--edges=normal,no-proc-macro", "--prefix=none"])
         .args(target.map(|target| format!("--target={target}")))
@@ -58,22 +59,23 @@ fn linked(
     Ok(packages)
 }
 
-/// Returns the folders of this machine into which cargo has unpacked the crates.
+/// Returns the directories where cargo has unpacked dependency sources.
 fn source_folders(workspace: &Workspace) -> anyhow::Result<BTreeSet<String>> {
     let packages = workspace::metadata(&workspace.manifest(""), &["--locked"])?.packages;
-    let fetched = packages.iter().filter(|package| package.source.is_some());
-    let folders = fetched.filter_map(|package| package.manifest_path.ancestors().nth(2));
+    let third_party = packages.iter().filter(|package| package.source.is_some());
+    let folders = third_party.filter_map(|package| package.manifest_path.ancestors().nth(2));
     Ok(folders.filter_map(Path::to_str).map(String::from).collect())
 }
 
-/// Keeps this machine's folders of crate sources out of the source locations that a build's panics and logs print.
+/// Remaps dependency source paths so that the build host's directories don't appear in panics or
+/// logs.
 pub(crate) fn hide_source_folders(
     workspace: &Workspace,
     cargo: &mut Command,
 ) -> anyhow::Result<()> {
     let folders = source_folders(workspace)?.into_iter();
     let flags: Vec<_> = folders
-        .map(|folder| format!("--remap-path-prefix={folder}=crates"))
+        .map(|dir| format!("--remap-path-prefix={dir}=crates"))
         .collect();
     // A JSON array of strings is also a TOML array.
     let flags = serde_json::to_string(&flags)?;
@@ -86,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_agent_has_the_crates_of_its_ebpf_object_and_no_macro_crates() {
+    fn agent_dependencies_include_ebpf_but_not_proc_macros() {
         let crates = agent_dependencies(&Workspace::discover().unwrap()).unwrap();
         let has = |name| crates.iter().any(|package| package.name == name);
         assert!(has("aya") && has("aya-ebpf"));

@@ -1,10 +1,10 @@
-//! The formats in which the agent is packed, and what each needs of the machine.
+//! Defines the package formats and checks that the host has the tools to build them.
 
 use std::process::Command;
 
 use crate::{exec, setup};
 
-/// One kind of file.
+/// A package format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     Deb,
@@ -15,7 +15,7 @@ pub(crate) enum Format {
 impl Format {
     pub(crate) const ALL: [Self; 3] = [Self::Deb, Self::Rpm, Self::Image];
 
-    /// Fails if this machine cannot make the format, and says why.
+    /// Checks that the host can build this format. The error explains what is missing.
     pub(crate) fn check(self) -> anyhow::Result<()> {
         let runs = |program, argument| exec::stdout(Command::new(program).arg(argument)).is_ok();
         let (is_possible, reason) = match self {
@@ -27,7 +27,7 @@ impl Format {
                 setup::can_fetch() || runs("rpmbuild", "--version"),
                 "the RPM: it needs Debian, or Linux with rpmbuild",
             ),
-            // dpkg knows the versions and licences of the libraries that the image copies.
+            // The image bundles host libraries, and dpkg provides their versions and licences.
             Self::Image => (
                 exec::stdout(Command::new("dpkg-query").args(["--show", "libc6"])).is_ok(),
                 "the image: it needs Debian or Ubuntu. Use `podman build .` or `docker build .`",

@@ -1,4 +1,5 @@
-//! The Debian packages behind the files that the image copies from the build host.
+//! Looks up SBOM and licence information for files copied from the build host into the image, using
+//! the Debian packages that own them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,31 +14,31 @@ use serde_json::{Value, json};
 use super::notices;
 use crate::{exec, files};
 
-/// The folder of the licences that Debian's copyright files cite instead of repeating them.
+/// Shared licence texts, which Debian copyright files refer to rather than include.
 const COMMON_LICENCES: &str = "/usr/share/common-licenses/";
 
-/// A file of the build host, and its path in the image.
+/// A file to copy from the build host into the image.
 pub(super) struct HostFile {
     pub(super) from: PathBuf,
     pub(super) to: PathBuf,
 }
 
-/// Returns CycloneDX components: the distribution, by which scanners choose their advisories, and each package with
-/// its files.
+/// Returns CycloneDX components for the distribution and for each package and its files. Scanners
+/// use the distribution to select advisories.
 ///
 /// # Errors
 /// If no package owns one of the files.
-pub(super) fn components(copied: &[HostFile]) -> anyhow::Result<Vec<Value>> {
+pub(super) fn components(host_files: &[HostFile]) -> anyhow::Result<Vec<Value>> {
     let release = files::read(Path::new("/etc/os-release"))?;
     let field = |name| {
         let value = release.lines().find_map(|line| line.strip_prefix(name));
         value.map(|value| value.trim_matches('"'))
     };
     let vendor = field("ID=").context("/etc/os-release has no ID")?;
-    // Debian's testing and sid have no number.
+    // Debian testing and sid don't set a version number.
     let release = field("VERSION_ID=").unwrap_or("sid");
     let mut paths = BTreeMap::<_, Vec<_>>::new();
-    for file in copied {
+    for file in host_files {
         let location = json!({ "location": Path::new("/").join(&file.to) });
         paths.entry(owner(&file.from)?).or_default().push(location);
     }
@@ -45,10 +46,10 @@ pub(super) fn components(copied: &[HostFile]) -> anyhow::Result<Vec<Value>> {
         vec![json!({ "type": "operating-system", "name": vendor, "version": release })];
     for (package, occurrences) in paths {
         let format = "--showformat=${Package} ${Version} ${Architecture} ${source:Package}";
-        let shown = exec::stdout(Command::new("dpkg-query").args(["--show", format, &package]))?;
-        let words: Vec<_> = shown.split(' ').collect();
+        let output = exec::stdout(Command::new("dpkg-query").args(["--show", format, &package]))?;
+        let words: Vec<_> = output.split(' ').collect();
         let [name, version, architecture, source] = words[..] else {
-            bail!("dpkg-query printed {shown:?} for {package}");
+            bail!("dpkg-query printed {output:?} for {package}");
         };
         let purl = format!(
             "pkg:deb/{vendor}/{name}@{version}?arch={architecture}&distro={vendor}-{release}&upstream={source}"
@@ -65,8 +66,8 @@ pub(super) fn components(copied: &[HostFile]) -> anyhow::Result<Vec<Value>> {
 }
 
 /// Returns the copyright files of the packages that own these files, and the licences that they cite.
-pub(super) fn licences(copied: &[HostFile]) -> anyhow::Result<String> {
-    let owners = copied.iter().map(|file| owner(&file.from));
+pub(super) fn licences(host_files: &[HostFile]) -> anyhow::Result<String> {
+    let owners = host_files.iter().map(|file| owner(&file.from));
     let mut notices = String::new();
     for package in owners.collect::<anyhow::Result<BTreeSet<_>>>()? {
         let name = package.split_once(':').map_or(&*package, |(name, _)| name);
@@ -84,10 +85,10 @@ pub(super) fn licences(copied: &[HostFile]) -> anyhow::Result<String> {
     Ok(notices)
 }
 
-/// Returns the installed package that has a file, as `libc6:amd64`.
+/// Returns the package that owns `file`, e.g. `libc6:amd64`.
 fn owner(file: &Path) -> anyhow::Result<String> {
     let real = fs::canonicalize(file).with_context(|| format!("cannot find {}", file.display()))?;
-    // Debian 12 lists under /lib what is in /usr/lib.
+    // On Debian 12, dpkg records files in /usr/lib under /lib.
     let unmerged = real
         .strip_prefix("/usr")
         .map(|path| Path::new("/").join(path));
@@ -109,15 +110,15 @@ fn owner(file: &Path) -> anyhow::Result<String> {
 mod tests {
     use super::*;
 
-    fn copied(from: PathBuf) -> [HostFile; 1] {
+    fn host_files(from: PathBuf) -> [HostFile; 1] {
         let to = "usr/lib/libc.so.6".into();
         [HostFile { from, to }]
     }
 
     #[test]
-    fn the_c_library_is_named_with_its_package_version_and_purl() {
+    fn libc_component_has_package_version_and_purl() {
         let libc = format!("/lib/{}-linux-gnu/libc.so.6", std::env::consts::ARCH);
-        let components = components(&copied(libc.into())).unwrap();
+        let components = components(&host_files(libc.into())).unwrap();
         let [system, libc] = &components[..] else {
             panic!("{components:?}");
         };
@@ -143,16 +144,16 @@ mod tests {
     }
 
     #[test]
-    fn the_c_library_comes_with_its_copyright_and_the_text_of_the_lgpl() {
+    fn libc_notices_include_copyright_and_lgpl() {
         let libc = format!("/lib/{}-linux-gnu/libc.so.6", std::env::consts::ARCH);
-        let notices = licences(&copied(libc.into())).unwrap();
+        let notices = licences(&host_files(libc.into())).unwrap();
         assert!(notices.contains("The Debian package libc6\n"));
         assert!(notices.contains("GNU LESSER GENERAL PUBLIC LICENSE"));
     }
 
     #[test]
-    fn a_file_of_no_package_is_an_error() {
-        let error = components(&copied(std::env::current_exe().unwrap())).unwrap_err();
+    fn rejects_unowned_file() {
+        let error = components(&host_files(std::env::current_exe().unwrap())).unwrap_err();
         assert!(
             error.to_string().starts_with("no Debian package owns"),
             "{error}"

@@ -23,19 +23,19 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const PROGRAM: &str = "usr/bin/neighsteer";
 const ENTRYPOINT: &str = "/usr/bin/neighsteer";
 const NSSWITCH: &str = "etc/nsswitch.conf";
-/// The size limit of the image, which every node has to pull.
+/// Every node has to pull the image, so cap its size.
 const MAX_IMAGE_BYTES: u64 = 25_000_000;
 
-/// Writes the image. Its files stay in `folder/root`, from where the Containerfile copies them.
+/// Builds the image. The root file system is left in `dir/root` for the Containerfile to copy.
 pub(super) fn write(
     workspace: &Workspace,
     agent: &Agent,
-    folder: &Path,
+    dir: &Path,
     to: &Path,
     crates: &[Package],
 ) -> anyhow::Result<()> {
-    files::remove(folder)?;
-    let root = folder.join("root");
+    files::remove(dir)?;
+    let root = dir.join("root");
     files::copy_stripped(&agent.strip(), &agent.binary, &root.join(PROGRAM))?;
     let libraries = add_libraries(agent, &root)?;
     contents::documents(workspace, &root, crates)?;
@@ -53,47 +53,42 @@ pub(super) fn write(
     }
 
     let name = format!("neighsteer:{}", env!("CARGO_PKG_VERSION"));
-    archive(folder, &name, agent.architecture, &[ENTRYPOINT], to)?;
+    archive(dir, &name, agent.architecture, &[ENTRYPOINT], to)?;
     let size = fs::metadata(to)?.len();
     ensure!(
         size <= MAX_IMAGE_BYTES,
-        "the image has {size} bytes, and may have {MAX_IMAGE_BYTES}"
+        "the image is {size} bytes, over the limit of {MAX_IMAGE_BYTES}"
     );
     Ok(())
 }
 
-/// Writes an image of any build of the agent for this machine, without documentation and SBOM.
-pub(crate) fn write_bare(
-    binary: &Path,
-    name: &str,
-    folder: &Path,
-    to: &Path,
-) -> anyhow::Result<()> {
+/// Builds a minimal image from any native agent binary, omitting the documentation and SBOM.
+pub(crate) fn write_bare(binary: &Path, name: &str, dir: &Path, to: &Path) -> anyhow::Result<()> {
     let agent = Agent::read(binary.to_owned())?;
-    let root = folder.join("root");
-    files::remove(folder)?;
+    let root = dir.join("root");
+    files::remove(dir)?;
     files::copy_stripped(&agent.strip(), binary, &root.join(PROGRAM))?;
     add_libraries(&agent, &root)?;
-    archive(folder, name, agent.architecture, &[ENTRYPOINT], to)
+    archive(dir, name, agent.architecture, &[ENTRYPOINT], to)
 }
 
-/// Makes an image of the files in `folder/root`.
+/// Packs `dir/root` into an image archive.
 pub(crate) fn archive(
-    folder: &Path,
+    dir: &Path,
     name: &str,
     architecture: &str,
     entrypoint: &[&str],
     to: &Path,
 ) -> anyhow::Result<()> {
-    let root = folder.join("root");
-    let layout = folder.join("layout");
+    let root = dir.join("root");
+    let layout = dir.join("layout");
     let blobs = layout.join("blobs/sha256");
     files::make_folder(&blobs)?;
-    let tar = folder.join("layer.tar");
+    let tar = dir.join("layer.tar");
     pack(&root, &tar)?;
     let diff_id = files::sha256(&tar)?;
     exec::stdout(Command::new("gzip").args(["-6", "-n", "-f"]).arg(&tar))?;
-    let layer = blob(&blobs, LAYER, &fs::read(folder.join("layer.tar.gz"))?)?;
+    let layer = blob(&blobs, LAYER, &fs::read(dir.join("layer.tar.gz"))?)?;
 
     let config = json!({
         "architecture": architecture,
@@ -126,7 +121,7 @@ pub(crate) fn archive(
     pack(&layout, to)
 }
 
-/// Copies what the agent needs to start and to resolve names.
+/// Adds the files the agent needs for startup and name resolution.
 fn add_libraries(agent: &Agent, root: &Path) -> anyhow::Result<Vec<HostFile>> {
     let libraries = libraries(agent)?;
     for library in &libraries {
@@ -139,21 +134,21 @@ fn add_libraries(agent: &Agent, root: &Path) -> anyhow::Result<Vec<HostFile>> {
 /// Returns the libraries that the image takes from the build host.
 fn libraries(agent: &Agent) -> anyhow::Result<Vec<HostFile>> {
     let libraries = needed_libraries(&agent.binary)?.into_iter().map(|name| {
-        // The loader's path is in the program itself.
-        let folder = match (name.starts_with("ld-linux"), agent.architecture) {
+        // The loader's path is hard-coded in the binary.
+        let dir = match (name.starts_with("ld-linux"), agent.architecture) {
             (true, "amd64") => "lib64",
             (true, _) => "lib",
             (false, _) => "usr/lib",
         };
         HostFile {
             from: agent.libraries().join(&name),
-            to: Path::new(folder).join(name),
+            to: Path::new(dir).join(name),
         }
     });
     Ok(libraries.collect())
 }
 
-/// Checks that each file of the image is ours, or belongs to a package in the SBOM.
+/// Checks that the SBOM accounts for every third-party file in the image.
 fn check_sbom(root: &Path) -> anyhow::Result<()> {
     let sbom = files::read(&root.join(sbom::PATH))?;
     let mut find = Command::new("find");
@@ -168,7 +163,7 @@ fn check_sbom(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the libraries of a program, and its dynamic loader.
+/// Returns the shared libraries and dynamic loader that a binary requires.
 fn needed_libraries(binary: &Path) -> anyhow::Result<Vec<String>> {
     let read = exec::stdout(Command::new("readelf").args(["-d", "-l"]).arg(binary))?;
     let names = read.lines().filter_map(|line| {
@@ -181,13 +176,17 @@ fn needed_libraries(binary: &Path) -> anyhow::Result<Vec<String>> {
     let mut names: Vec<String> = names.collect();
     names.sort();
     names.dedup();
-    ensure!(!names.is_empty(), "{} is no program", binary.display());
+    ensure!(
+        !names.is_empty(),
+        "{} is not a dynamically linked executable",
+        binary.display()
+    );
     Ok(names)
 }
 
-/// Runs the agent in a root that has only the files of the image.
+/// Checks that the agent starts when chrooted into the image.
 fn check_agent_starts(root: &Path) -> anyhow::Result<()> {
-    // Container builds forbid user namespaces, and only root may use chroot.
+    // Try both methods: container builds forbid user namespaces, and chroot requires root.
     let launchers: [(_, &[_]); 2] = [
         ("chroot", &[]),
         ("unshare", &["--user", "--map-root-user", "--root"]),
@@ -197,8 +196,8 @@ fn check_agent_starts(root: &Path) -> anyhow::Result<()> {
             exec::stdout(Command::new(program).args(options).arg(root).args(command))
         };
         if run(Path::new("/"), &["true"]).is_ok() {
-            let started = run(root, &[ENTRYPOINT, "version"]).map(drop);
-            return started.context("the agent does not start in its image");
+            let result = run(root, &[ENTRYPOINT, "version"]).map(drop);
+            return result.context("the agent does not start in its image");
         }
     }
     eprintln!(
@@ -207,12 +206,12 @@ fn check_agent_starts(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Packs a folder into a tar file. Equal files give equal bytes.
-fn pack(folder: &Path, to: &Path) -> anyhow::Result<()> {
+/// Creates a reproducible tar archive from a directory.
+fn pack(dir: &Path, to: &Path) -> anyhow::Result<()> {
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--mtime=@0"]);
     tar.args(["--owner=0", "--group=0", "--numeric-owner"]);
-    tar.arg("-cf").arg(to).arg("-C").arg(folder).arg(".");
+    tar.arg("-cf").arg(to).arg("-C").arg(dir).arg(".");
     exec::stdout(&mut tar).map(drop)
 }
 
@@ -225,7 +224,7 @@ fn blob(blobs: &Path, kind: &str, content: &[u8]) -> anyhow::Result<Value> {
     Ok(json!({ "mediaType": kind, "digest": format!("sha256:{digest}"), "size": content.len() }))
 }
 
-/// Returns the path in the archive of a descriptor's blob.
+/// Returns the archive path for the blob that `descriptor` refers to.
 fn blob_path(descriptor: &Value) -> Option<String> {
     let digest = descriptor.get("digest")?.as_str()?;
     Some(format!("blobs/{}", digest.replace(':', "/")))
@@ -236,13 +235,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dockers_manifest_names_the_tag_and_files_of_the_archive() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path();
+    fn docker_manifest_lists_tag_config_and_layer() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
         let name = "neighsteer:1.2.3";
-        files::write(&folder.join("root/file"), "content").unwrap();
-        let tar = folder.join("image.tar");
-        archive(folder, name, "arm64", &[ENTRYPOINT], &tar).unwrap();
+        files::write(&dir.join("root/file"), "content").unwrap();
+        let tar = dir.join("image.tar");
+        archive(dir, name, "arm64", &[ENTRYPOINT], &tar).unwrap();
         let member = |verb, path: &str| {
             exec::stdout(
                 Command::new("tar")
@@ -263,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_containerfile_has_the_archives_entrypoint() {
+    fn containerfile_entrypoint_matches_archive() {
         let end = format!("ENV PATH=/usr/bin\nENTRYPOINT [\"{ENTRYPOINT}\"]\n");
         assert!(include_str!("../../../Containerfile").ends_with(&end));
     }

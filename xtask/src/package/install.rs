@@ -1,4 +1,5 @@
-//! Installs the packages on a Debian with systemd, and runs the image there, beside a lab.
+//! Tests installation by installing the packages and running the image on a systemd-based Debian
+//! system alongside a lab.
 
 use std::{path::Path, process::Command};
 
@@ -18,16 +19,16 @@ pub(super) fn run(
     release: Release,
     content: &Path,
     [deb, rpm, image]: [&Path; 3],
-    former: Option<&Path>,
+    previous_deb: Option<&Path>,
     lab: &Path,
 ) -> anyhow::Result<()> {
     let debian = fresh::with_systemd(workspace, release)?;
     trees::LAB.ensure(workspace)?;
     trees::NEWER.ensure(workspace)?;
-    let folder = workspace.target.join("package/installed");
-    files::remove(&folder)?;
-    files::make_folder(&folder)?;
-    let machine = folder.join("machine");
+    let dir = workspace.target.join("package/installed");
+    files::remove(&dir)?;
+    files::make_folder(&dir)?;
+    let machine = dir.join("machine");
     files::copy_folder(&debian, &machine)?;
     let packages = machine.join("packages");
     files::make_folder(&packages)?;
@@ -36,22 +37,22 @@ pub(super) fn run(
     files::copy(image, &packages.join("new.oci.tar"))?;
 
     let older = packages.join("former.deb");
-    match former {
-        Some(former) => files::copy(former, &older)?,
-        None => repack(content, &folder.join("former"), &older)?,
+    match previous_deb {
+        Some(previous_deb) => files::copy(previous_deb, &older)?,
+        None => repack(content, &dir.join("former"), &older)?,
     }
-    let mut installed = Command::new(lab);
-    exec::inherit(installed.arg("installed").arg(&machine))
+    let mut command = Command::new(lab);
+    exec::inherit(command.arg("installed").arg(&machine))
 }
 
 /// Packs the same files under an older version, to test upgrades and rollbacks with dpkg.
-fn repack(content: &Path, folder: &Path, to: &Path) -> anyhow::Result<()> {
-    files::copy_folder(content, folder)?;
-    let control = folder.join("DEBIAN/control");
+fn repack(content: &Path, dir: &Path, to: &Path) -> anyhow::Result<()> {
+    files::copy_folder(content, dir)?;
+    let control = dir.join("DEBIAN/control");
     let version = format!("Version: {}", env!("CARGO_PKG_VERSION"));
     let older = files::read(&control)?.replace(&version, &format!("{version}~former"));
     files::write(&control, older)?;
     let mut pack = Command::new("dpkg-deb");
     pack.args(["--root-owner-group", "-Zgzip", "-z1", "--build"]);
-    exec::stdout(pack.arg(folder).arg(to)).map(drop)
+    exec::stdout(pack.arg(dir).arg(to)).map(drop)
 }

@@ -1,5 +1,5 @@
-//! `package`: the agent as a Debian package, as an RPM and as an image, with a list of what is in them; and the
-//! plugin of kubectl.
+//! `package`: builds the agent's Debian package, RPM and container image, each with an SBOM, and
+//! the kubectl plugin archives.
 
 pub(crate) mod agent;
 mod contents;
@@ -74,7 +74,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     }
 
     let host_agent = match &prebuilt {
-        // The image has no man pages, which only a program for this machine could write.
+        // A native build is only needed to generate man pages, which the image doesn't include.
         Some(agent) if args.image => agent.binary.clone(),
         _ => build(workspace, &args.profile, args.install.is_some())?,
     };
@@ -96,7 +96,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the selected formats that this machine can make. Any other is a warning, or an error if an option depends on it.
+/// Returns the selected formats that the host can build. Unsupported formats produce a warning, or
+/// an error if an option requires them.
 fn possible_formats(args: &Args) -> anyhow::Result<Vec<Format>> {
     let is_selected = |format: &Format| !args.plugin && (!args.image || *format == Format::Image);
     let mut possible = Vec::new();
@@ -110,12 +111,13 @@ fn possible_formats(args: &Args) -> anyhow::Result<Vec<Format>> {
     Ok(possible)
 }
 
-/// Returns the folder with the unpacked Debian package of an agent.
+/// Returns the staging directory for the Debian package.
 fn root(workspace: &Workspace, agent: &Agent) -> PathBuf {
     workspace.target.join("package").join(agent.architecture)
 }
 
-/// Writes a file of each format, and returns the paths. `host_agent` is a build that runs on this machine.
+/// Builds one package per format and returns their paths. `host_agent` must be able to run on the
+/// host.
 pub(crate) fn pack(
     workspace: &Workspace,
     profile: &str,
@@ -124,7 +126,7 @@ pub(crate) fn pack(
     formats: &[Format],
 ) -> anyhow::Result<Vec<PathBuf>> {
     let step = progress::step(format!("packing the agent for {}", agent.architecture));
-    let folder = workspace.target.join("package");
+    let dir = workspace.target.join("package");
     let root = root(workspace, agent);
     let crates = crates::agent_dependencies(workspace)?;
     if formats != [Format::Image] {
@@ -137,7 +139,7 @@ pub(crate) fn pack(
     // The best compression takes half a minute, so only releases use it.
     let best_compression = profile == "release";
     let write = |format: &Format| match format {
-        Format::Deb => write_deb(&root, folder.join(format!("{name}.deb")), best_compression),
+        Format::Deb => write_deb(&root, dir.join(format!("{name}.deb")), best_compression),
         Format::Rpm => rpm::write(
             workspace,
             agent,
@@ -146,8 +148,8 @@ pub(crate) fn pack(
             best_compression,
         ),
         Format::Image => {
-            let image = folder.join(format!("{name}.oci.tar"));
-            image::write(workspace, agent, &folder.join("image"), &image, &crates)?;
+            let image = dir.join(format!("{name}.oci.tar"));
+            image::write(workspace, agent, &dir.join("image"), &image, &crates)?;
             Ok(image)
         }
     };
@@ -179,7 +181,7 @@ pub(crate) fn announce(file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds the agent for this machine, which also writes its manual.
+/// Builds the agent for the host. This binary is also used to generate the man pages.
 pub(crate) fn build(
     workspace: &Workspace,
     profile: &str,
@@ -188,7 +190,7 @@ pub(crate) fn build(
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--locked", "--profile", profile]);
     cargo.args(match profile {
-        // As for the tests: with other features, every crate would be built twice.
+        // Match the test build. A different feature set would compile every crate twice.
         "dev" => &["--workspace", "--all-targets"][..],
         _ if with_lab => &[
             "--package=neighsteer",
@@ -202,6 +204,6 @@ pub(crate) fn build(
         crates::hide_source_folders(workspace, &mut cargo)?;
     }
     exec::step("building the agent", &mut cargo)?;
-    let folder = if profile == "dev" { "debug" } else { profile };
-    Ok(workspace.target.join(folder).join("neighsteer"))
+    let dir = if profile == "dev" { "debug" } else { profile };
+    Ok(workspace.target.join(dir).join("neighsteer"))
 }

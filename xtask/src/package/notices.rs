@@ -1,4 +1,4 @@
-//! The licence texts that must accompany a program: those of the other authors' code in it.
+//! Collects the third-party licence notices that must ship with our binaries.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +7,7 @@ use std::{
 
 use crate::{files, workspace::Package};
 
-/// The file's name in the packages, the image and the plugin's archives.
+/// The file name used in packages, the image and plugin archives.
 pub(super) const NAME: &str = "THIRD-PARTY-NOTICES";
 const INTRODUCTION: &str = "\
 This program contains Rust's standard library with its own dependencies, by The Rust Project Developers and others.
@@ -16,10 +16,11 @@ Their licence is MIT OR Apache-2.0, with the exceptions in the file COPYRIGHT-li
 This program also contains the following crates.
 
 ";
-/// The beginnings of the names of licence files.
+/// File name prefixes that identify licence files.
 const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 
-/// Lists each crate with its licence and authors, and then each licence text once, under the crates that have it.
+/// Lists each crate's licence and authors, followed by the licence texts. Identical texts appear
+/// once, headed by the crates that use them.
 pub(super) fn for_crates(crates: &[Package]) -> anyhow::Result<String> {
     let mut notices = INTRODUCTION.to_owned();
     let mut owners = BTreeMap::<String, Vec<String>>::new();
@@ -27,7 +28,7 @@ pub(super) fn for_crates(crates: &[Package]) -> anyhow::Result<String> {
         let name = format!("{} {}", package.name, package.version);
         let licence = package.spdx_licence();
         notices += &format!("{name}: {}", licence.as_deref().unwrap_or("see below"));
-        // Some crates are published without a licence file, so only this line names their authors.
+        // Some crates ship without a licence file, so this may be the only attribution.
         if !package.authors.is_empty() {
             notices += &format!(", by {}", package.authors.join(", "));
         }
@@ -43,7 +44,7 @@ pub(super) fn for_crates(crates: &[Package]) -> anyhow::Result<String> {
     Ok(notices)
 }
 
-/// Returns one SPDX expression for our own licences and those of the crates.
+/// Combines our licences and the dependency licences into one SPDX expression.
 pub(super) fn expression(crates: &[Package]) -> String {
     let own = ["Apache-2.0", "MIT OR GPL-2.0-only"].map(String::from);
     let all = own
@@ -61,15 +62,15 @@ pub(super) fn expression(crates: &[Package]) -> String {
     terms.into_iter().collect::<Vec<_>>().join(" AND ")
 }
 
-/// Returns a licence text under the name of what it covers.
+/// Formats a licence text with `subject` as its heading.
 pub(super) fn section(subject: &str, text: &str) -> String {
     format!("\n{:=<80}\n{subject}\n\n{}\n", "", text.trim_end())
 }
 
-/// Returns the licence files of a crate, also those of the code that it has copied into its subfolders.
-fn licence_files(folder: &Path) -> Vec<PathBuf> {
+/// Finds a crate's licence files, searching subdirectories to cover vendored code.
+fn licence_files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in files::list(folder) {
+    for entry in files::list(dir) {
         let name = files::name(&entry).to_uppercase();
         if entry.is_dir() {
             found.extend(licence_files(&entry));
@@ -87,21 +88,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_licence_text_appears_once_and_a_crate_without_one_lists_its_authors() {
-        let folder = tempfile::tempdir().unwrap();
+    fn deduplicates_licences_and_credits_authors() {
+        let dir = tempfile::tempdir().unwrap();
         for (file, text) in [
             ("a/LICENSE-MIT", "shared text"),
             ("b/licence.md", "shared text"),
             ("b/vendor/COPYING", "vendored text"),
             ("c/README.md", "no licence"),
         ] {
-            files::write(&folder.path().join(file), text).unwrap();
+            files::write(&dir.path().join(file), text).unwrap();
         }
         let crates = ["a", "b", "c"].map(|name| {
             let package = json!({
                 "name": name, "version": "1.0.0", "license": "MIT/Apache-2.0", "targets": [],
                 "authors": [format!("the authors of {name}")],
-                "manifest_path": folder.path().join(name).join("Cargo.toml"),
+                "manifest_path": dir.path().join(name).join("Cargo.toml"),
             });
             serde_json::from_value(package).unwrap()
         });

@@ -1,4 +1,5 @@
-//! The plugin of kubectl: an archive for each platform, and a krew manifest that lists exactly these.
+//! Packages the kubectl plugin as one archive per platform and generates the matching krew
+//! manifest.
 
 use std::{
     path::{Path, PathBuf},
@@ -11,11 +12,11 @@ use super::{crates, notices};
 use crate::{exec, files, workspace::Workspace};
 
 const PROGRAM: &str = "kubectl-neighsteer";
-/// The program that kubectl runs when Tab is pressed.
+/// The helper that kubectl runs for tab completion.
 const COMPLETER: &str = "kubectl_complete-neighsteer";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A system and an architecture, as krew calls them.
+/// An OS and architecture, using krew's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Platform {
     os: &'static str,
@@ -67,8 +68,8 @@ impl Platform {
     }
 }
 
-/// Builds the plugin for this machine and for these Rust targets; `TARGET=FOLDER` is built already.
-/// Returns the archives, and then the manifest.
+/// Builds the plugin for the host and each of `targets`. A `TARGET=FOLDER` entry uses prebuilt
+/// binaries. Returns the archive paths followed by the manifest path.
 pub(crate) fn write(
     workspace: &Workspace,
     profile: &str,
@@ -78,10 +79,11 @@ pub(crate) fn write(
     let mut platforms = vec![(Platform::of(&host.replace("macos", "darwin"))?, None, None)];
     for target in targets {
         let (target, prebuilt) = match target.split_once('=') {
-            Some((target, folder)) => (target, Some(PathBuf::from(folder))),
+            Some((target, dir)) => (target, Some(PathBuf::from(dir))),
             None => (&**target, None),
         };
-        // krew takes one archive for a platform: a static build replaces this machine's.
+        // krew allows one archive per platform, so an explicit target (e.g. a static build)
+        // replaces the host build.
         let platform = Platform::of(target)?;
         platforms.retain(|(other, ..)| *other != platform);
         platforms.push((platform, Some(target), prebuilt));
@@ -92,19 +94,19 @@ pub(crate) fn write(
         .split_once('\n')
         .context("the krew manifest is empty")?;
     let mut manifest = template.replace("@VERSION@", VERSION);
-    let folder = workspace.target.join("package");
-    let mut written = Vec::new();
+    let dir = workspace.target.join("package");
+    let mut artifacts = Vec::new();
     for (platform, target, prebuilt) in platforms {
-        let built = match prebuilt {
-            Some(folder) => folder,
+        let bin_dir = match prebuilt {
+            Some(dir) => dir,
             None => build(workspace, profile, target)?,
         };
 
-        // This machine's `strip` knows only its own programs.
-        let content = folder.join("plugin");
+        // The host's `strip` only handles native binaries.
+        let content = dir.join("plugin");
         files::remove(&content)?;
         for name in platform.programs() {
-            let from = built.join(&name);
+            let from = bin_dir.join(&name);
             let to = content.join(&name);
             match target {
                 None => files::copy_stripped("strip", &from, &to)?,
@@ -115,28 +117,31 @@ pub(crate) fn write(
             exec::stdout(Command::new(content.join(PROGRAM)).arg("--version"))?;
         }
         files::copy(&workspace.root.join("LICENSE"), &content.join("LICENSE"))?;
-        let linked = crates::plugin_dependencies(workspace, target)?;
-        files::write(&content.join(notices::NAME), notices::for_crates(&linked)?)?;
+        let dependencies = crates::plugin_dependencies(workspace, target)?;
+        files::write(
+            &content.join(notices::NAME),
+            notices::for_crates(&dependencies)?,
+        )?;
 
-        let archive = folder.join(platform.archive());
+        let archive = dir.join(platform.archive());
         pack(&content, &platform.programs(), &archive)?;
         manifest += &platform.entry(&files::sha256(&archive)?);
-        written.push(archive);
+        artifacts.push(archive);
     }
 
-    // krew wants the file to have the plugin's name.
-    let file = folder.join("neighsteer.yaml");
+    // krew requires the manifest to be named after the plugin.
+    let file = dir.join("neighsteer.yaml");
     files::write(&file, manifest)?;
-    written.push(file);
-    Ok(written)
+    artifacts.push(file);
+    Ok(artifacts)
 }
 
-/// Builds the plugin, and returns the folder that has it.
+/// Builds the plugin and returns the output directory.
 fn build(workspace: &Workspace, profile: &str, target: Option<&str>) -> anyhow::Result<PathBuf> {
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--locked", "--profile", profile]);
     match (profile, target) {
-        // As for the tests: with other features, every crate would be built twice.
+        // Match the test build. A different feature set would compile every crate twice.
         ("dev", None) => cargo.args(["--workspace", "--all-targets"]),
         (_, None) => cargo.arg("--package=neighsteer-kubectl"),
         (_, Some(target)) => {
@@ -149,8 +154,8 @@ fn build(workspace: &Workspace, profile: &str, target: Option<&str>) -> anyhow::
     }
     let machine = target.unwrap_or("this machine");
     exec::step(format!("building the plugin for {machine}"), &mut cargo)?;
-    let folder = if profile == "dev" { "debug" } else { profile };
-    Ok(workspace.target.join(target.unwrap_or("")).join(folder))
+    let dir = if profile == "dev" { "debug" } else { profile };
+    Ok(workspace.target.join(target.unwrap_or("")).join(dir))
 }
 
 fn pack(content: &Path, programs: &[String], archive: &Path) -> anyhow::Result<()> {
@@ -173,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_manifest_has_an_entry_with_the_program_of_each_platform() {
+    fn manifest_has_entry_per_platform() {
         let targets = ["aarch64-apple-darwin", "x86_64-pc-windows-gnu"];
         let entries = targets.map(|target| Platform::of(target).unwrap().entry("0123"));
         let text =

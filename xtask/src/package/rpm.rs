@@ -14,7 +14,8 @@ use crate::{
     workspace::Workspace,
 };
 
-/// Writes the package, and as root installs it into an empty folder. Returns the package's path. `content` is the Debian package, unpacked.
+/// Builds the RPM from the unpacked Debian package in `content` and returns its path. When run as
+/// root, also tests installing it into an empty directory.
 pub(super) fn write(
     workspace: &Workspace,
     agent: &Agent,
@@ -30,8 +31,8 @@ pub(super) fn write(
         PathBuf::new()
     };
     let packages = workspace.target.join("package");
-    let folder = packages.join("rpm");
-    files::remove(&folder)?;
+    let dir = packages.join("rpm");
+    files::remove(&dir)?;
 
     let deploy = workspace.root.join("deploy");
     let prerm = files::read(&deploy.join("debian/prerm"))?;
@@ -43,7 +44,7 @@ pub(super) fn write(
         .replace("@LIBC@", &contents::libc(&agent.binary)?)
         .replace("@ROOT@", &content.display().to_string())
         .replace("@PRERM@", &prerm);
-    let spec_file = folder.join("neighsteer.spec");
+    let spec_file = dir.join("neighsteer.spec");
     files::write(&spec_file, spec)?;
 
     let architecture = agent.cpu;
@@ -56,7 +57,7 @@ pub(super) fn write(
     let mut build = Command::new(programs.join("rpmbuild"));
     build.args(["-bb", "--quiet", "--target", architecture]);
     for (name, value) in [
-        ("_topdir", &*folder.display().to_string()),
+        ("_topdir", &*dir.display().to_string()),
         ("_rpmdir", &packages.display().to_string()),
         ("_rpmfilename", &name),
         ("_binary_payload", compression),
@@ -72,7 +73,7 @@ pub(super) fn write(
     let package = packages.join(name);
     // `rpm --root` uses chroot.
     if setup::packages::is_root() {
-        check_installation(&programs.join("rpm"), &package, &folder.join("empty"))?;
+        check_installation(&programs.join("rpm"), &package, &dir.join("empty"))?;
     }
     Ok(package)
 }
@@ -92,8 +93,14 @@ fn check_installation(rpm: &Path, package: &Path, root: &Path) -> anyhow::Result
     let program = root.join("usr/bin/neighsteer");
     ensure!(program.exists(), "{package} has no agent");
     run(&["--erase", "--noscripts", "neighsteer"])?;
-    ensure!(!program.exists(), "{package} leaves its agent");
+    ensure!(
+        !program.exists(),
+        "{package} left the agent behind on removal"
+    );
     let manual = root.join("usr/share/doc/neighsteer");
-    ensure!(!manual.exists(), "{package} leaves folders of its manual");
+    ensure!(
+        !manual.exists(),
+        "{package} left its docs behind on removal"
+    );
     Ok(())
 }

@@ -1,13 +1,13 @@
-//! The software that the agent is made of, as CycloneDX 1.5.
+//! Generates the agent's software bill of materials (SBOM) in CycloneDX 1.5 format.
 
 use serde_json::{Value, json};
 
 use crate::workspace::Package;
 
-/// The path of the SBOM in the packages and in the image.
+/// Where the SBOM is installed in the packages and image.
 pub(super) const PATH: &str = "usr/share/doc/neighsteer/sbom.cdx.json";
 
-/// Returns the component of a crate.
+/// Describes a crate as a CycloneDX component.
 pub(super) fn component(package: &Package) -> Value {
     let Package { name, version, .. } = package;
     let licence = package
@@ -22,7 +22,7 @@ pub(super) fn component(package: &Package) -> Value {
     })
 }
 
-/// Returns the document that lists these components.
+/// Serialises an SBOM containing `components`.
 pub(super) fn document(components: &[Value]) -> anyhow::Result<String> {
     let version = env!("CARGO_PKG_VERSION");
     let sbom = json!({

@@ -1,7 +1,7 @@
-//! Downloads packages of any Debian release from this machine's apt mirror, which has all releases.
+//! Downloads packages for any Debian release from the host's apt mirror.
 //!
 //! Nothing is installed. apt resolves, downloads and verifies the packages with private lists and a
-//! private status file in the target folder. They are then unpacked, without running maintainer
+//! private status file in the target directory. They are then unpacked, without running maintainer
 //! scripts.
 
 use std::{
@@ -13,9 +13,9 @@ use anyhow::{Context as _, bail};
 
 use crate::{exec, files, progress::Step, workspace::Workspace};
 
-/// Debian's own keys: apt's default would be every key that the machine trusts.
+/// Trust only Debian's keyring. By default, apt would accept any key the host trusts.
 const KEYS: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
-/// Packages that only scripts of other packages need, or programs that are never started.
+/// Dependencies to skip. They are only needed by package scripts or by programs we never run.
 const SUPERFLUOUS: [&str; 13] = [
     "adduser",
     "debconf",
@@ -47,10 +47,10 @@ pub(super) struct Suite {
 }
 
 impl Suite {
-    /// Fetches the list of a suite's packages, unless it is there and still the newest.
+    /// Opens a suite, downloading its package index if it is missing or stale.
     ///
     /// # Errors
-    /// If no archive that apt's sources name has the suite, signed by Debian.
+    /// Fails if none of the configured apt sources provides a Debian-signed copy of the suite.
     pub(super) fn open(workspace: &Workspace, name: &str) -> anyhow::Result<Self> {
         let mut reasons = String::new();
         for archive in archives(&index_uris()?, false) {
@@ -108,7 +108,7 @@ impl Suite {
     }
 
     /// Fetches packages with their dependencies, except the `superfluous` ones. Returns the
-    /// download folder, which is valid until the next call.
+    /// download directory, which is valid until the next call.
     pub(super) fn fetch(
         &self,
         packages: &[&str],
@@ -138,18 +138,18 @@ impl Suite {
     /// available.
     pub(super) fn dependency(&self, package: &str) -> anyhow::Result<String> {
         let output = exec::stdout(self.command("apt-cache").args(["depends", package]))?;
-        let named = first_dependency(&output)
+        let dependency = first_dependency(&output)
             .with_context(|| format!("{package} depends on nothing:\n{output}"))?;
-        // The signed image may come hours later.
-        let unsigned = format!("{named}-unsigned");
-        for candidate in [named, &unsigned] {
+        // The signed kernel image can be published hours after the unsigned one.
+        let unsigned = format!("{dependency}-unsigned");
+        for candidate in [dependency, &unsigned] {
             let mut show = self.command("apt-cache");
             show.args(["show", "--no-all-versions", candidate]);
             if exec::stdout(&mut show).is_ok() {
                 return Ok(candidate.to_owned());
             }
         }
-        bail!("the archive does not have {named}")
+        bail!("the archive does not have {dependency}")
     }
 
     fn command(&self, program: &str) -> Command {
@@ -161,7 +161,8 @@ impl Suite {
     }
 }
 
-/// Returns the settings of apt. This machine's own configuration holds too, since it may name proxies.
+/// Generates our apt configuration. The host's configuration still applies, since it may set
+/// proxies.
 fn configuration(folder: &str, architecture: &str) -> String {
     format!(
         r#"// What this machine prefers, and does after an update, is about what it has installed.
@@ -254,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn archives_of_main_packages_are_distinguished_from_those_of_security_updates() {
+    fn separates_main_and_security_archives() {
         let index_uris = "'http://localhost/a/dists/bookworm/InRelease' a 0\n\
                      'http://localhost/b/dists/bookworm/contrib/binary-amd64/Packages.xz' b 0\n\
                      'http://localhost/c/dists/bookworm/main/binary-amd64/Packages.xz' c 0\n\
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_image_is_what_the_metapackage_depends_on() {
+    fn parses_metapackage_dependency() {
         let output = "linux-image-amd64\n  Depends: linux-image-6.1.0-57-amd64\n";
         assert_eq!(first_dependency(output), Some("linux-image-6.1.0-57-amd64"));
         assert_eq!(first_dependency("linux-image-amd64\n"), None);

@@ -1,4 +1,5 @@
-//! Cached folders, which are created once and atomically.
+//! Caches downloads in directories that are populated atomically and reused until their cache key
+//! changes.
 
 use std::{
     fs,
@@ -13,24 +14,24 @@ use crate::{
     workspace::Workspace,
 };
 
-/// The file that marks a folder as complete. It contains the recipe.
+/// Marks a directory as complete and stores its cache key.
 const STAMP: &str = ".neighsteer";
 
-/// A cached folder and its cache key.
+/// A cached directory and its cache key.
 pub(super) struct CachedFolder {
-    /// The folder's path.
+    /// The directory's path.
     pub(super) folder: PathBuf,
-    /// The cache key. A folder with a different recipe is rebuilt.
+    /// The cache key. A directory with a different recipe is rebuilt.
     pub(super) recipe: String,
 }
 
 impl CachedFolder {
-    /// Checks whether the folder is complete and has the current recipe.
+    /// Checks whether the directory is complete and has the current recipe.
     pub(super) fn is_current(&self) -> bool {
         fs::read_to_string(self.folder.join(STAMP)).is_ok_and(|text| text == self.recipe)
     }
 
-    /// Creates the folder unless it is up to date. `make` fills an existing, empty folder.
+    /// Creates the directory unless it is up to date. `make` fills an existing, empty directory.
     pub(super) fn ensure(
         &self,
         workspace: &Workspace,
@@ -41,7 +42,7 @@ impl CachedFolder {
             return Ok(());
         }
         let step = progress::step(format!("fetching {what}"));
-        // Another xtask may be fetching the same folder. Wait for it, and reuse its result.
+        // Another xtask may be fetching the same directory. Wait for it, and reuse its result.
         let _lock = files::lock(&workspace.target.join("fetching.lock"))?;
         if self.is_current() {
             return Ok(());
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_without_its_stamp_is_not_current() {
+    fn directory_without_stamp_is_stale() {
         let cache = CachedFolder {
             folder: PathBuf::from("/"),
             recipe: "1".to_owned(),

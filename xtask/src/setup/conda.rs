@@ -1,4 +1,4 @@
-//! Static programs that Debian does not have: pinned builds of conda-forge.
+//! Fetches pinned static binaries from conda-forge for tools that Debian doesn't package.
 
 use std::{path::PathBuf, process::Command};
 
@@ -7,10 +7,10 @@ use anyhow::Context as _;
 use super::tools;
 use crate::{exec, files, progress, workspace::Workspace};
 
-/// A program that is one file.
+/// A tool that ships as a single binary.
 pub(crate) struct Program {
     name: &'static str,
-    /// The package of conda-forge that has the program.
+    /// The conda-forge package that provides it.
     package: &'static str,
     version: &'static str,
 }
@@ -22,7 +22,7 @@ pub(crate) const HELM: Program = Program {
     version: "4.2.0",
 };
 
-/// Checks GitHub's workflows.
+/// Lints GitHub workflows.
 pub(crate) const ACTIONLINT: Program = Program {
     name: "actionlint",
     package: "actionlint",
@@ -30,17 +30,20 @@ pub(crate) const ACTIONLINT: Program = Program {
 };
 
 impl Program {
-    /// Copies the program into `target/trees`, so that `.cargo/run` gives it to the tests, also in another root.
+    /// Copies the binary into `target/trees`, where `.cargo/run` makes it available to tests, even
+    /// under a different root file system.
     pub(crate) fn provide_to_tests(&self, workspace: &Workspace) -> anyhow::Result<()> {
         let folder = workspace.target.join("trees/conda/wrappers");
         files::make_folder(&folder)?;
-        // The copy may be the program in `PATH`, or be running.
+        // Copy via a temporary file: the destination may be running, or may itself be the source
+        // found in `PATH`.
         let part = folder.join("part");
         files::copy(&self.ensure(workspace)?, &part)?;
         files::rename(&part, &folder.join(self.name))
     }
 
-    /// Returns the program's path. micromamba installs a missing program; without micromamba, the one in `PATH` is taken.
+    /// Returns the binary's path, installing it with micromamba if needed. Falls back to `PATH` if
+    /// micromamba is unavailable.
     pub(crate) fn ensure(&self, workspace: &Workspace) -> anyhow::Result<PathBuf> {
         let Self {
             name,
@@ -65,7 +68,7 @@ impl Program {
         create.args(["--override-channels", "--channel", "conda-forge"]);
         create.arg(format!("{package}={version}"));
         exec::with_progress(&mut create, &step).with_context(|| format!("cannot fetch {name}"))?;
-        // The program is moved last, so that an interrupted run leaves no part of it.
+        // Move the binary into place last, so an interrupted run can't leave a partial file.
         files::rename(&prefix.join("bin").join(name), &program)?;
         files::remove(&prefix)?;
         step.done();

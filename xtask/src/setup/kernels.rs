@@ -1,7 +1,7 @@
-//! The kernels of the virtual machines: Debian 12's own and its backported one, each in a folder of
-//! its own below the target folder, with the modules that a node needs and a static busybox.
+//! Downloads the Debian 12 stock and backports kernels for the test VMs. Each is unpacked under the
+//! target directory along with a static busybox.
 //!
-//! Most modules of the packages are thrown away.
+//! Only the modules that a node needs are kept.
 
 use std::{
     fmt, fs,
@@ -15,12 +15,12 @@ use clap::ValueEnum as _;
 use super::{archive::Suite, cached_folder::CachedFolder, trees};
 use crate::{exec, files, progress::Step, workspace::Workspace};
 
-/// Increment this to invalidate the folders that an older xtask has cached.
+/// Increment this to invalidate the directories that an older xtask has cached.
 const RECIPE: u32 = 2;
-/// The package that depends on the newest kernel of a release.
+/// The metapackage that pulls in a release's latest kernel.
 const METAPACKAGE: &str = "linux-image-amd64";
-/// The module folders needed for a node's network and the VM's file systems.
-const KEPT: [&str; 10] = [
+/// The module directories needed for a node's network and the VM's file systems.
+const MODULE_DIRS: [&str; 10] = [
     "arch",
     "crypto",
     "drivers/net",
@@ -32,8 +32,8 @@ const KEPT: [&str; 10] = [
     "lib",
     "net",
 ];
-/// Unneeded subfolders of [`KEPT`].
-const DROPPED: [&str; 6] = [
+/// Unneeded subdirectories of [`MODULE_DIRS`].
+const EXCLUDED_DIRS: [&str; 6] = [
     "drivers/net/can",
     "drivers/net/ethernet",
     "drivers/net/usb",
@@ -45,20 +45,20 @@ const DROPPED: [&str; 6] = [
 /// The first release with TCX.
 const TCX: (u32, u32) = (6, 6);
 
-/// A kernel that the tests run on, in the order in which they run.
+/// The kernels to test on, in execution order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kernel {
-    /// Debian 12's: no TCX, programs are attached to clsact
+    /// Debian 12's stock kernel, which lacks TCX and uses clsact
     #[value(name = "6.1")]
     V6_1,
-    /// The one backported to Debian 12, from Debian 13: TCX
+    /// Debian 13's kernel backported to Debian 12, which supports TCX
     #[value(name = "6.12")]
     V6_12,
 }
 
 impl Kernel {
-    /// Checks whether both this kernel and the host's attach programs with TCX. If so, tests of the
-    /// eBPF programs alone give the same result on both.
+    /// Returns `true` if this kernel and the host both use TCX, in which case eBPF-only tests
+    /// behave the same on both.
     pub(crate) fn attaches_like_host(self) -> bool {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let mut numbers = release
@@ -87,7 +87,7 @@ impl fmt::Display for Kernel {
 
 /// An unpacked kernel.
 pub(crate) struct Unpacked {
-    /// The folder with `lib/modules`, the boot `image` and a static `busybox`.
+    /// The directory with `lib/modules`, the boot `image` and a static `busybox`.
     pub(crate) folder: PathBuf,
     /// The kernel release, as `uname -r` prints it.
     pub(crate) release: String,
@@ -132,7 +132,8 @@ fn make(
     step: &Step,
 ) -> anyhow::Result<()> {
     let unpacked = destination.join("packages");
-    // The backports have no busybox of their own, and a metapackage of each suite has the same name.
+    // The metapackage has the same name in both suites, but busybox isn't in backports and must
+    // come from the base suite.
     let suite = Suite::open(workspace, kernel.suite())?;
     let image = suite.dependency(METAPACKAGE)?;
     suite.unpack(&[&image], &unpacked, step)?;
@@ -143,52 +144,53 @@ fn make(
     base.unpack(&["busybox-static"], &unpacked, step)?;
     files::rename(&unpacked.join("bin/busybox"), &destination.join("busybox"))?;
 
-    let packaged: Vec<_> = files::list(&unpacked.join("lib/modules")).collect();
-    let [modules] = packaged.as_slice() else {
-        bail!("{image} has the modules of {} kernels", packaged.len());
+    let module_dirs: Vec<_> = files::list(&unpacked.join("lib/modules")).collect();
+    let [modules] = module_dirs.as_slice() else {
+        bail!("{image} has the modules of {} kernels", module_dirs.len());
     };
     let release = files::name(modules);
     let boot = unpacked.join("boot").join(format!("vmlinuz-{release}"));
-    keep_image(&boot, &destination.join("image"))?;
-    keep_modules(modules, destination, &release)?;
+    install_image(&boot, &destination.join("image"))?;
+    install_modules(modules, destination, &release)?;
     files::write(&destination.join("release"), &release)?;
     files::remove(&unpacked)
 }
 
 /// Moves the image, and decompresses it if it uses xz. In a VM, decompression would take half of
 /// the boot time.
-fn keep_image(from: &Path, to: &Path) -> anyhow::Result<()> {
+fn install_image(from: &Path, to: &Path) -> anyhow::Result<()> {
     let image = files::read_bytes(from)?;
     let Some(payload) = payload(&image).filter(|payload| payload.starts_with(b"\xfd7zXZ")) else {
         return files::rename(from, to);
     };
-    let packed = to.with_extension("xz");
-    files::write(&packed, payload)?;
-    exec::stdout(Command::new("unxz").arg("--single-stream").arg(&packed))?;
+    let xz_path = to.with_extension("xz");
+    files::write(&xz_path, payload)?;
+    exec::stdout(Command::new("unxz").arg("--single-stream").arg(&xz_path))?;
     // Some versions of xz keep the compressed file.
-    let _ = fs::remove_file(&packed);
+    let _ = fs::remove_file(&xz_path);
     Ok(())
 }
 
-/// Returns the bytes of a bzImage from the packed kernel onwards, by `setup_sects` and `payload_offset` of the Linux/x86 boot protocol.
+/// Locates the compressed kernel in a bzImage using the Linux/x86 boot protocol fields
+/// `setup_sects` (0x1f1) and `payload_offset` (0x248). Returns everything from there on.
 fn payload(image: &[u8]) -> Option<&[u8]> {
     let setup = (usize::from(*image.get(0x1f1)?) + 1) * 512;
     let offset = u32::from_le_bytes(*image.get(0x248..)?.first_chunk()?);
     image.get(setup + usize::try_from(offset).ok()?..)
 }
 
-/// Moves the modules that are kept, uncompressed, and indexes them.
-fn keep_modules(from: &Path, tree: &Path, release: &str) -> anyhow::Result<()> {
+/// Moves the required modules into `tree`, decompresses them and runs depmod.
+fn install_modules(from: &Path, tree: &Path, release: &str) -> anyhow::Result<()> {
     let to = tree.join("lib/modules").join(release);
-    for module in KEPT {
+    for module in MODULE_DIRS {
         let from = from.join("kernel").join(module);
         let to = to.join("kernel").join(module);
-        // Kernels differ in what is a module.
+        // Not every kernel builds these as modules.
         if from.is_dir() {
             files::rename(&from, &to)?;
         }
     }
-    for dropped in DROPPED {
+    for dropped in EXCLUDED_DIRS {
         files::remove(&to.join("kernel").join(dropped))?;
     }
     for list in [

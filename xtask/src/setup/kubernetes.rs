@@ -1,4 +1,5 @@
-//! etcd and Kubernetes: builds of conda-forge, since Debian has no API server and no kubelet.
+//! Fetches etcd and Kubernetes from conda-forge, since Debian doesn't package the API server or
+//! kubelet.
 
 use std::{path::PathBuf, process::Command};
 
@@ -17,7 +18,8 @@ const PROGRAMS: [&str; 6] = [
     "kubelet",
 ];
 
-/// Returns the paths of all programs, installed by micromamba if they are missing. Without micromamba, those in `PATH`.
+/// Returns the binary paths, installing them with micromamba if needed. Falls back to `PATH` if
+/// micromamba is unavailable.
 pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     let (folder, _lock) = tools::folder(workspace, &format!("kubernetes-{VERSION}"))?;
     let mut packages = vec!["etcd".to_owned()];
@@ -59,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_line_names_the_programs_that_are_missing() {
+    fn error_lists_all_missing_programs() {
         let find = |name: &str| name.starts_with("kube-").then(|| PathBuf::from(name));
         assert_eq!(
             find_installed(find).unwrap_err().to_string(),

@@ -1,4 +1,5 @@
-//! `setup`: fetches what the lab and the tests run. Compilers are installed by the subcommands that need them.
+//! `setup`: downloads the tools used by the lab and tests. Compilers are installed on demand by
+//! other subcommands.
 
 mod archive;
 mod cached_folder;
@@ -53,6 +54,6 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
             kernels::ensure(workspace, kernel)?;
         }
     }
-    eprintln!("✓ everything is there that the lab, the tests and their virtual machines run");
+    eprintln!("✓ all tools for the lab, tests and VMs are available");
     Ok(ExitCode::SUCCESS)
 }

@@ -11,11 +11,11 @@ use anyhow::{Context as _, ensure};
 
 use crate::{exec, progress};
 
-/// Debian's compiler that comes with the matching source of `core`.
+/// Debian's Rust toolchain packages, including the matching `core` sources.
 pub(crate) const COMPILER: [&str; 3] = ["rustc-web", "cargo-web", "rust-web-src"];
 
-/// Whether this process has tried to update apt's lists. Locked for a whole installation: on a fresh
-/// machine, another thread must not install while the lists are still being fetched.
+/// Whether `apt-get update` has been attempted. The lock is held for the whole installation so that
+/// no other thread installs before the package lists are ready.
 static HAS_UPDATED: Mutex<bool> = Mutex::new(false);
 
 /// Returns whether this process runs as root.
@@ -23,11 +23,11 @@ pub(crate) fn is_root() -> bool {
     fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
 
-/// Installs packages with their dependencies, and removes none. `PACKAGE:ARCHITECTURE` selects a
-/// foreign architecture.
+/// Installs packages and their dependencies without removing anything. Use `PACKAGE:ARCHITECTURE`
+/// for a foreign architecture.
 ///
 /// # Errors
-/// If this process is not root, or apt is missing or fails. The error names the packages.
+/// Fails if not run as root, or if apt is missing or fails. The error lists the packages.
 pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let names = packages.join(" ");
     ensure!(
@@ -43,7 +43,7 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     }
 
     let step = progress::step(format!("installing {names}"));
-    // Without a network the old lists may still do.
+    // A failed update is only a warning, since the cached lists may be good enough offline.
     let update = ["-opkgCacheFile::Generate=false", "update"];
     if !*has_updated {
         *has_updated = true;

@@ -1,4 +1,4 @@
-//! The compilers of the eBPF crate: a Rust compiler, its LLVM, and bpf-linker.
+//! Finds or installs the eBPF toolchain: a Rust compiler, the matching LLVM and bpf-linker.
 
 use std::{
     path::{Path, PathBuf},
@@ -20,7 +20,7 @@ pub(crate) struct Toolchain {
     pub(crate) compiler: Compiler,
     /// The path of bpf-linker.
     pub(crate) linker: PathBuf,
-    /// The folder of the LLVM that bpf-linker was built against.
+    /// Installation prefix for the LLVM that bpf-linker was built against.
     pub(crate) llvm: PathBuf,
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
     })
 }
 
-/// Returns the first compiler whose LLVM is installed with its headers, and the folder of that LLVM.
+/// Finds a compiler whose matching LLVM headers are installed. Returns it with the LLVM prefix.
 fn find_installed() -> Option<(Compiler, PathBuf)> {
     compiler::find().into_iter().find_map(|compiler| {
         let config = format!("llvm-config-{}", compiler.llvm);
@@ -63,11 +63,11 @@ fn install() -> anyhow::Result<(Compiler, PathBuf)> {
     find_installed().context("Debian's LLVM is installed, but not found")
 }
 
-/// Returns the `cargo clippy` that belongs to the eBPF crate's compiler.
+/// Returns a `cargo clippy` command for `compiler`, installing Debian's clippy if needed.
 pub(crate) fn clippy(compiler: &Compiler) -> anyhow::Result<Command> {
     if !compiler.has("clippy-driver") {
         let is_packaged = compiler.is_from_distribution();
-        ensure!(is_packaged, "missing: the clippy of {}", compiler.origin);
+        ensure!(is_packaged, "missing: clippy for {}", compiler.origin);
         packages::install(&["rust-web-clippy"])?;
     }
     let mut cargo = compiler.cargo();

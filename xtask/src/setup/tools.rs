@@ -12,13 +12,14 @@ use crate::{exec, files, progress, workspace::Workspace};
 
 /// The release of bpf-linker that is known to work.
 pub(crate) const BPF_LINKER: &str = "0.13.0";
-/// The newest release of cargo-deny; another one of the same series will do.
+/// The cargo-deny version to install. Any existing version from the same series is also accepted.
 const CARGO_DENY: &str = "0.22.2";
 const CARGO_DENY_SERIES: &str = "cargo-deny 0.22.";
-/// Each release of cargo-semver-checks has other lints, and reads the JSON of only a few versions of rustdoc.
+/// Pinned exactly, because lints change between releases and each release supports only a few
+/// rustdoc JSON versions.
 const CARGO_SEMVER_CHECKS: &str = "0.51.0";
 
-/// Returns the installed cargo-deny if its version fits, or else builds it.
+/// Returns the path to cargo-deny, building it unless a compatible version is installed.
 pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let found = exec::stdout(Command::new("cargo-deny").arg("--version"));
     if found.is_ok_and(|version| version.starts_with(CARGO_DENY_SERIES)) {
@@ -27,7 +28,7 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     install(workspace, "cargo-deny", CARGO_DENY, None)
 }
 
-/// Returns the installed cargo-semver-checks if its version fits, or else builds it.
+/// Returns the path to cargo-semver-checks, building it unless the pinned version is installed.
 pub(crate) fn cargo_semver_checks(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let name = "cargo-semver-checks";
     let found = exec::stdout(Command::new(name).arg("--version"));
@@ -37,8 +38,8 @@ pub(crate) fn cargo_semver_checks(workspace: &Workspace) -> anyhow::Result<PathB
     install(workspace, name, CARGO_SEMVER_CHECKS, None)
 }
 
-/// Returns the folder of a tool in the user's cache (XDG Base Directory Specification), or in the target folder if there is no
-/// such cache. Other clones wait until the returned lock is dropped.
+/// Locks and returns a tool's directory in the XDG cache, falling back to the target directory.
+/// Other checkouts block until the lock is dropped.
 pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathBuf, File)> {
     let absolute =
         |variable| Some(PathBuf::from(env::var_os(variable)?)).filter(|path| path.is_absolute());
@@ -54,7 +55,7 @@ pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathB
     }
 }
 
-/// Builds a tool if it is missing. `llvm` is the feature and the folder of the LLVM to build it against.
+/// Builds a tool if it is missing. `llvm` holds the cargo feature and LLVM prefix to build against.
 pub(super) fn install(
     workspace: &Workspace,
     name: &str,
@@ -64,7 +65,7 @@ pub(super) fn install(
     let features = llvm.map_or_else(String::new, |(feature, _)| format!("-{feature}"));
     let (folder, _lock) = folder(workspace, &format!("{name}-{version}{features}"))?;
     let program = folder.join("bin").join(name);
-    // An upgrade of LLVM may have taken the library away.
+    // Check that it still runs, since an LLVM upgrade may have removed its shared library.
     if exec::stdout(Command::new(&program).arg("--version")).is_ok() {
         return Ok(program);
     }
@@ -75,7 +76,7 @@ pub(super) fn install(
         .args(["install", name, "--version", version])
         .args(["--locked", "--force", "--debug", "--root"])
         .arg(&folder)
-        // The manifest of cargo-semver-checks would optimise its 300 dependencies even then.
+        // Otherwise cargo-semver-checks optimises its 300 dependencies even in debug builds.
         .args(["--config", r#"profile.dev.package."*".opt-level=0"#])
         .args([
             "--config",
@@ -91,7 +92,7 @@ pub(super) fn install(
             .env("LLVM_PREFIX", prefix);
     }
     exec::with_progress(&mut cargo, &step)?;
-    // The build folder takes several hundred megabytes, and is not needed again.
+    // The build directory takes several hundred megabytes, and is not needed again.
     files::remove(&folder.join("build"))?;
     step.done();
     Ok(program)

@@ -1,5 +1,5 @@
-//! Downloads the programs that the lab, the tests and the virtual machines run into `target/trees`.
-//! The host's installed packages are neither used nor changed.
+//! Unpacks Debian packages into `target/trees` to provide tools for the lab, tests and VMs. The
+//! host's installed packages are neither used nor changed.
 
 use std::{path::PathBuf, process::Command};
 
@@ -10,7 +10,8 @@ use crate::{exec, files, workspace::Workspace};
 
 /// Part of the cache key. Increase it to rebuild the trees that an older xtask created.
 const RECIPE_VERSION: u32 = 4;
-/// Folders that are deleted after unpacking. They are half of a tree's size, and are never read.
+/// Directories that are deleted after unpacking. They are half of a tree's size, and are never
+/// read.
 const UNUSED_FOLDERS: [&str; 7] = [
     "usr/lib/x86_64-linux-gnu/perl",
     "usr/share/doc",
@@ -21,15 +22,15 @@ const UNUSED_FOLDERS: [&str; 7] = [
     "usr/share/zoneinfo",
 ];
 
-/// A set of packages from one Debian release, unpacked into a folder.
+/// A set of packages from one Debian release, unpacked into a directory.
 pub(crate) struct Tree {
-    /// The folder's name in `target/trees`. `.cargo/run` and the lab use this name too.
+    /// The directory's name in `target/trees`. `.cargo/run` and the lab use this name too.
     name: &'static str,
     /// The description in progress and error messages.
     description: &'static str,
     suite: &'static str,
     packages: &'static [&'static str],
-    /// The programs that get a wrapper script. A name that ends with a dash is a prefix.
+    /// Programs to generate wrapper scripts for. A trailing dash makes the name a prefix.
     programs: &'static [&'static str],
 }
 
@@ -116,7 +117,7 @@ pub(crate) const BROWSER: Tree = Tree {
     programs: &[wrappers::CHROMIUM],
 };
 
-/// The compiler for the eBPF program in C that the benchmarks use as a baseline.
+/// Compiles the C eBPF program that the benchmarks use as a baseline.
 pub(crate) const CLANG: Tree = Tree {
     name: "clang",
     description: "clang",
@@ -198,7 +199,7 @@ impl Tree {
         let program = self.cache(workspace).folder.join("wrappers/ovn-controller");
         let output = exec::stdout(Command::new(program).arg("--version"))?;
         let version = output.split_whitespace().nth(1).map(str::to_owned);
-        version.with_context(|| format!("ovn-controller names no version: {output}"))
+        version.with_context(|| format!("ovn-controller printed no version: {output}"))
     }
 
     /// Downloads the tree if it is missing or outdated. Prints nothing otherwise.

@@ -1,4 +1,5 @@
-//! Writes wrapper scripts for the programs of a tree, into one folder for `PATH`.
+//! Generates wrapper scripts for running programs from an unpacked package tree. The scripts share
+//! one directory, which can be added to `PATH`.
 
 use std::{
     collections::BTreeSet,
@@ -11,10 +12,10 @@ use anyhow::{Context as _, ensure};
 
 use crate::files;
 
-/// The folder of scripts in a tree.
+/// The subdirectory that holds the scripts.
 const WRAPPERS: &str = "wrappers";
-/// The folders with a tree's programs. Packages are not configured, so the links of Debian's
-/// alternatives are missing, and their target folder is listed too.
+/// Directories to search for programs. Unconfigured packages lack their Debian alternatives
+/// symlinks, so the directory those would point to is included.
 pub(super) const FOLDERS: [&str; 5] = [
     "bin",
     "sbin",
@@ -23,8 +24,8 @@ pub(super) const FOLDERS: [&str; 5] = [
     "usr/lib/openvswitch-switch",
 ];
 
-/// The one program that runs with its tree as the root folder, and so needs root: it starts itself again by
-/// `/proc/self/exe`, which would be the loader.
+/// Chromium re-executes `/proc/self/exe`, which would be the loader under a normal wrapper. It
+/// therefore runs chrooted into its tree and is the only program that needs root.
 pub(super) const CHROMIUM: &str = "chromium-headless-shell";
 const CHROMIUM_SCRIPT: &str = r#"#!/bin/sh
 tree=${0%/*/*}
@@ -37,15 +38,14 @@ exec unshare --mount sh -ec '
     HOME=/tmp TMPDIR=/tmp exec chroot "$0" /usr/lib/chromium/chromium-headless-shell "$@"' "$tree" "$@"
 "#;
 
-/// Writes a script for each program that one of `wanted` names (see [`super::trees::Tree`]), and removes
-/// all others.
+/// Wraps every program matching `wanted` (see [`super::trees::Tree`]) and deletes the rest.
 ///
-/// The programs run with the tree's own loader and libraries, and with this machine's files otherwise:
-/// nothing is mounted, and a path means the same to every program. The tree may be moved.
+/// Wrapped programs use the tree's loader and libraries but see the host file system. Nothing is
+/// mounted, so all programs agree on paths. The tree is relocatable.
 pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
     let libraries: Vec<String> = ["lib", "usr/lib"]
         .iter()
-        .flat_map(|folder| names(&tree.join(folder)).map(move |name| format!("{folder}/{name}")))
+        .flat_map(|dir| names(&tree.join(dir)).map(move |name| format!("{dir}/{name}")))
         .filter(|path| path.ends_with("-linux-gnu"))
         .collect();
     let loader = libraries.iter().find_map(|libraries| {
@@ -56,12 +56,12 @@ pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
 
     let mut missing = wanted.to_vec();
     let mut wrapped = BTreeSet::new();
-    for folder in FOLDERS {
-        for name in names(&tree.join(folder)) {
+    for dir in FOLDERS {
+        for name in names(&tree.join(dir)) {
             let Some(pattern) = wanted.iter().find(|wanted| matches(wanted, &name)) else {
                 continue;
             };
-            let program = resolve(tree, &format!("{folder}/{name}"));
+            let program = resolve(tree, &format!("{dir}/{name}"));
             let Some(script) = script(tree, &name, &program, loader.as_deref(), &libraries) else {
                 continue;
             };
@@ -75,10 +75,9 @@ pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
         "the packages have no {}",
         missing.join(", ")
     );
-    // Most programs of some packages are never started.
-    for folder in FOLDERS {
-        for program in files::list(&tree.join(folder)).filter(|program| !wrapped.contains(program))
-        {
+    // Some packages ship many programs that we never run.
+    for dir in FOLDERS {
+        for program in files::list(&tree.join(dir)).filter(|program| !wrapped.contains(program)) {
             fs::remove_file(&program)
                 .with_context(|| format!("cannot remove {}", program.display()))?;
         }
@@ -110,12 +109,9 @@ fn script(
     let (variables, arguments) = settings(name);
     let command = if header.starts_with(b"\x7fELF") {
         match loader {
-            // A static program does not name a loader.
+            // Statically linked binaries don't reference a loader.
             Some(loader) if header.windows(8).any(|word| word == b"ld-linux") => {
-                let path: Vec<_> = libraries
-                    .iter()
-                    .map(|folder| format!("$tree/{folder}"))
-                    .collect();
+                let path: Vec<_> = libraries.iter().map(|dir| format!("$tree/{dir}")).collect();
                 format!(
                     "\"$tree/{loader}\" --argv0 \"$0\" --library-path \"{}\" \"$tree/{program}\"",
                     path.join(":")
@@ -143,7 +139,7 @@ fn settings(program: &str) -> (&'static str, &'static str) {
             "export OPENSSL_CONF=\"${OPENSSL_CONF:-$tree/etc/ssl/openssl.cnf}\"\n",
             "",
         ),
-        // Programs of arm64 look for its C library.
+        // arm64 binaries need the arm64 C library.
         "qemu-aarch64" => ("", " -L \"$tree/usr/aarch64-linux-gnu\""),
         "qemu-system-x86_64" => (
             "export QEMU_MODULE_DIR=\"$tree/usr/lib/x86_64-linux-gnu/qemu\"\n",
@@ -157,7 +153,7 @@ fn settings(program: &str) -> (&'static str, &'static str) {
     }
 }
 
-/// Resolves a symbolic link as if the tree were the root folder.
+/// Resolves a symbolic link as if the tree were the root directory.
 fn resolve(tree: &Path, path: &str) -> String {
     let Ok(to) = fs::read_link(tree.join(path)) else {
         return path.to_owned();
@@ -167,7 +163,7 @@ fn resolve(tree: &Path, path: &str) -> String {
     for component in to.components() {
         match component {
             Component::RootDir => resolved.clear(),
-            // `write` compares paths, and would remove a program whose path has `..`.
+            // Normalise `..`, or the path comparison in `write` would fail and delete the program.
             Component::ParentDir => drop(resolved.pop()),
             other => resolved.push(other),
         }
@@ -175,8 +171,8 @@ fn resolve(tree: &Path, path: &str) -> String {
     resolved.display().to_string()
 }
 
-fn names(folder: &Path) -> impl Iterator<Item = String> + use<> {
-    files::list(folder).map(|path| files::name(&path))
+fn names(dir: &Path) -> impl Iterator<Item = String> + use<> {
+    files::list(dir).map(|path| files::name(&path))
 }
 
 #[cfg(test)]
@@ -186,10 +182,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_of_link_resolves_to_the_same_path_in_the_tree() {
+    fn resolves_relative_and_absolute_symlinks() {
         let tree = tempfile::tempdir().unwrap();
-        for folder in ["usr/bin", "usr/sbin"] {
-            fs::create_dir_all(tree.path().join(folder)).unwrap();
+        for dir in ["usr/bin", "usr/sbin"] {
+            fs::create_dir_all(tree.path().join(dir)).unwrap();
         }
         for (link, target) in [
             ("usr/bin/lsmod", "kmod"),

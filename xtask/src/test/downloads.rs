@@ -1,4 +1,4 @@
-//! Downloads the programs that the selected tiers run, and no others.
+//! Downloads only the tools needed by the selected test tiers.
 
 use crate::{
     harness::Tier,
@@ -10,7 +10,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// Downloads what these tiers lack.
+/// Downloads any missing tools for `tiers`.
 pub(super) fn ensure(workspace: &Workspace, tiers: &[Tier]) -> anyhow::Result<()> {
     for tree in tiers.iter().flat_map(|tier| trees(*tier)) {
         tree.ensure(workspace)?;
@@ -36,7 +36,7 @@ fn trees(tier: Tier) -> &'static [Tree] {
         Tier::Unit | Tier::Doc => &[],
         Tier::Pure => &[LAB, CLIENTS],
         Tier::Kernel => &[LAB],
-        // The module `vm` downloads QEMU and the kernels itself.
+        // QEMU and the kernels are downloaded by the `vm` module.
         Tier::Smoke | Tier::Vm => &[LAB, NEWER],
         Tier::Lab => &[LAB, NEWER, NEWEST, CLIENTS, OTHERS, BROWSER],
         Tier::Newest => &[LAB, NEWER, NEWEST, CLIENTS, OTHERS],

@@ -30,10 +30,10 @@ use crate::{
     workspace::Workspace,
 };
 
-/// The name of the test that runs the classifier on arm64. The arm64 build is made only if this test is selected.
+/// The test that runs the classifier on arm64. We only cross-compile when it is selected.
 const ARM64_TEST: &str = "the_classifier_says_on_arm64_of_the_corpus_what_it_says_here";
 
-/// The variable in which the launcher names the privileges that this process lacks.
+/// Environment variable set by the launcher to describe any missing privileges.
 const MISSING_PRIVILEGES: &str = "XTASK_MISSING_PRIVILEGES";
 
 /// Arguments of `test`.
@@ -48,10 +48,10 @@ pub(crate) struct Args {
     /// Run only tests whose name contains this text. Without --tier, this searches all lab tests too
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
-    /// Run integration tests on a plain Debian 12, so that they find no program of this machine
+    /// Run integration tests on a minimal Debian 12 system, isolated from the host's programs
     #[arg(long)]
     plain: bool,
-    /// The seed of the property tests instead of the fixed one: a number, or `new` to draw one
+    /// Override the property test seed: a number, or `new` for a random one
     #[arg(long, value_parser = seed::parse)]
     seed: Option<u64>,
 }
@@ -59,7 +59,7 @@ pub(crate) struct Args {
 /// Runs `cargo xtask test`.
 ///
 /// # Errors
-/// If the set-up or a build fails; failed tests are in the exit code.
+/// Fails if setup or a build fails. Test failures only affect the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let seed = args.seed.map_or_else(seed::inherited, Ok)?;
     println!("property tests have the seed {seed}; `--seed {seed}` repeats their cases");
@@ -90,7 +90,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(summary::print(&rows, &left_out))
 }
 
-/// Runs three groups side by side: the virtual machines, the tests that mostly wait, and the rest.
+/// Runs three groups concurrently: the VMs, the mostly idle tests, and everything else.
 fn run_tiers(
     workspace: &Workspace,
     args: &Args,
@@ -108,7 +108,7 @@ fn run_tiers(
 
     thread::scope(|scope| {
         let machines = machines.map(|machines| scope.spawn(|| run_machines(machines)));
-        // Print an error at once, because the scope returns only after the virtual machines end.
+        // Print errors immediately, since the scope won't return until the VMs exit.
         let plain_root =
             prepare_host(workspace, args).inspect_err(|error| eprintln!("{error:#}"))?;
         let runner = Runner {
@@ -130,7 +130,7 @@ fn run_tiers(
 }
 
 fn prepare_machines(workspace: &Workspace, args: &Args, seed: u64) -> anyhow::Result<Machines> {
-    // The tier `kernel` already covers kernels like this machine's.
+    // The `kernel` tier already covers kernels that behave like the host's.
     let is_needed =
         |kernel: Kernel, test: &str| test.starts_with("vm_") || !kernel.attaches_like_host();
     let kernels = Kernel::value_variants();
@@ -154,7 +154,7 @@ fn run_machines(machines: Machines) -> anyhow::Result<Row> {
     })
 }
 
-/// Builds for arm64 if that test is selected. Returns the root file system of `--plain`.
+/// Builds the arm64 test if it is selected. With `--plain`, returns the root file system to use.
 fn prepare_host(workspace: &Workspace, args: &Args) -> anyhow::Result<Option<PathBuf>> {
     let filter = args.filter.as_deref();
     if args.all_tiers && filter.is_none_or(|filter| ARM64_TEST.contains(filter)) {
@@ -166,7 +166,7 @@ fn prepare_host(workspace: &Workspace, args: &Args) -> anyhow::Result<Option<Pat
     fresh::plain(workspace, Release::Bookworm).map(Some)
 }
 
-/// Waits for a thread, and passes on its panic.
+/// Joins a thread, propagating any panic.
 fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread
         .join()

@@ -1,4 +1,4 @@
-//! Splits the selected tiers into calls of `cargo test`.
+//! Turns the selected tiers into a list of `cargo test` invocations.
 
 use super::smoke;
 use crate::{harness::Tier, workspace::Target};
@@ -11,24 +11,24 @@ const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_incidents", "lab_steering"];
 pub(super) const NOT_ON_NEWEST: [&str; 2] = ["dpu::", "topology::"];
 
 /// Binaries whose tests mostly wait for timers, and need little CPU.
-const WAITING: [&str; 2] = ["lab_incidents", "lab_mirroring"];
+const MOSTLY_IDLE: [&str; 2] = ["lab_incidents", "lab_mirroring"];
 
 /// Binaries whose tests need replies within milliseconds, or a flood at full rate. They run last,
 /// when the machine is least busy.
-const TIMED: [&str; 2] = ["lab_healing", "lab_resolving"];
+const TIMING_SENSITIVE: [&str; 2] = ["lab_healing", "lab_resolving"];
 
-/// One call of `cargo test`.
+/// A single `cargo test` invocation.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) tier: Tier,
-    /// The arguments that make cargo select the test binaries.
+    /// Cargo arguments that select the test binaries.
     pub(super) selection: Vec<String>,
-    /// Whether the tests need so little CPU that they run beside the others.
+    /// Whether these tests are idle enough to run concurrently with the others.
     pub(super) mostly_waits: bool,
 }
 
 impl Run {
-    /// Moves these binaries to a call of their own.
+    /// Moves `binaries` into a separate invocation.
     fn split_off(&mut self, binaries: [&str; 2]) -> Self {
         let flags = binaries.map(test_flag);
         let selection = self
@@ -39,7 +39,7 @@ impl Run {
     }
 }
 
-/// Returns the calls for these tiers, in the order in which they start.
+/// Returns the invocations for `tiers` in start order.
 pub(super) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Run> {
     let mut runs = Vec::new();
     let mut timed = Vec::new();
@@ -50,10 +50,10 @@ pub(super) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Run> {
             mostly_waits: tier == Tier::Smoke,
         };
         if matches!(tier, Tier::Lab | Tier::Newest) {
-            timed.push(run.split_off(TIMED));
+            timed.push(run.split_off(TIMING_SENSITIVE));
             runs.push(Run {
                 mostly_waits: true,
-                ..run.split_off(WAITING)
+                ..run.split_off(MOSTLY_IDLE)
             });
         }
         runs.push(run);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_unit_tier_skips_programs_without_tests() {
+    fn unit_tier_skips_binaries_without_tests() {
         let mut programs = ["xtask", "bench"].map(test_file);
         for program in &mut programs {
             program.kind = vec!["bin".to_owned()];
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_prefix_of_a_binary_selects_its_tier() {
+    fn binary_prefix_selects_tier() {
         let targets = ["cli", "kernel_verdicts", "lab_fan_out", "released"].map(test_file);
         let selections: Vec<_> = plan(&targets, &[Tier::Pure, Tier::Lab])
             .into_iter()
@@ -151,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn steering_runs_on_the_newest_ovn_too_and_the_ovsdb_client_does_not() {
+    fn newest_tier_includes_steering_but_not_ovsdb() {
         let targets = ["lab_steering", "lab_ovsdb"].map(test_file);
         let [newest] = plan(&targets, &[Tier::Newest]).try_into().unwrap();
         assert_eq!(newest.selection, ["--test=lab_steering"]);
     }
 
     #[test]
-    fn the_binaries_and_modules_that_are_named_here_exist() {
+    fn listed_binaries_and_modules_exist() {
         let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests");
         let main = |binary: &str| fs::read_to_string(tests.join(binary).join("main.rs")).unwrap();
         let on_newest = ON_NEWEST.map(main).concat();
@@ -166,13 +166,13 @@ mod tests {
             let line = format!("\nmod {};", module.trim_end_matches(':'));
             assert_eq!(on_newest.matches(&line).count(), 1, "{module}");
         }
-        for binary in WAITING.iter().chain(&TIMED) {
+        for binary in MOSTLY_IDLE.iter().chain(&TIMING_SENSITIVE) {
             assert!(tests.join(binary).is_dir());
         }
     }
 
     #[test]
-    fn a_tier_without_a_test_file_is_left_out() {
+    fn empty_tiers_are_omitted() {
         let tiers: Vec<_> = plan(&[], <Tier as clap::ValueEnum>::value_variants())
             .into_iter()
             .map(|run| run.tier)

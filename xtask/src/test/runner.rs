@@ -15,22 +15,22 @@ use crate::{
     workspace::Workspace,
 };
 
-/// Max cores that count for lab tests. All labs share the kernel's neighbour tables, which have
-/// room for 1,024 entries by default.
+/// Caps lab test parallelism. All labs share the kernel's neighbour tables, which hold 1,024
+/// entries by default.
 const MAX_LAB_CORES: usize = 8;
 
-/// The settings that all `cargo test` calls share.
+/// Settings shared by all `cargo test` invocations.
 #[derive(Clone)]
 pub(super) struct Runner<'a> {
     pub(super) workspace: &'a Workspace,
     pub(super) args: &'a Args,
     pub(super) seed: u64,
-    /// The root file system of `--plain`.
+    /// The root file system to use with `--plain`.
     pub(super) plain_root: Option<PathBuf>,
 }
 
 impl Runner<'_> {
-    /// Makes these calls one after the other, and prints their output.
+    /// Executes `runs` sequentially, printing their output.
     pub(super) fn run_all(&self, runs: &[Run]) -> anyhow::Result<Vec<Row>> {
         runs.iter().map(|run| self.run(run)).collect()
     }
@@ -55,7 +55,7 @@ impl Runner<'_> {
             // A test binary that crashes prints no summary.
             counts.failed += 1;
             let cargo = exec::command_line(&cargo);
-            println!("{cargo} ended with {status} and no test failure of its own");
+            println!("{cargo} exited with {status} without reporting a failed test");
         }
         if run.tier == Tier::Smoke
             && counts.failed == 0
@@ -85,7 +85,7 @@ impl Runner<'_> {
             .env(seed::VARIABLE, self.seed.to_string());
 
         if run.tier == Tier::Smoke {
-            // Without any name, all tests would run. The empty name matches none.
+            // An empty filter list would run every test, so add a name that matches nothing.
             cargo.args(["--exact", ""]);
             cargo.args(smoke::names(self.args.filter.as_deref()));
         } else {
@@ -101,7 +101,8 @@ impl Runner<'_> {
         if let Some(root) = &self.plain_root
             && !matches!(run.tier, Tier::Unit | Tier::Doc)
         {
-            // `.cargo/run` enters this root. It has no cargo, which insta uses to find snapshots.
+            // `.cargo/run` switches to this root. insta normally finds snapshots through cargo,
+            // which isn't available there.
             cargo.env("NEIGHSTEER_ROOT", root);
             cargo.env("INSTA_WORKSPACE_ROOT", &self.workspace.root);
         }
@@ -109,7 +110,7 @@ impl Runner<'_> {
     }
 }
 
-/// Returns how many tests of a binary run at once.
+/// Returns the value for `--test-threads`.
 fn threads(run: &Run) -> usize {
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let lab_cores = cores.clamp(2, MAX_LAB_CORES);

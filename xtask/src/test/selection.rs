@@ -13,8 +13,8 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Selects the tiers. Missing privileges narrow only the default, because the launcher refuses
-    /// named tiers that cannot run.
+    /// Selects the tiers. Missing privileges only affect the default selection, because the
+    /// launcher rejects explicitly requested tiers that cannot run.
     pub(super) fn new(args: &Args, missing_privileges: Option<&str>) -> Self {
         if !args.all_tiers && args.tier.is_empty() {
             return Self::by_default(args.filter.is_some(), missing_privileges);
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_runs_what_the_privileges_allow_and_names_the_rest() {
+    fn default_tiers_depend_on_privileges() {
         let root = select("test", None);
         assert_eq!(root.tiers, [Unit, Doc, Pure, Kernel, Smoke]);
         assert!(root.left_out[0].contains("--tier lab"));
@@ -85,17 +85,17 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_searches_all_lab_tests() {
+    fn filter_searches_all_lab_tests() {
         assert!(select("test --filter why::", None).tiers.contains(&Lab));
     }
 
     #[test]
-    fn named_tiers_run_in_the_usual_order() {
+    fn explicit_tiers_run_in_standard_order() {
         assert_eq!(select("test --tier vm,unit", None).tiers, [Unit, Vm]);
     }
 
     #[test]
-    fn ci_leaves_out_no_test() {
+    fn ci_runs_every_test() {
         assert!(include_str!("../../../.ci/run").contains("\ncargo xtask test --all-tiers "));
         let all = select("test --all-tiers", None);
         assert_eq!(all.tiers, [Unit, Doc, Pure, Kernel, Lab, Newest, Vm]);

@@ -1,10 +1,10 @@
-//! The tier `smoke`: lab tests that take each feature from end to end once.
+//! Defines the `smoke` tier, which runs one end-to-end lab test per feature.
 //!
-//! These tests must run on the default OVN, and need no browser, Prometheus, tshark or Helm.
+//! These tests must work on the default OVN without a browser, Prometheus, tshark or Helm.
 
 use std::collections::BTreeSet;
 
-/// The binary and the full name of each test.
+/// The smoke tests, as (binary, full test name) pairs.
 pub(super) const TESTS: [(&str, &str); 11] = [
     (
         "lab_agent",

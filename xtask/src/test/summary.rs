@@ -1,15 +1,15 @@
-//! The summary at the end of a test run.
+//! Prints the summary table at the end of a test run.
 
 use std::{process::ExitCode, time::Duration};
 
 use crate::harness::{Counts, Tier, verdict};
 
-/// The result of one `cargo test` call, or of the virtual machines.
+/// Results from one `cargo test` invocation or from the VMs.
 pub(super) struct Row {
     pub(super) tier: Tier,
     pub(super) counts: Counts,
     pub(super) duration: Duration,
-    /// The lines that name a failed test and the place of its panic.
+    /// The `panicked at` lines, which identify each failed test and its location.
     pub(super) panics: Vec<String>,
 }
 
@@ -31,7 +31,7 @@ pub(super) fn print(rows: &[Row], left_out: &[String]) -> ExitCode {
         );
         total += row.counts;
     }
-    // Tiers run side by side, so a failure is hard to find in the output above.
+    // Repeat the failures, since they are hard to spot in the interleaved output above.
     for row in rows.iter().filter(|row| row.counts.failed > 0) {
         for panic in &row.panics {
             println!("{}: {panic}", row.tier);

@@ -11,19 +11,19 @@ use anyhow::{Context as _, ensure};
 
 use crate::{exec, files, setup::kernels::Unpacked};
 
-/// The machine's first program.
+/// The VM's init script.
 const INIT: &str = include_str!("init.sh");
-/// The script that [`INIT`] runs on the host's files.
+/// The script that [`INIT`] runs once the host file system is mounted.
 const GUEST: &str = include_str!("guest.sh");
-/// The kernel modules that mount the root file system.
+/// Kernel modules needed to mount the root file system.
 const MODULES: [&str; 4] = ["virtio_pci", "9pnet_virtio", "9p", "overlay"];
-/// Folders that the first program mounts to, or looks into.
+/// Mount points and other directories that init expects.
 const FOLDERS: [&str; 9] = [
     "bin", "copies", "proc", "sys", "dev", "lower", "upper", "new", "modules",
 ];
 
-/// Writes the archive; `settings` is read by the scripts. `copies` are folders, with the names that they have
-/// in there.
+/// Writes the initramfs to `archive`. `settings` configures the scripts, and `copies` lists
+/// directories to include as (guest name, host path) pairs.
 pub(super) fn write(
     archive: &Path,
     folder: &Path,
@@ -37,8 +37,8 @@ pub(super) fn write(
     }
     let busybox = kernel.folder.join("busybox");
     files::copy(&busybox, &folder.join("bin/busybox"))?;
-    for (name, copied) in copies {
-        files::copy_folder(copied, &folder.join("copies").join(name))?;
+    for (name, source) in copies {
+        files::copy_folder(source, &folder.join("copies").join(name))?;
     }
     let mut order = String::new();
     for module in modules(kernel)? {
@@ -54,7 +54,7 @@ pub(super) fn write(
     files::remove(folder)
 }
 
-/// Returns the files of the modules and of those that they need, in the order to load them in.
+/// Returns paths to the required modules and their dependencies, in load order.
 fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
     let mut files = Vec::new();
     for module in MODULES {
@@ -71,7 +71,7 @@ fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
     Ok(files)
 }
 
-/// Returns the files in modprobe's lines `insmod FILE OPTIONS`. Other lines name built-in modules.
+/// Extracts paths from modprobe's `insmod FILE OPTIONS` lines, skipping built-in modules.
 fn insmod_files(output: &str) -> impl Iterator<Item = &str> {
     output
         .lines()
@@ -88,7 +88,7 @@ fn pack(archive: &Path, folder: &Path, busybox: &Path) -> anyhow::Result<()> {
         .spawn()
         .context("cannot run find")?;
     let names = find.stdout.take().context("find has no output")?;
-    let packed = Command::new(busybox)
+    let cpio_status = Command::new(busybox)
         .args(["cpio", "-o", "-H", "newc"])
         .current_dir(folder)
         .stdin(names)
@@ -96,9 +96,9 @@ fn pack(archive: &Path, folder: &Path, busybox: &Path) -> anyhow::Result<()> {
         .stderr(Stdio::null())
         .status()
         .context("cannot run busybox")?;
-    let found = find.wait().context("cannot wait for find")?;
+    let find_status = find.wait().context("cannot wait for find")?;
     ensure!(
-        packed.success() && found.success(),
+        cpio_status.success() && find_status.success(),
         "cannot pack {}",
         archive.display()
     );

@@ -23,16 +23,18 @@ const PROCESSORS: &str = "2";
 /// Emulates all vCPUs in one thread. With a thread each, one vCPU can run code that another has
 /// only half patched (jump labels, ftrace). Linux 6.12 then crashes on a stale breakpoint.
 const ACCELERATOR: &str = "tcg,thread=single";
-/// The emulated processor. With `erms` and `fsrm` the kernel copies by `rep movsb`, which is emulated byte by byte. `la57` adds a page table.
+/// The emulated CPU. `erms` and `fsrm` are off because they make the kernel use `rep movsb`, which
+/// is emulated byte by byte. `la57` would add a page table level.
 const CPU_MODEL: &str = "max,-erms,-fsrm,-la57";
-/// A machine's clock advances by 1 ns for each instruction, and at the host's pace while the machine is idle.
-/// With the host's clock, tests would count the cost of emulation and the host's load as delays of the agent.
+/// Advances the guest clock by 1 ns per instruction, and in real time while idle. Otherwise tests
+/// would mistake emulation overhead and host load for agent latency.
 const CLOCK: &str = "shift=0";
-/// A machine's memory, in MiB.
+/// Memory per VM, in MiB.
 pub(super) const MEMORY: usize = 2048;
-/// How long a machine may run, in seconds. A machine gives way to the labs, so on two cores it may wait for all labs.
+/// Time limit per VM. VMs have lower priority than labs, so on two cores they may have to wait for
+/// every lab to finish.
 const TIMEOUT_SECONDS: &str = "3000";
-/// The lines of the kernel's log that are shown after a machine has failed.
+/// Number of kernel log lines to show when a VM fails.
 const TAIL_LINES: usize = 40;
 /// The kernel's command line. An oops stops the VM at once. The timer check is off, because on a
 /// busy host the first ticks come too late and cause a panic. The other options avoid work that is
@@ -42,7 +44,7 @@ const KERNEL_COMMAND_LINE: &str = "console=ttyS0 panic=-1 oops=panic mitigations
     no_timer_check tsc=reliable init_on_alloc=0 clearcpuid=rep_good norandmaps \
     cryptomgr.notests loglevel=5";
 
-/// A machine that is ready to be turned on.
+/// A VM that is ready to boot.
 pub(super) struct Machine {
     name: String,
     qemu: Command,
@@ -52,7 +54,7 @@ pub(super) struct Machine {
 /// The program that a VM runs.
 pub(super) struct Job {
     name: String,
-    /// Relative to the folder that the programs were laid out in.
+    /// The binary's path, relative to the shared directory.
     program: String,
     arguments: Vec<String>,
     /// Whether the job runs an agent. Such a job needs OVN and takes longest, so its machine keeps the normal priority.
@@ -60,7 +62,7 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Creates a job for the tests of a binary whose names contain the filter.
+    /// Creates a job that runs a test binary with an optional name filter.
     pub(super) fn test(name: &str, filter: Option<&str>) -> Self {
         let has_agent = name == WITH_AGENT;
         let threads = if has_agent { "1" } else { PROCESSORS };
@@ -110,7 +112,7 @@ impl Job {
 }
 
 impl Machine {
-    /// Builds the VM's initramfs in a subfolder of `folder`. The job's program must be in
+    /// Builds the VM's initramfs in a subdirectory of `folder`. The job's program must be in
     /// `folder/share`.
     pub(super) fn prepare(
         workspace: &Workspace,
@@ -136,7 +138,7 @@ impl Machine {
             ("SHARE", path(&share)),
             ("TARGET", path(&workspace.target)),
             ("TESTS", path(&workspace.root.join("tests"))),
-            // `PATH` starts with the folders that `.cargo/run` has added.
+            // `PATH` starts with the directories that `.cargo/run` has added.
             ("PROGRAMS", env::var("PATH").unwrap_or_default()),
             ("SEED", seed.to_string()),
             (
@@ -181,11 +183,11 @@ impl Machine {
         })?;
 
         if !results.done || !status.success() {
-            // Tests that a VM crash has aborted print no result, so count one failure.
+            // Tests interrupted by a VM crash print no result, so record one failure.
             results.reader.counts.failed += 1;
             let log = fs::read(&self.log).unwrap_or_default();
             println!(
-                "{name}: the machine ended with {status} before its tests did; the end of {}:{}",
+                "{name}: the VM exited with {status} before its tests finished; the end of {}:{}",
                 self.log.display(),
                 exec::tail(&String::from_utf8_lossy(&log), TAIL_LINES)
             );
@@ -202,14 +204,14 @@ impl Machine {
 }
 
 fn qemu(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
-    // QEMU ends with this process, however that ends.
+    // Terminate QEMU when this process exits for any reason.
     let mut command = Command::new("setpriv");
     command
         .args(["--pdeathsig", "TERM", "--", "nice", "-n", nice])
         .args(["timeout", TIMEOUT_SECONDS, "qemu-system-x86_64"])
         .args(["-nodefaults", "-no-user-config", "-no-reboot"])
         .args(["-display", "none", "-m", &MEMORY.to_string()])
-        // /dev/kvm may exist and still not work: emulation does everywhere.
+        // Always emulate, since /dev/kvm can be present but unusable.
         .args(["-accel", ACCELERATOR, "-cpu", CPU_MODEL, "-smp", PROCESSORS])
         .args(["-icount", CLOCK])
         .arg("-kernel")
@@ -247,7 +249,7 @@ impl Results {
             // A crashed program prints no summary, so count one failure.
             self.reader.counts.failed += 1;
             return Some(format!(
-                "the program ended with status {status}, and no test has failed"
+                "the program exited with status {status} without reporting a failed test"
             ));
         }
         self.done |= line == "[done]";
@@ -275,12 +277,12 @@ mod tests {
     }
 
     #[test]
-    fn the_guest_reads_back_its_settings() {
+    fn escapes_single_quotes() {
         assert_eq!(quoted("/it's here"), r"'/it'\''s here'");
     }
 
     #[test]
-    fn a_replay_keeps_its_own_release_and_stays_one_word() {
+    fn twins_arguments_override_defaults_and_are_quoted() {
         let job = Job::twins(&["--ovn", "26.03", "--replay", "wait 1; wait 2"].map(str::to_owned));
         assert_eq!(
             job.command(Path::new("/share")),
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_count_and_the_machine_is_done_when_it_says_so() {
+    fn parses_counts_and_done_marker() {
         let results = read(&[FAILED, "[end] 101"]);
         assert!(!results.done);
         let counts = results.reader.counts;
@@ -298,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_dies_is_a_failure() {
+    fn crash_is_reported_as_failure() {
         for status in ["134", "137", "127"] {
             let results = read(&[&format!("[end] {status}")]);
             assert_eq!(results.reader.counts.failed, 1, "{status}");

@@ -1,7 +1,7 @@
-//! `vm`: runs the kernel-dependent tests on other kernels than the host's.
+//! `vm`: runs the kernel-dependent tests in VMs to cover kernels other than the host's.
 //!
-//! QEMU emulates the machine. It boots one of `setup::kernels`, sees this machine's files read-only below
-//! a layer in its memory, runs the tests that this machine has built, and writes their output to a
+//! Each QEMU guest boots a kernel from `setup::kernels` and mounts the host file system read-only
+//! under an in-memory overlay. It runs test binaries built on the host and writes their output to a
 //! serial port.
 
 mod initramfs;
@@ -31,7 +31,7 @@ use crate::{
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Subcommand {
-    /// Run the tests of the kernel on other kernels, side by side if there is room
+    /// Run the kernel tests on other kernels, in parallel if resources allow
     Run {
         /// Run only these kernels
         #[arg(long, value_enum, value_delimiter = ',')]
@@ -77,29 +77,29 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
                 Machines::prepare(workspace, kernels, test, filter.as_deref(), seed, |_, _| {
                     true
                 })?;
-            ensure!(!machines.machines.is_empty(), "no test has such a name");
+            ensure!(!machines.machines.is_empty(), "no matching tests");
             Ok(harness::verdict(machines.run()?))
         }
         Subcommand::Twins { kernel, options } => {
-            let (folder, _lock) = lock_folder(workspace)?;
-            programs::lay_out_lab(workspace, &folder.join("share"))?;
+            let (dir, _lock) = lock_folder(workspace)?;
+            programs::lay_out_lab(workspace, &dir.join("share"))?;
             let counts =
-                Machine::prepare(workspace, *kernel, &folder, seed, &Job::twins(options))?.run()?;
+                Machine::prepare(workspace, *kernel, &dir, seed, &Job::twins(options))?.run()?;
             Ok(ExitCode::from(u8::from(counts.failed > 0)))
         }
     }
 }
 
-/// Locks the machines' folder, and fetches the OVN that they run.
+/// Downloads OVN for the VMs and locks their working directory.
 fn lock_folder(workspace: &Workspace) -> anyhow::Result<(PathBuf, File)> {
     trees::NEWEST.ensure(workspace)?;
-    let folder = workspace.target.join("vm");
-    files::make_folder(&folder)?;
-    let lock = files::lock(&folder.join("lock"))?;
-    Ok((folder, lock))
+    let dir = workspace.target.join("vm");
+    files::make_folder(&dir)?;
+    let lock = files::lock(&dir.join("lock"))?;
+    Ok((dir, lock))
 }
 
-/// Machines that are ready to be turned on.
+/// VMs that are ready to boot.
 pub(crate) struct Machines {
     machines: Vec<Machine>,
     /// Keeps another xtask from overwriting the files that the machines read.
@@ -107,8 +107,8 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    /// Builds the tests of the tier, or those of the named binaries, and makes machines for what each
-    /// kernel is to run.
+    /// Builds the binaries in `tests` (or the whole tier if empty) and prepares a VM for each
+    /// kernel and binary that `runs` accepts.
     pub(crate) fn prepare(
         workspace: &Workspace,
         kernels: &[Kernel],
@@ -117,17 +117,17 @@ impl Machines {
         seed: u64,
         runs: impl Fn(Kernel, &str) -> bool,
     ) -> anyhow::Result<Self> {
-        let (folder, lock) = lock_folder(workspace)?;
-        let mut tests = programs::lay_out(workspace, tests, &folder.join("share"))?;
+        let (dir, lock) = lock_folder(workspace)?;
+        let mut tests = programs::lay_out(workspace, tests, &dir.join("share"))?;
         if let Some(filter) = filter {
-            tests.retain(|test| programs::has_test(&folder.join("share"), test, filter));
+            tests.retain(|test| programs::has_test(&dir.join("share"), test, filter));
         }
         let mut machines = Vec::new();
         for kernel in kernels {
             // Each VM uses one host thread. One VM per test binary keeps all cores busy to the end.
             for test in tests.iter().filter(|test| runs(*kernel, test)) {
                 let job = Job::test(test, filter);
-                machines.push(Machine::prepare(workspace, *kernel, &folder, seed, &job)?);
+                machines.push(Machine::prepare(workspace, *kernel, &dir, seed, &job)?);
             }
         }
         Ok(Self {
@@ -138,10 +138,10 @@ impl Machines {
 
     /// Runs all VMs, with as many in parallel as the host's cores and memory allow.
     pub(crate) fn run(self) -> anyhow::Result<Counts> {
-        let waiting = Mutex::new(self.machines.into_iter());
+        let queue = Mutex::new(self.machines.into_iter());
         let next = || {
-            let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            waiting.next()
+            let mut queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
+            queue.next()
         };
         let run = || {
             let mut sum = Counts::default();
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_memory_that_is_left_is_read_in_mebibytes() {
+    fn parses_available_memory_as_mib() {
         let meminfo = "MemTotal:       24576000 kB\nMemAvailable:    5242880 kB\n";
         assert_eq!(available_mib(meminfo), Some(5120));
         assert_eq!(available_mib("MemTotal: 1 kB"), None);

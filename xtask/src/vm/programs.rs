@@ -1,4 +1,4 @@
-//! The programs that run in the virtual machine, as cargo has built them.
+//! Builds the binaries that run in the VMs and stages them in the shared directory.
 
 use std::{
     env,
@@ -16,7 +16,7 @@ use crate::{
     workspace::{Target, Workspace},
 };
 
-/// The binary that tests start.
+/// The agent binary, which the tests launch.
 const AGENT: &str = "neighsteer";
 
 /// An artifact message in cargo's JSON output.
@@ -26,14 +26,15 @@ struct Artifact {
     executable: Option<PathBuf>,
 }
 
-/// Builds the machines' test binaries, or only the named ones, and copies them and the agent to `share`. The copies have no
-/// symbols, which an emulated machine would take a second to read. Returns the binaries' names.
+/// Builds the VM test binaries (restricted to `only` if non-empty), copies them and the agent to
+/// `share`, and returns their names. Symbols are stripped because they take a second to read under
+/// emulation.
 pub(super) fn lay_out(
     workspace: &Workspace,
     only: &[String],
     share: &Path,
 ) -> anyhow::Result<Vec<String>> {
-    let step = progress::step("building the tests of the virtual machines");
+    let step = progress::step("building the VM tests");
     let tests: Vec<_> = workspace
         .targets
         .iter()
@@ -42,13 +43,10 @@ pub(super) fn lay_out(
         .map(|target| format!("--test={}", target.name))
         .collect();
     // Without a `--test` option, cargo would not build the intended targets.
-    ensure!(
-        !tests.is_empty(),
-        "there is no such test of the virtual machines"
-    );
+    ensure!(!tests.is_empty(), "no matching VM test binary");
     let mut cargo = workspace.cargo();
-    // Build the agent together with the tests. Alone, its dependencies would get other features and
-    // be compiled again.
+    // Build the agent with the tests. A separate build would resolve different features and
+    // recompile its dependencies.
     cargo
         .args(["build", "--workspace", "--locked", "--quiet"])
         .args(["--message-format=json", "--bin", AGENT])
@@ -59,13 +57,13 @@ pub(super) fn lay_out(
     copy_agent(workspace, share)?;
     let mut names = Vec::new();
     for line in output.lines() {
-        let Ok(built) = serde_json::from_str::<Artifact>(line) else {
+        let Ok(artifact) = serde_json::from_str::<Artifact>(line) else {
             continue;
         };
-        if runs_in_vm(&built.target)
-            && let Some(program) = built.executable
+        if runs_in_vm(&artifact.target)
+            && let Some(program) = artifact.executable
         {
-            let name = built.target.name;
+            let name = artifact.target.name;
             files::copy_stripped("strip", &program, &share.join("deps").join(&name))?;
             names.push(name);
         }
@@ -75,30 +73,31 @@ pub(super) fn lay_out(
     Ok(names)
 }
 
-/// Builds the lab's program and the agent, and copies them to `share` without symbols.
+/// Builds the lab binary and the agent, and writes stripped copies to `share`.
 pub(super) fn lay_out_lab(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
     lab::build(workspace)?;
-    let built = workspace.target.join("debug").join(lab::BINARY);
-    files::copy_stripped("strip", &built, &share.join(lab::BINARY))?;
+    let artifact = workspace.target.join("debug").join(lab::BINARY);
+    files::copy_stripped("strip", &artifact, &share.join(lab::BINARY))?;
     copy_agent(workspace, share)
 }
 
-/// Copies the agent that was built, or the one that `NEIGHSTEER_BIN` names, as for labs on this machine.
+/// Copies the agent to `share`. As with labs on the host, `NEIGHSTEER_BIN` overrides the debug
+/// build.
 fn copy_agent(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
-    let built = workspace.target.join("debug").join(AGENT);
-    let agent = env::var_os("NEIGHSTEER_BIN").map_or(built, PathBuf::from);
+    let artifact = workspace.target.join("debug").join(AGENT);
+    let agent = env::var_os("NEIGHSTEER_BIN").map_or(artifact, PathBuf::from);
     files::copy_stripped("strip", &agent, &share.join(AGENT))
 }
 
 /// Returns whether a test binary in `share` has a test whose name contains `filter`.
 pub(super) fn has_test(share: &Path, name: &str, filter: &str) -> bool {
     let mut list = Command::new(share.join("deps").join(name));
-    let listed = exec::stdout(list.args(["--list", "--format=terse", filter]));
+    let listing = exec::stdout(list.args(["--list", "--format=terse", filter]));
     // A binary that fails on the host may still run in the VM.
-    listed.map_or(true, |names| !names.trim().is_empty())
+    listing.map_or(true, |names| !names.trim().is_empty())
 }
 
-/// Returns whether a test runs in the machines: those of the tiers `kernel` and `vm` do.
+/// Returns `true` for test binaries in the `kernel` and `vm` tiers.
 fn runs_in_vm(target: &Target) -> bool {
     target.has_kind("test") && matches!(Tier::for_binary(&target.name), Tier::Kernel | Tier::Vm)
 }

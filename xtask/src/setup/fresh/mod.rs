@@ -1,7 +1,7 @@
 //! `fresh`: runs the README's commands on a minimal system, to find hidden dependencies on the
 //! developer's machine.
 //!
-//! The system is a plain Debian in the target folder, used as the root of a mount namespace. It
+//! The system is a plain Debian in the target directory, used as the root of a mount namespace. It
 //! shares only a clone of the committed files, rustup and cargo's downloads with the host.
 
 use std::{
@@ -63,7 +63,7 @@ pub(crate) struct Args {
     command: Vec<OsString>,
 }
 
-/// A release of Debian on which everything must work.
+/// A supported Debian release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Release {
     /// Debian 12
@@ -84,7 +84,7 @@ impl fmt::Display for Release {
 /// Runs the subcommand.
 ///
 /// # Errors
-/// If the machine cannot be made; a command that fails there is in the exit code.
+/// Fails if the system cannot be created or the command fails inside it.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let plain = plain(workspace, args.release)?;
     let folder = workspace.target.join("fresh");
@@ -94,15 +94,15 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let _lock = files::lock(&folder.join("lock"))?;
     files::remove(&machine)?;
     if args.again {
-        for fetched in ["apt", "kernels", "trees"] {
-            files::remove(&clone.join("target").join(fetched))?;
+        for download_dir in ["apt", "kernels", "trees"] {
+            files::remove(&clone.join("target").join(download_dir))?;
         }
     } else {
         files::remove(&clone)?;
     }
 
     files::copy_folder(&plain, &machine)?;
-    // The network needs two files of this machine: its name servers and its trusted certificates.
+    // Networking needs the host's DNS configuration and CA certificates.
     for file in ["etc/resolv.conf", "etc/ssl/certs/ca-certificates.crt"] {
         files::copy(&Path::new("/").join(file), &machine.join(file))?;
     }
@@ -145,18 +145,18 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let mut command = on_machine();
     match args.command.as_slice() {
         [] => command.args(["cargo", "xtask", "demo", "--udns", "5"]),
-        given => command.args(given),
+        user_command => command.args(user_command),
     };
     exec::inherit(&mut command)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the root of a plain Debian, made if it is missing.
+/// Returns a minimal Debian root file system, creating it if needed.
 pub(crate) fn plain(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
     debian(workspace, release, ("", "a plain"), &PACKAGES)
 }
 
-/// Returns the root of a Debian with systemd, rpm and podman, and creates it if needed.
+/// Returns a Debian root file system with systemd, rpm and podman, creating it if needed.
 pub(crate) fn with_systemd(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
     debian(workspace, release, ("-systemd", "a"), &WITH_SYSTEMD)
 }
