@@ -87,25 +87,18 @@ pub(crate) const CLIENTS: Tree = Tree {
     name: "clients",
     description: "kubectl and promtool",
     suite: "bookworm",
-    packages: &["kubernetes-client", "promtool"],
-    programs: &["kubectl", "promtool"],
+    // Debian 12 ships promtool only in the Prometheus package.
+    packages: &["kubernetes-client", "prometheus"],
+    programs: &["kubectl", "prometheus", "promtool"],
 };
 
 /// Programs that some lab tests run, and the RPM tools.
 pub(crate) const OTHERS: Tree = Tree {
     name: "others",
-    description: "Prometheus, tshark, keepalived, busybox, jq and rpm",
+    description: "tshark, keepalived, busybox, jq and rpm",
     suite: "bookworm",
     packages: &["busybox", "jq", "keepalived", "prometheus", "rpm", "tshark"],
-    programs: &[
-        "busybox",
-        "jq",
-        "keepalived",
-        "prometheus",
-        "rpm",
-        "rpmbuild",
-        "tshark",
-    ],
+    programs: &["busybox", "jq", "keepalived", "rpm", "rpmbuild", "tshark"],
 };
 
 /// The browser for the tests of the agent's web page.
