@@ -1,4 +1,5 @@
-//! Headless Chromium, driven by the Chrome DevTools protocol over a pipe.
+//! A minimal browser driver for tests. Controls headless Chromium over a pipe using the Chrome
+//! DevTools protocol.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -10,8 +11,9 @@ use serde_json::{Value, json};
 
 use crate::lab::Namespace;
 
-/// Chromium reads commands from descriptor 3, and answers on 4. It does not start as root with its sandbox.
-const START: &str = "exec chromium-headless-shell --no-sandbox --no-zygote --disable-gpu \
+/// Chromium reads commands from fd 3 and writes responses to fd 4. The sandbox must be disabled for
+/// it to run as root.
+const LAUNCH_COMMAND: &str = "exec chromium-headless-shell --no-sandbox --no-zygote --disable-gpu \
     --disable-background-networking --remote-debugging-pipe about:blank 3<&0 4>&1 >&2";
 
 /// A browser with one tab.
@@ -19,7 +21,7 @@ const START: &str = "exec chromium-headless-shell --no-sandbox --no-zygote --dis
 pub struct Browser {
     child: Child,
     commands: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    responses: BufReader<ChildStdout>,
     session: Option<Value>,
     last_id: u64,
 }
@@ -31,12 +33,12 @@ impl Browser {
     /// If Chromium does not start. `cargo xtask setup` fetches it.
     pub fn open(netns: &Namespace, url: &str) -> Result<Self> {
         let mut command = netns.command("sh");
-        command.args(["-c", START]);
+        command.args(["-c", LAUNCH_COMMAND]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().context("cannot start Chromium")?;
         let mut browser = Self {
             commands: child.stdin.take().context("no pipe to Chromium")?,
-            answers: BufReader::new(child.stdout.take().context("no pipe from Chromium")?),
+            responses: BufReader::new(child.stdout.take().context("no pipe from Chromium")?),
             child,
             session: None,
             last_id: 0,
@@ -50,7 +52,7 @@ impl Browser {
     /// Sets the size of the window, in CSS pixels.
     ///
     /// # Errors
-    /// If Chromium has ended.
+    /// If Chromium has exited.
     pub fn resize(&mut self, width: u32, height: u32) -> Result<()> {
         let size =
             json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
@@ -58,10 +60,10 @@ impl Browser {
             .map(drop)
     }
 
-    /// The value of a JavaScript expression on the page.
+    /// Evaluates a JavaScript expression on the page and returns its value.
     ///
     /// # Errors
-    /// If it throws, or Chromium has ended.
+    /// If the expression throws or Chromium has exited.
     pub fn evaluate(&mut self, expression: &str) -> Result<Value> {
         let parameters = json!({"expression": expression, "returnByValue": true});
         let mut result = self.call("Runtime.evaluate", &parameters)?;
@@ -72,16 +74,19 @@ impl Browser {
         Ok(result["result"]["value"].take())
     }
 
-    /// The whole page as a PNG, in base64.
+    /// Captures the full page as a base64-encoded PNG.
     ///
     /// # Errors
-    /// If Chromium has ended.
+    /// If Chromium has exited.
     pub fn screenshot(&mut self) -> Result<String> {
         let picture = self.call(
             "Page.captureScreenshot",
             &json!({"captureBeyondViewport": true}),
         )?;
-        Ok(picture["data"].as_str().context("no picture")?.to_owned())
+        Ok(picture["data"]
+            .as_str()
+            .context("missing image")?
+            .to_owned())
     }
 
     fn call(&mut self, method: &str, parameters: &Value) -> Result<Value> {
@@ -90,11 +95,11 @@ impl Browser {
         if let Some(session) = &self.session {
             command["sessionId"] = session.clone();
         }
-        write!(self.commands, "{command}\0").context("Chromium has ended")?;
+        write!(self.commands, "{command}\0").context("Chromium has exited")?;
         loop {
             let mut message = Vec::new();
-            self.answers.read_until(0, &mut message)?;
-            ensure!(message.pop() == Some(0), "Chromium has ended in {method}");
+            self.responses.read_until(0, &mut message)?;
+            ensure!(message.pop() == Some(0), "Chromium exited during {method}");
             let mut message: Value = serde_json::from_slice(&message)?;
             if message["id"] == self.last_id {
                 ensure!(message["error"].is_null(), "{method}: {message}");

@@ -1,4 +1,5 @@
-//! A node whose datapath has live flows, and what ovs-vswitchd spends on them.
+//! Simulates a busy node by keeping many datapath flows alive, and measures the resulting
+//! revalidations and CPU time in ovs-vswitchd.
 
 use std::{
     net::{Ipv4Addr, UdpSocket},
@@ -17,37 +18,39 @@ use crate::{
     stream::with_background_task,
 };
 
-/// The networks that need a pod: the default network, and the five UDNs that make first contacts.
+/// Networks that need a pod: the default network, plus five UDNs that contact hosts for the first
+/// time.
 pub const PODS: [u16; 6] = [0, 1, 2, 3, 4, 5];
 
 const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(172, 18, 64, 1);
 const DISCARD_PORT: u16 = 9;
-/// Each live flow gets a packet in this time, which is half of the datapath's idle timeout.
+/// Interval between packets on each live flow. This is half the datapath's idle timeout.
 const ROUND: Duration = Duration::from_secs(5);
-/// The time between two first contacts.
+/// Interval between first contacts.
 const CONTACT_INTERVAL: Duration = Duration::from_millis(200);
-/// The maximum length of a phase. Each second uses one host for the first contacts.
+/// Maximum phase duration. The first-contact phase needs one new host per second.
 const MAX_SECONDS: u32 = 60;
 
-/// What ovs-vswitchd has spent in one phase.
+/// Work done by ovs-vswitchd during one phase.
 #[derive(Clone, Copy, Debug)]
 pub struct PhaseCost {
-    /// How often a changed flow table made ovs-vswitchd revalidate the whole datapath.
+    /// Number of full datapath revalidations caused by flow table changes.
     pub revalidations: u32,
-    /// The CPU time of all its threads.
+    /// CPU time across all threads.
     pub cpu: Duration,
 }
 
 /// The two phases of a measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Phases {
-    /// Only the live flows have traffic.
+    /// Steady state, with traffic on existing flows only.
     pub steady: PhaseCost,
-    /// Each of five UDNs also sends to one more known host a second.
+    /// In addition, five UDNs each contact one host per second that the source has already learnt.
     pub contacts: PhaseCost,
 }
 
-/// External hosts that the default network's pod keeps sending to. Each makes one datapath flow.
+/// Sends continuous traffic from the default network's pod to many external hosts, creating one
+/// datapath flow per host.
 #[derive(Debug)]
 pub struct BusyNode<'a> {
     lab: &'a Lab,
@@ -58,11 +61,11 @@ pub struct BusyNode<'a> {
 }
 
 impl<'a> BusyNode<'a> {
-    /// Adds the hosts, and gives the source a row for each. With `is_fanned_out`, the UDNs get the rows that they would
-    /// have without an agent.
+    /// Creates the hosts and inserts a source row for each. If `is_fanned_out` is set, also inserts
+    /// the rows that the UDNs would have learnt without an agent.
     ///
     /// # Errors
-    /// If the lab fails, or lacks a pod of [`PODS`].
+    /// If a lab operation fails or a network in [`PODS`] is missing its pod.
     pub fn new(lab: &'a Lab, flows: u32, is_fanned_out: bool) -> Result<Self> {
         ensure!(flows >= MAX_SECONDS, "too few flows for the first contacts");
         let external = lab.external_netns();
@@ -119,13 +122,13 @@ impl<'a> BusyNode<'a> {
     /// If a packet cannot be sent, or ovs-vswitchd does not answer.
     pub fn measure(&self, seconds: u32) -> Result<Phases> {
         ensure!(seconds <= MAX_SECONDS, "a phase may last {MAX_SECONDS} s");
-        let (sent, phases) = with_background_task(
+        let (send_result, phases) = with_background_task(
             |stop| self.keep_flows_alive(stop),
             || {
                 // The first round of packets creates the datapath flows, and is not measured.
                 thread::sleep(ROUND);
                 let steady = self.cost_during(|| {
-                    // The length of the measured phase is the input.
+                    // This sleep is the measurement window.
                     thread::sleep(Duration::from_secs(seconds.into()));
                     Ok(())
                 })?;
@@ -133,7 +136,7 @@ impl<'a> BusyNode<'a> {
                 Ok(Phases { steady, contacts })
             },
         );
-        sent.and(phases)
+        send_result.and(phases)
     }
 
     fn keep_flows_alive(&self, stop: &AtomicBool) -> Result<()> {
@@ -144,7 +147,7 @@ impl<'a> BusyNode<'a> {
             for host in hosts {
                 pod.send_to(&[0], (*host, DISCARD_PORT))?;
             }
-            // The packet rate is the input.
+            // Pace the packets evenly across the round.
             thread::sleep(ROUND / STEPS);
         }
         Ok(())
@@ -154,7 +157,7 @@ impl<'a> BusyNode<'a> {
         for host in self.hosts.iter().take(seconds.try_into()?) {
             for pod in self.pods.iter().skip(1) {
                 pod.send_to(&[0], (*host, DISCARD_PORT))?;
-                // The rate of first contacts is the input.
+                // Pace the first contacts.
                 thread::sleep(CONTACT_INTERVAL);
             }
         }
@@ -172,10 +175,11 @@ impl<'a> BusyNode<'a> {
     }
 }
 
-/// Asserts that a steering agent causes few revalidations on a small busy node that has 100 service addresses.
+/// Asserts that a steering agent triggers only a few revalidations on a small, busy node with 100
+/// service addresses.
 ///
 /// # Panics
-/// If it causes more, or the lab fails.
+/// If there are too many revalidations or a lab operation fails.
 pub fn assert_few_revalidations(builder: Builder) {
     let builder = builder.release(Release::LATEST).udns(5).pods(PODS);
     let rig = Rig::on(builder.start().unwrap());
@@ -189,7 +193,8 @@ pub fn assert_few_revalidations(builder: Builder) {
     rig.wait_for_lookup(BRIDGE, "active");
     let phases = node.measure(20).unwrap();
     println!("{phases:?}");
-    // The bounds include the manager's syncs, each of which fails to delete our flows, and so is a change.
+    // The limits allow for manager syncs. Each sync tries and fails to delete our flows, which
+    // still registers as a flow table change.
     assert!(
         phases.steady.revalidations <= 3,
         "{phases:?}\n{}",

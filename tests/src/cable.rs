@@ -1,4 +1,5 @@
-//! A link between two network namespaces that a test can cut.
+//! A virtual cable between two network namespaces, which tests can cut to simulate a network
+//! partition.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -8,10 +9,11 @@ use std::{
 
 use crate::lab::{LabError, Namespace, run};
 
-/// The address of the server's end.
+/// The server's IP address.
 const SERVER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 
-/// Two namespaces, connected by a bridge in a third. Neither end notices a cut at the bridge.
+/// Two namespaces connected through a bridge in a third. The link is cut at the bridge so that
+/// neither end sees it go down.
 #[derive(Debug)]
 pub struct Cable {
     /// The client's namespace.
@@ -25,7 +27,7 @@ impl Cable {
     /// Creates the namespaces and connects them.
     ///
     /// # Errors
-    /// Without root, or if a tool fails.
+    /// If not running as root, or if a command fails.
     pub fn new() -> Result<Self, LabError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -59,7 +61,7 @@ impl Cable {
         Ok(cable)
     }
 
-    /// The address of the server's end.
+    /// Returns the server's IP address.
     #[must_use]
     pub const fn address(&self) -> IpAddr {
         IpAddr::V4(SERVER)
@@ -70,12 +72,12 @@ impl Cable {
     /// # Errors
     /// If a tool fails.
     pub fn cut(&self) -> Result<(), LabError> {
-        // The ends keep their carrier: only the bridge forgets its ports.
+        // Detach the ports from the bridge, so that neither end loses carrier.
         self.middle
             .ip("link set client nomaster\nlink set server nomaster")
     }
 
-    /// Forwards again.
+    /// Restores connectivity after a cut.
     ///
     /// # Errors
     /// If a tool fails.
@@ -84,7 +86,7 @@ impl Cable {
             .ip("link set client master bridge\nlink set server master bridge")
     }
 
-    /// Ends every TCP connection of the server by a reset.
+    /// Resets all established TCP connections on the server side.
     ///
     /// # Errors
     /// If a tool fails.

@@ -1,4 +1,4 @@
-//! Authorities and certificates for tests, made by openssl.
+//! Generates certificate authorities, keys and certificates for TLS tests using the `openssl` CLI.
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::database::{DatabaseError, failed, tool};
 
-/// The configuration of `openssl ca`.
+/// Configuration file for `openssl ca`.
 const CONFIGURATION: &str = "\
 [ca]
 default_ca = authority
@@ -34,7 +34,7 @@ pub struct Authority {
     directory: TempDir,
 }
 
-/// The form of a private key.
+/// Private key algorithm and encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Key {
     /// P-256, `BEGIN PRIVATE KEY`.
@@ -47,19 +47,19 @@ pub enum Key {
     RsaPkcs1,
 }
 
-/// When a certificate is valid.
+/// A certificate's validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Validity {
     /// From 2020 to 2060.
     Valid,
-    /// In 2020 only.
+    /// Expired in 2020.
     Expired,
-    /// From the year 2100 on.
+    /// Not valid until 2100.
     NotYet,
 }
 
 impl Authority {
-    /// Makes an authority.
+    /// Creates a self-signed CA with the given common name.
     ///
     /// # Errors
     /// If openssl is missing or fails.
@@ -89,15 +89,17 @@ impl Authority {
         Ok(authority)
     }
 
-    /// The authority's certificate.
+    /// Returns the path to the CA certificate.
     #[must_use]
     pub fn certificate(&self) -> PathBuf {
         self.path("authority.pem")
     }
 
-    /// Issues a key and a certificate in files that start with `file`, replacing existing ones.
-    /// `alternatives` are the subject alternative names in openssl's syntax (`DNS:a,IP:10.0.0.1`).
-    /// With `None`, the certificate has only a common name.
+    /// Issues a key and certificate, using `file` as the file stem and overwriting any existing
+    /// files.
+    ///
+    /// `alt_names` lists the subject alternative names in openssl syntax (`DNS:a,IP:10.0.0.1`). If
+    /// it is `None`, the certificate only has a common name.
     ///
     /// # Errors
     /// If openssl fails.
@@ -105,7 +107,7 @@ impl Authority {
         &self,
         file: &str,
         common_name: &str,
-        alternatives: Option<&str>,
+        alt_names: Option<&str>,
         key: Key,
         validity: Validity,
     ) -> Result<TlsFiles, DatabaseError> {
@@ -126,7 +128,7 @@ impl Authority {
             &request,
         ])?;
         let mut extension_lines = "basicConstraints = CA:FALSE\n".to_owned();
-        if let Some(names) = alternatives {
+        if let Some(names) = alt_names {
             extension_lines.push_str(&format!("subjectAltName = {names}\n"));
         }
         self.write(&extensions, &extension_lines)?;

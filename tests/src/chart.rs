@@ -1,4 +1,5 @@
-//! The agent's pod template, as read from the chart's rendered manifests.
+//! Extracts the agent's pod template from the rendered Helm manifests, so that tests can use the
+//! same settings, capabilities and mounts as a real deployment.
 
 use serde_json::Value;
 
@@ -6,24 +7,24 @@ const STEER: &str = include_str!("../../deploy/manifests/steer.yaml");
 const OPENSHIFT: &str = include_str!("../../deploy/manifests/openshift.yaml");
 const REMOVE: &str = include_str!("../../deploy/manifests/remove.yaml");
 
-/// The pod of an agent.
+/// The agent's pod template.
 #[derive(Debug)]
 pub struct Pod(Value);
 
 impl Pod {
-    /// Returns the pod of a steering agent.
+    /// Returns the template for a steering agent.
     #[must_use]
     pub fn steering() -> Self {
         Self::read(STEER)
     }
 
-    /// Returns the pod with the values for OpenShift.
+    /// Returns the template rendered with the OpenShift values.
     #[must_use]
     pub fn on_openshift() -> Self {
         Self::read(OPENSHIFT)
     }
 
-    /// Returns the pod that removes neighsteer from its node.
+    /// Returns the template for the pod that uninstalls neighsteer from a node.
     #[must_use]
     pub fn for_removal() -> Self {
         Self::read(REMOVE)
@@ -36,44 +37,51 @@ impl Pod {
         Self(daemon_set["spec"]["template"].clone())
     }
 
-    /// The agent's settings, which it finds in a file.
+    /// Returns the contents of the agent's settings file.
     #[must_use]
     pub fn settings(&self) -> &str {
-        text(&self.0["metadata"]["annotations"]["neighsteer/settings"])
+        expect_str(&self.0["metadata"]["annotations"]["neighsteer/settings"])
     }
 
-    /// The arguments after the image's own entrypoint.
+    /// Returns the arguments passed to the image's entrypoint.
     #[must_use]
     pub fn arguments(&self) -> Vec<&str> {
-        list(&self.container()["args"]).map(text).collect()
+        expect_array(&self.container()["args"])
+            .map(expect_str)
+            .collect()
     }
 
-    /// The arguments of the first init container.
+    /// Returns the first init container's arguments.
     #[must_use]
     pub fn init_arguments(&self) -> Vec<&str> {
-        list(&self.0["spec"]["initContainers"][0]["args"])
-            .map(text)
+        expect_array(&self.0["spec"]["initContainers"][0]["args"])
+            .map(expect_str)
             .collect()
     }
 
-    /// All capabilities of the agent's container, such as `net_admin`.
+    /// Returns the agent container's capabilities in lower case, e.g. `net_admin`.
     #[must_use]
     pub fn capabilities(&self) -> Vec<String> {
-        let added = &self.container()["securityContext"]["capabilities"]["add"];
-        list(added)
-            .map(|capability| text(capability).to_lowercase())
+        let names = &self.container()["securityContext"]["capabilities"]["add"];
+        expect_array(names)
+            .map(|capability| expect_str(capability).to_lowercase())
             .collect()
     }
 
-    /// The `hostPath` volumes, each as its host path and its mount path.
+    /// Returns the `hostPath` volumes as `(host path, mount path)` pairs.
     #[must_use]
     pub fn host_folders(&self) -> Vec<(&str, &str)> {
-        let volumes = list(&self.0["spec"]["volumes"]);
+        let volumes = expect_array(&self.0["spec"]["volumes"]);
         let host_volumes = volumes.filter(|volume| volume["hostPath"].is_object());
         let mounts = host_volumes.flat_map(|volume| {
-            let mounts = list(&self.container()["volumeMounts"]);
+            let mounts = expect_array(&self.container()["volumeMounts"]);
             let mounts = mounts.filter(|mount| mount["name"] == volume["name"]);
-            mounts.map(|mount| (text(&volume["hostPath"]["path"]), text(&mount["mountPath"])))
+            mounts.map(|mount| {
+                (
+                    expect_str(&volume["hostPath"]["path"]),
+                    expect_str(&mount["mountPath"]),
+                )
+            })
         });
         mounts.collect()
     }
@@ -83,10 +91,10 @@ impl Pod {
     }
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
+fn expect_array(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().unwrap().iter()
 }
 
-fn text(value: &Value) -> &str {
+fn expect_str(value: &Value) -> &str {
     value.as_str().unwrap()
 }

@@ -1,4 +1,5 @@
-//! A cluster of database servers on one machine.
+//! Runs a local Raft cluster of ovsdb-server processes, with helpers for finding and changing the
+//! leader.
 
 use std::{path::Path, time::Duration};
 
@@ -9,7 +10,7 @@ use crate::{
     lab::{LabError, wait_until},
 };
 
-/// How long members may take to agree, on a busy machine.
+/// Time allowed for the members to reach consensus, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A clustered database. Its members are killed on drop.
@@ -21,8 +22,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster of `members` with an empty database of this schema, and waits until all
-    /// have joined.
+    /// Starts `members` servers with an empty database and waits until they have all joined the
+    /// cluster.
     ///
     /// # Errors
     /// If a tool is missing or fails.
@@ -46,22 +47,22 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Waits until a member's `cluster/status` is as wanted.
+    /// Waits until a member's `cluster/status` output satisfies `predicate`.
     ///
     /// # Errors
     /// On a timeout.
     pub fn wait_for_status(
         &self,
         member: usize,
-        wanted: impl Fn(&str) -> bool,
+        predicate: impl Fn(&str) -> bool,
     ) -> Result<(), DatabaseError> {
         let what = format_args!("member {member} of the cluster");
-        let waited = wait_until(TIMEOUT, what, || match self.status(member) {
-            Ok(status) if wanted(&status) => Ok(()),
+        let result = wait_until(TIMEOUT, what, || match self.status(member) {
+            Ok(status) if predicate(&status) => Ok(()),
             Ok(status) => Err(status),
             Err(error) => Err(error.to_string()),
         });
-        waited.map_err(tool_failed)
+        result.map_err(tool_failed)
     }
 
     fn status(&self, member: usize) -> Result<String, DatabaseError> {
@@ -92,16 +93,16 @@ impl Cluster {
         Ok(usize::from(self.leader()? == 0))
     }
 
-    /// Transfers the leadership, as a leader does before it writes a snapshot. Returns the indexes of
-    /// the old and the new leader.
+    /// Transfers leadership, as a leader does before writing a snapshot. Returns the indices of the
+    /// old and new leaders.
     ///
     /// # Errors
-    /// If the leadership does not move in time.
+    /// If the transfer times out.
     pub fn transfer(&self) -> Result<(usize, usize), DatabaseError> {
-        let former = self.leader()?;
-        self.members[former].control(&["cluster/failure-test", "transfer-leadership"])?;
-        self.wait_for_status(former, |status| !status.contains("Role: leader"))?;
-        Ok((former, self.leader()?))
+        let old_leader = self.leader()?;
+        self.members[old_leader].control(&["cluster/failure-test", "transfer-leadership"])?;
+        self.wait_for_status(old_leader, |status| !status.contains("Role: leader"))?;
+        Ok((old_leader, self.leader()?))
     }
 
     /// Makes this member the leader.
@@ -113,7 +114,8 @@ impl Cluster {
             if self.leader()? == member || self.transfer()?.1 == member {
                 return Ok(());
             }
-            // A leader always hands over to the same member. An election can choose any member.
+            // A transfer always picks the same successor, so force an election, which any member
+            // can win.
             let leader = self.leader()?;
             if leader != member {
                 self.members[leader].kill()?;
@@ -123,7 +125,7 @@ impl Cluster {
         }
     }
 
-    /// The sockets of all members.
+    /// Returns the socket address of every member.
     #[must_use]
     pub fn remotes(&self) -> Vec<Remote> {
         self.members.iter().map(DatabaseServer::remote).collect()

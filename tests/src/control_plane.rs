@@ -1,4 +1,5 @@
-//! The control-plane policy that OVN-Kubernetes gives its routers, and a tenant that uses it up.
+//! Helpers for testing control plane rate limits. Installs the policy that OVN-Kubernetes applies
+//! to its routers, and simulates a tenant that exhausts it by scanning addresses.
 
 use std::{
     net::{Ipv4Addr, UdpSocket},
@@ -15,12 +16,13 @@ use crate::lab::{Daemon, Lab, Network};
 /// The rate-limited protocols. Each has its own meter.
 const PROTOCOLS: [&str; 2] = ["arp", "arp-resolve"];
 
-/// Lets the meters' buckets fill up: they hold the packets of one second, and Open vSwitch does not show their level.
+/// Waits for the meters' token buckets to refill. Open vSwitch doesn't expose the fill level, but
+/// each bucket holds one second's worth of packets.
 pub fn wait_for_refill() {
     thread::sleep(Duration::from_secs(1));
 }
 
-/// Gives all routers the policy, with this many packets a second.
+/// Applies the policy to all routers, with a limit of `rate` packets per second.
 ///
 /// # Errors
 /// If OVN does not apply the policy.
@@ -48,7 +50,8 @@ pub fn set(lab: &Lab, rate: u32) -> anyhow::Result<()> {
     write(lab, operations)
 }
 
-/// Scans unused addresses of the external network from the first UDN's pod, at 10,000 packets a second.
+/// Scans unused addresses on the external network from the first UDN's pod, at 10,000 packets per
+/// second.
 ///
 /// # Errors
 /// If the pod cannot send.
@@ -56,7 +59,7 @@ pub fn scan(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
     scan_at(lab, 10_000, stop)
 }
 
-/// Runs [`scan`] at `rate` packets a second.
+/// Like [`scan`], but at `rate` packets per second.
 ///
 /// # Errors
 /// If the pod cannot send.

@@ -1,4 +1,5 @@
-//! The corpus of named odd frames: `tests/corpus/*.json`, described in its README.
+//! Loads the corpus of edge-case frames and their expected verdicts from `tests/corpus/*.json`. See
+//! the README in that directory for the format.
 
 use std::{
     fs,
@@ -12,7 +13,7 @@ use serde::Deserialize;
 
 use crate::generate::Case;
 
-/// One named frame.
+/// A test case from the corpus.
 #[derive(Clone, Debug)]
 pub struct Entry {
     /// The file's name, without `.json`.
@@ -21,27 +22,27 @@ pub struct Entry {
     pub description: String,
     /// The frame, its outer tag and the policy.
     pub case: Case,
-    /// The verdict that it must get.
+    /// The expected verdict.
     pub verdict: Verdict,
-    /// The decision of the userspace datapath and the reason, if ovs-vswitchd's parser (which
-    /// `ofproto/trace` uses) reads the frame differently from the kernel's.
+    /// The userspace datapath's decision, with an explanation. Only set if ovs-vswitchd (and
+    /// therefore `ofproto/trace`) parses the frame differently from the kernel.
     pub userspace: Option<(Decision, String)>,
 }
 
-/// A file of the corpus that cannot be used.
+/// An error encountered while loading the corpus.
 #[derive(Debug, thiserror::Error)]
 pub enum CorpusError {
     /// The file cannot be read.
     #[error("cannot read {path}")]
     Read {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The file is not JSON of the shape that the README describes.
-    #[error("{path} is not an entry of the corpus")]
+    /// The file does not match the JSON format described in the README.
+    #[error("{path} is not a valid corpus entry")]
     Parse {
         /// The file.
         path: PathBuf,
@@ -50,7 +51,7 @@ pub enum CorpusError {
         source: serde_json::Error,
     },
     /// A field has an invalid value.
-    #[error("{path}: {value:?} is no {wanted}")]
+    #[error("{path}: {value:?} is not a valid {wanted}")]
     Value {
         /// The file.
         path: PathBuf,
@@ -100,16 +101,16 @@ struct FileUserspace {
 /// Loads all entries, sorted by name.
 ///
 /// # Errors
-/// At the first file that cannot be used.
+/// Fails on the first unreadable or invalid file.
 pub fn load() -> Result<Vec<Entry>, CorpusError> {
-    let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/corpus"));
-    let unreadable = |source| CorpusError::Read {
-        path: folder.to_owned(),
+    let directory = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/corpus"));
+    let read_error = |source| CorpusError::Read {
+        path: directory.to_owned(),
         source,
     };
     let mut paths = Vec::new();
-    for file in fs::read_dir(folder).map_err(unreadable)? {
-        let path = file.map_err(unreadable)?.path();
+    for file in fs::read_dir(directory).map_err(read_error)? {
+        let path = file.map_err(read_error)?.path();
         if path
             .extension()
             .is_some_and(|extension| extension == "json")
@@ -185,14 +186,15 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
     })
 }
 
-/// Appends the bytes of a row of hex digits; spaces may separate bytes.
+/// Decodes a line of hex digits and appends the result to `bytes`. Spaces are allowed between
+/// bytes.
 fn unhex(line: &str, bytes: &mut Vec<u8>) -> Option<()> {
     for part in line.split(' ') {
         if part.len() % 2 != 0 || !part.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return None;
         }
-        for at in (0..part.len()).step_by(2) {
-            bytes.push(u8::from_str_radix(&part[at..at + 2], 16).ok()?);
+        for offset in (0..part.len()).step_by(2) {
+            bytes.push(u8::from_str_radix(&part[offset..offset + 2], 16).ok()?);
         }
     }
     Some(())

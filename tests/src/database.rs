@@ -26,7 +26,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub struct DatabaseServer {
     directory: TempDir,
-    /// Where the database's file is.
+    /// Path to the database file.
     data: PathBuf,
     host: IpAddr,
     port: u16,
@@ -58,14 +58,16 @@ enum Model {
 }
 
 impl ServerBuilder {
-    /// Makes the server the first member of a cluster, which remembers its last transactions.
+    /// Makes the server the first member of a new cluster. Clustered servers keep a history of
+    /// recent transactions.
     #[must_use]
     pub fn clustered(mut self) -> Self {
         self.model = Model::First;
         self
     }
 
-    /// Makes the server join the cluster of `member`, which serves `database`.
+    /// Joins the cluster that `member` belongs to. `database` is the name of the clustered
+    /// database.
     #[must_use]
     pub fn joining(mut self, member: &DatabaseServer, database: &str) -> Self {
         self.model = Model::Joining {
@@ -75,28 +77,28 @@ impl ServerBuilder {
         self
     }
 
-    /// Keeps the database's file in this directory.
+    /// Stores the database file in `directory`.
     #[must_use]
     pub fn data(mut self, directory: &Path) -> Self {
         self.data = Some(directory.to_owned());
         self
     }
 
-    /// Listens on this address of a network namespace.
+    /// Runs the server in `namespace`, listening on `address`.
     #[must_use]
     pub fn inside(mut self, namespace: &Namespace, address: IpAddr) -> Self {
         self.namespace = Some((namespace.path(), address));
         self
     }
 
-    /// Listens with TLS on the port, instead of without.
+    /// Enables TLS on the TCP port.
     #[must_use]
     pub fn tls(mut self, files: TlsFiles) -> Self {
         self.tls = Some(files);
         self
     }
 
-    /// Makes the database and starts the server.
+    /// Creates the database and starts the server.
     ///
     /// # Errors
     /// If a tool is missing or fails.
@@ -134,7 +136,8 @@ impl ServerBuilder {
             Some((namespace, host)) => (Some(namespace), host, 6642),
             None => {
                 let host = IpAddr::from([127, 0, 0, 1]);
-                // The port is free again before the server takes it. No other program wants it meanwhile.
+                // The port is released before the server binds it. We assume that nothing else
+                // claims it in between.
                 let port = TcpListener::bind((host, 0))
                     .and_then(|listener| listener.local_addr())
                     .map_err(failed("find a free port"))?
@@ -159,12 +162,12 @@ impl ServerBuilder {
 /// An error from starting or controlling a server.
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
-    /// A file or a process could not be made.
+    /// A file or process operation failed.
     #[error("{what} for a database server")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// Why it failed.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -183,7 +186,7 @@ pub(crate) fn failed(what: &'static str) -> impl FnOnce(io::Error) -> DatabaseEr
     move |source| DatabaseError::Io { what, source }
 }
 
-/// Runs a tool to its end and returns what it printed.
+/// Runs a command to completion and returns its stdout.
 pub(crate) fn tool(name: &'static str, command: &mut Command) -> Result<String, DatabaseError> {
     let output = command
         .stdin(Stdio::null())
@@ -199,14 +202,14 @@ pub(crate) fn tool(name: &'static str, command: &mut Command) -> Result<String, 
 }
 
 impl DatabaseServer {
-    /// The schema of the database of ovs-vswitchd.
+    /// The ovs-vswitchd database schema.
     pub const OPEN_VSWITCH: Schema = Schema::OpenVswitch;
-    /// The schema of the northbound database.
+    /// The northbound database schema.
     pub const NORTHBOUND: Schema = Schema::Northbound;
-    /// The schema of the southbound database.
+    /// The southbound database schema.
     pub const SOUTHBOUND: Schema = Schema::Southbound;
 
-    /// Starts a server with an empty standalone database of this schema.
+    /// Starts a standalone server with an empty database using `schema`.
     ///
     /// # Errors
     /// If a tool is missing or fails.
@@ -214,7 +217,7 @@ impl DatabaseServer {
         Self::builder(schema).start()
     }
 
-    /// Starts a server as the only member of a cluster, which remembers its last transactions.
+    /// Starts a single-member cluster. Clustered servers keep a history of recent transactions.
     ///
     /// # Errors
     /// If a tool is missing or fails.
@@ -233,10 +236,10 @@ impl DatabaseServer {
         }
     }
 
-    /// Starts the server again with the data that it had.
+    /// Restarts the server with its existing data.
     ///
     /// # Errors
-    /// If it does not listen in time.
+    /// If the server does not start listening before the timeout.
     pub fn start_again(&mut self) -> Result<(), DatabaseError> {
         let directory = self.directory.path();
         let log = fs::File::create(directory.join("log")).map_err(failed("make a log"))?;
@@ -264,15 +267,15 @@ impl DatabaseServer {
             .arg(format!("--remote=punix:{}", self.socket().display()))
             .arg(format!("--remote={kind}:{}:{}", self.port, self.host))
             .arg(format!("--unixctl={}", directory.join("ctl").display()))
-            // Write whole columns. After a restart, OVS 3.1 misreads the diff against the default of a
-            // non-empty set: [0] changed to [-1] becomes [-1, 0].
+            // Write whole columns to work around an OVS 3.1 bug. After a restart it misapplies
+            // diffs against a non-empty default set, so changing [0] to [-1] yields [-1, 0].
             .arg("--disable-file-column-diff")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
             .map_err(failed("run ovsdb-server"))?;
-        let started = wait_until(START_TIMEOUT, "ovsdb-server to accept or to end", || {
+        let startup = wait_until(START_TIMEOUT, "ovsdb-server to accept or to end", || {
             let control = self.directory.path().join("ctl");
             if UnixStream::connect(control).is_ok() {
                 return Ok(true);
@@ -282,7 +285,7 @@ impl DatabaseServer {
                 Ok(Some(_)) | Err(_) => Ok(false),
             }
         });
-        if !matches!(started, Ok(true)) {
+        if !matches!(startup, Ok(true)) {
             let _already_gone = process.kill();
             return Err(DatabaseError::Tool {
                 tool: "ovsdb-server",
@@ -294,10 +297,10 @@ impl DatabaseServer {
         self.control(&["version"]).map(drop)
     }
 
-    /// Kills the server, as a crash would.
+    /// Kills the server to simulate a crash.
     ///
     /// # Errors
-    /// If it cannot be waited for.
+    /// If killing or reaping the process fails.
     pub fn kill(&mut self) -> Result<(), DatabaseError> {
         if let Some(mut process) = self.process.take() {
             process.kill().map_err(failed("kill the process"))?;
@@ -334,13 +337,13 @@ impl DatabaseServer {
             .map_err(failed("signal the process"))
     }
 
-    /// The path of its socket.
+    /// Returns the path to the server's Unix socket.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.directory.path().join("socket")
     }
 
-    /// The socket as a remote.
+    /// Returns a remote for the server's Unix socket.
     #[must_use]
     pub fn remote(&self) -> Remote {
         Remote::Unix(self.socket())
@@ -368,14 +371,14 @@ impl DatabaseServer {
         tool("ovs-appctl", command.args(arguments))
     }
 
-    /// All transactions of a standalone server, oldest first, as its file keeps them: by table and
-    /// row, the columns that were set, `null` for a row that was deleted.
+    /// Reads a standalone server's transaction log, oldest first. Each entry maps tables and rows
+    /// to the columns that were set, or to `null` for deleted rows.
     ///
     /// # Errors
     /// If the file cannot be read.
     pub fn history(&self) -> Result<Vec<serde_json::Value>, DatabaseError> {
         let text = fs::read_to_string(&self.data).map_err(failed("read the file"))?;
-        // Each record has a line that says its length. The first is the schema.
+        // Skip the length header before each record, and the first record, which is the schema.
         let records = text.lines().filter(|line| line.starts_with('{')).skip(1);
         let parsed: Result<_, serde_json::Error> = records.map(serde_json::from_str).collect();
         parsed.map_err(|error| failed("read the file")(error.into()))

@@ -1,4 +1,5 @@
-//! A private Open vSwitch with dummy devices. The daemons are real, but need no root and no network.
+//! Runs a private Open vSwitch instance for tests. It uses the real daemons with dummy devices, so
+//! it needs neither root nor network access.
 
 use std::{
     io,
@@ -12,22 +13,22 @@ use tempfile::TempDir;
 
 use crate::{lab::wait_until, schema::Schema, vm};
 
-/// How long a daemon may take to start or to end.
+/// Timeout for a daemon to start or exit.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The flags that replace the system's devices with dummies.
-const DUMMIES: [&str; 2] = ["--enable-dummy=override", "--disable-system"];
+const DUMMY_FLAGS: [&str; 2] = ["--enable-dummy=override", "--disable-system"];
 
-/// ovsdb-server and ovs-vswitchd in a temporary directory; both end when it is dropped.
+/// An ovsdb-server and ovs-vswitchd pair running in a temporary directory. Both are killed on drop.
 #[derive(Debug)]
 pub struct DummySwitch {
     directory: TempDir,
-    /// Which devices ovs-vswitchd has.
-    devices: &'static [&'static str],
+    /// ovs-vswitchd flags that select dummy or system devices.
+    device_flags: &'static [&'static str],
     database: Child,
     vswitchd: Option<Child>,
 }
 
-/// Why the switch does not work.
+/// An error from starting or controlling the switch.
 #[derive(Debug, thiserror::Error)]
 pub enum DummySwitchError {
     /// A program could not be started.
@@ -49,13 +50,13 @@ pub enum DummySwitchError {
         /// The error output.
         message: String,
     },
-    /// A daemon did not get ready.
+    /// A daemon did not become ready in time.
     #[error("nothing listens at {socket} after {TIMEOUT:?}")]
     NotReady {
         /// The socket.
         socket: PathBuf,
     },
-    /// The temporary directory could not be made.
+    /// The temporary directory could not be created.
     #[error("cannot make a temporary directory")]
     Directory(#[from] io::Error),
 }
@@ -66,17 +67,16 @@ impl DummySwitch {
     /// # Errors
     /// If Open vSwitch is not installed or does not start.
     pub fn start() -> Result<Self, DummySwitchError> {
-        Self::start_with(&DUMMIES, &[])
+        Self::start_with(&DUMMY_FLAGS, &[])
     }
 
-    /// Starts both daemons with the system's devices; the settings are those of the Open_vSwitch
-    /// table.
+    /// Starts both daemons with real system devices, applying `settings` to the Open_vSwitch table.
     pub(crate) fn start_on_system(settings: &[&str]) -> Result<Self, DummySwitchError> {
         Self::start_with(&[], settings)
     }
 
     fn start_with(
-        devices: &'static [&'static str],
+        device_flags: &'static [&'static str],
         settings: &[&str],
     ) -> Result<Self, DummySwitchError> {
         let directory = tempfile::Builder::new().prefix("ovs-").tempdir()?;
@@ -94,7 +94,7 @@ impl DummySwitch {
         )?;
         let mut switch = Self {
             directory,
-            devices,
+            device_flags,
             database: server,
             vswitchd: None,
         };
@@ -112,7 +112,7 @@ impl DummySwitch {
     /// not installed, reports the test as skipped and returns `None`.
     ///
     /// # Errors
-    /// If it is installed and does not start.
+    /// If Open vSwitch is installed but fails to start.
     pub fn start_or_skip() -> Result<Option<Self>, DummySwitchError> {
         let switch = match Self::start() {
             Err(DummySwitchError::Program { program, source })
@@ -121,19 +121,19 @@ impl DummySwitch {
                 crate::skip(format_args!("{program} is not installed"));
                 return Ok(None);
             }
-            started => started?,
+            result => result?,
         };
         switch.vsctl(&["set", "Open_vSwitch", ".", "other_config:vlan-limit=0"])?;
         Ok(Some(switch))
     }
 
-    /// The run directory of ovs-vswitchd.
+    /// Returns the ovs-vswitchd run directory.
     #[must_use]
     pub fn run_directory(&self) -> &Path {
         self.directory.path()
     }
 
-    /// Starts ovs-vswitchd and waits until its control socket accepts.
+    /// Starts ovs-vswitchd and waits until its control socket accepts connections.
     ///
     /// # Errors
     /// If it does not start.
@@ -141,7 +141,7 @@ impl DummySwitch {
         let vswitchd = spawn_daemon(
             self.directory.path(),
             Command::new("ovs-vswitchd")
-                .args(self.devices)
+                .args(self.device_flags)
                 .arg(self.remote()),
             "ovs-vswitchd",
         )?;
@@ -150,7 +150,7 @@ impl DummySwitch {
         wait_for_socket(&self.directory.path().join(control))
     }
 
-    /// Ends ovs-vswitchd at once, as a crash would: its sockets stay behind.
+    /// Kills ovs-vswitchd to simulate a crash, leaving stale sockets behind.
     pub fn kill_vswitchd(&mut self) {
         if let Some(mut vswitchd) = self.vswitchd.take() {
             kill_and_wait(&mut vswitchd);
@@ -178,7 +178,7 @@ impl DummySwitch {
         .map(drop)
     }
 
-    /// Adds dummy ports with the numbers that are given.
+    /// Adds dummy ports with the given names and port numbers.
     ///
     /// # Errors
     /// If ovs-vsctl fails.
@@ -216,7 +216,7 @@ impl DummySwitch {
         run(&mut command)
     }
 
-    /// Runs ovs-ofctl on a bridge: `options` and the subcommand before it, `arguments` after it.
+    /// Runs `ovs-ofctl OPTIONS BRIDGE ARGUMENTS`. `options` must include the subcommand.
     ///
     /// # Errors
     /// If it fails.
@@ -247,13 +247,13 @@ impl Drop for DummySwitch {
     }
 }
 
-/// Starts a daemon that logs to a file of its own and keeps everything else in `directory`.
+/// Spawns a daemon with its log file and all runtime state in `directory`.
 fn spawn_daemon(
     directory: &Path,
     command: &mut Command,
     name: &str,
 ) -> Result<Child, DummySwitchError> {
-    let file = |ending: &str| directory.join(format!("{name}.{ending}"));
+    let file = |extension: &str| directory.join(format!("{name}.{extension}"));
     command
         .arg(format!("--pidfile={}", file("pid").display()))
         .arg(format!("--log-file={}", file("log").display()))

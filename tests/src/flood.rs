@@ -1,4 +1,5 @@
-//! A host that announces thousands of forged addresses, followed by honest neighbours.
+//! Simulates a host flooding the mirror with thousands of forged addresses. Measures memory growth
+//! and how much the flood delays legitimate neighbours.
 
 use anyhow::Context as _;
 use neighsteer::{
@@ -14,21 +15,22 @@ use crate::{
     southbound::{self, NEIGHBOUR_MAC, now},
 };
 
-/// The age threshold in seconds. No row expires during a flood.
+/// Age threshold in seconds, high enough that no row expires during the test.
 const AGE: &str = "3600";
-/// Rows that the source learns at once.
+/// Number of source rows inserted per transaction.
 const BATCH_SIZE: usize = 1_000;
 
 /// The results of a flood.
 #[derive(Debug)]
 pub struct Flood {
-    /// Rows of all routers at the end.
+    /// Final row count across all routers.
     pub rows: usize,
     /// Neighbours that were not mirrored.
     pub left_out: usize,
-    /// The growth of resident memory in bytes: with all writes still queued, and at the end.
+    /// Resident memory growth in bytes, as `[with all writes queued, at the end]`.
     pub growth: [u64; 2],
-    /// The most rows of forged neighbours that were written while an honest neighbour waited for its rows.
+    /// Maximum number of forged rows written while a legitimate neighbour was waiting to be
+    /// mirrored.
     pub before_honest: usize,
 }
 
@@ -53,9 +55,9 @@ impl FloodedMirror {
             .into()
     }
 
-    /// Waits until all followers have an honest neighbour's row. Returns how many other rows were written since the
-    /// mirror saw it.
-    async fn mirrored(&mut self, ip: &str) -> anyhow::Result<usize> {
+    /// Waits until every follower has a row for `ip`. Returns the number of other rows written
+    /// after the mirror first saw that address.
+    async fn wait_for_copies(&mut self, ip: &str) -> anyhow::Result<usize> {
         let is_honest = |change: &Change| {
             let row = change.new.as_ref();
             row.and_then(|row| row.string("ip").ok()).as_deref() == Some(ip)
@@ -87,8 +89,8 @@ impl FloodedMirror {
     }
 }
 
-/// Lets the source learn `forged` neighbours with one MAC, and then `honest` neighbours one at a
-/// time. Returns when the mirror has nothing left to write.
+/// Inserts source rows for `forged` neighbours sharing one MAC, then for `honest` legitimate
+/// neighbours one at a time. Returns once the mirror has finished writing.
 ///
 /// # Errors
 /// If the server or the mirror fails.
@@ -107,7 +109,7 @@ pub async fn flood(
     let clock = Clock::start();
     let mut agent =
         Mirroring::start(None, remotes, &group, clock, settings, |options| options).await?;
-    // With `all`, a packet waits for a copy only if there are no packet-ins.
+    // Disable packet-ins in `all` mode, since otherwise no packet would have to wait for a copy.
     agent.set_mode(mode, mode != MirrorTo::All);
     agent.is_used = |ip| matches!(ip, std::net::IpAddr::V4(ip) if ip.is_documentation());
     let mut mirror = FloodedMirror {
@@ -132,8 +134,8 @@ pub async fn flood(
         writer.transact(&rows).await?;
     }
     // There is no status until the server has acknowledged the new monitor condition.
-    let learnt = |status: Status| status.bindings >= forged;
-    while !mirror.agent.status().is_some_and(learnt) {
+    let has_all_bindings = |status: Status| status.bindings >= forged;
+    while !mirror.agent.status().is_some_and(has_all_bindings) {
         mirror.agent.turn().await?;
     }
     let memory_queued = memory_bytes(std::process::id(), "VmRSS")?;
@@ -143,7 +145,7 @@ pub async fn flood(
         let ip = format!("192.0.2.{number}");
         let row = mirror.row(&ip, &format!("02:00:00:00:01:{number:02x}"));
         writer.transact(&[row]).await?;
-        before_honest = before_honest.max(mirror.mirrored(&ip).await?);
+        before_honest = before_honest.max(mirror.wait_for_copies(&ip).await?);
     }
 
     let is_done = |status: &Status| {
@@ -153,7 +155,7 @@ pub async fn flood(
         };
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
-    // Check `is_idle` first, because a status scans every neighbour.
+    // Check `is_idle` first, because computing the status scans every neighbour.
     while !(mirror.agent.is_idle() && is_done(&mirror.status()?)) {
         mirror.agent.turn().await?;
     }

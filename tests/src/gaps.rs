@@ -1,4 +1,5 @@
-//! How often flows of ours were missing, according to the bridge's flow monitor.
+//! Monitors a bridge's flow table and counts gaps, where one of the agent's flows is deleted and
+//! later restored.
 
 use std::{collections::HashSet, io, sync::mpsc, thread::JoinHandle, time::Duration};
 
@@ -10,16 +11,16 @@ use tokio::sync::oneshot;
 
 use crate::lab::Lab;
 
-/// Why gaps could not be watched.
+/// An error from the flow monitor.
 #[derive(Debug, thiserror::Error)]
 pub enum GapsError {
     /// The Tokio runtime could not be created.
     #[error("cannot start the watch's runtime")]
     Runtime(#[from] io::Error),
-    /// The bridge could not be watched, or not any more.
+    /// The monitor could not be started, or failed while running.
     #[error("cannot watch the bridge")]
     Switch(#[from] SwitchError),
-    /// The thread of the watch panicked.
+    /// The monitor thread panicked.
     #[error("the watch ended without a report")]
     Ended,
 }
@@ -31,26 +32,26 @@ pub struct Gaps {
     thread: JoinHandle<Result<Report, GapsError>>,
 }
 
-/// The changes of our flows that the monitor has seen.
+/// Summary of the observed changes to the agent's flows.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// How often a flow of ours was deleted and added again.
+    /// Number of times an agent flow was deleted and re-added.
     pub gaps: usize,
     /// Flows that were still missing at the end.
     pub missing: usize,
-    /// How often a flow of ours replaced another of ours.
+    /// Number of times one agent flow replaced another.
     pub replaced: usize,
 }
 
 impl Gaps {
-    /// Watches a bridge of a lab from now on, in a thread of its own.
+    /// Starts monitoring a lab bridge on a background thread.
     ///
     /// # Errors
     /// If the bridge cannot be watched.
     pub fn watch(lab: &Lab, bridge: &'static str) -> Result<Self, GapsError> {
         let directory = lab.directory().to_owned();
-        let (stop, stopped) = oneshot::channel();
-        let (ready, wait) = mpsc::channel();
+        let (stop, stop_rx) = oneshot::channel();
+        let (ready_tx, ready_rx) = mpsc::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -58,24 +59,24 @@ impl Gaps {
             runtime.block_on(async {
                 let switch = Switch::new(directory);
                 let (_, flows) = switch.watch_flows(bridge, &[]).await?;
-                // If the test has failed meanwhile, no thread waits for this.
-                let _ = ready.send(());
-                Ok(collect(flows, stopped).await?)
+                // The receiver may have been dropped if the test has already failed.
+                let _ = ready_tx.send(());
+                Ok(collect(flows, stop_rx).await?)
             })
         });
         let gaps = Self { stop, thread };
-        match wait.recv() {
+        match ready_rx.recv() {
             Ok(()) => Ok(gaps),
             Err(_) => gaps.finish().and(Err(GapsError::Ended)),
         }
     }
 
-    /// Ends the watch.
+    /// Stops monitoring and returns the report.
     ///
     /// # Errors
-    /// If the watch has failed earlier.
+    /// If the monitor failed while running.
     pub fn finish(self) -> Result<Report, GapsError> {
-        // The thread may have exited already; its result then has the error.
+        // If the thread has already exited, `join` returns its error.
         let _ = self.stop.send(());
         self.thread.join().unwrap_or(Err(GapsError::Ended))
     }
@@ -83,16 +84,16 @@ impl Gaps {
 
 async fn collect(
     mut flows: FlowWatch,
-    mut stopped: oneshot::Receiver<()>,
+    mut stop_rx: oneshot::Receiver<()>,
 ) -> Result<Report, SwitchError> {
     let mut report = Report::default();
-    let mut lost: HashSet<FlowKey> = HashSet::new();
+    let mut missing_flows: HashSet<FlowKey> = HashSet::new();
     let mut is_stopped = false;
     loop {
         let event = tokio::select! {
             biased;
             event = flows.next() => event?,
-            _ = &mut stopped, if !is_stopped => {
+            _ = &mut stop_rx, if !is_stopped => {
                 is_stopped = true;
                 continue;
             }
@@ -101,10 +102,10 @@ async fn collect(
         };
         match event {
             FlowEvent::Deleted(flow) if flow.cookie == COOKIE => {
-                lost.insert(flow.key());
+                missing_flows.insert(flow.key());
             }
             FlowEvent::Added(flow) if flow.cookie == COOKIE => {
-                if lost.remove(&flow.key()) {
+                if missing_flows.remove(&flow.key()) {
                     report.gaps += 1;
                 } else {
                     // A flow that replaces another is reported as added.
@@ -114,6 +115,6 @@ async fn collect(
             _ => {}
         }
     }
-    report.missing = lost.len();
+    report.missing = missing_flows.len();
     Ok(report)
 }

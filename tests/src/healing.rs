@@ -1,4 +1,5 @@
-//! The faults that an agent must heal, for the tests on both datapaths. Each function panics unless its fault heals in time.
+//! Injects stale-MAC faults and asserts that the agent heals them within the time limit. Shared by
+//! the kernel and userspace datapath tests.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -14,19 +15,19 @@ use crate::{
     stale_macs::{Kind, MovingHost, Stream},
 };
 
-/// The longest outage of two-way traffic.
+/// Maximum acceptable outage for two-way traffic.
 pub const MAX_OUTAGE: Duration = Duration::from_secs(5);
 /// Addresses behind the gateway.
 pub const REMOTE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
-/// The EgressIPs of [`add_egress_ips`].
+/// The EgressIPs configured by [`add_egress_ips`].
 pub const EGRESS_IPS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(172, 18, 0, 60)),
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x60)),
 ];
-/// A MAC that no host of a lab has at first.
+/// A MAC that is initially unused in the lab.
 pub const OTHER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 0x99]);
 
 /// Starts an agent, and waits until healing is active. `flags` must include `--steer` or `--heal`.
@@ -41,23 +42,24 @@ pub fn healing_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     agent
 }
 
-/// The bridge's part of the status of healing.
+/// Returns the agent's healing status for the bridge.
 pub fn status(rig: &Rig) -> Value {
     rig.wait_for_status("a status", |status| status["healing"].get(BRIDGE).cloned())
 }
 
 /// Asserts that all streams recover in time.
 #[track_caller]
-pub fn assert_recovered(rig: &Rig, streams: &[Stream], fault: Instant) {
+pub fn assert_recovered(rig: &Rig, streams: &[Stream], fault_time: Instant) {
     let outages: Vec<_> = streams
         .iter()
-        .map(|stream| stream.outage(fault, MAX_OUTAGE))
+        .map(|stream| stream.outage(fault_time, MAX_OUTAGE))
         .collect();
     println!("outages: {outages:?}");
     assert!(!outages.contains(&None), "{outages:?}, {}", status(rig));
 }
 
-/// Silently changes the MAC of a host that has all kinds of two-way traffic with a network's pod.
+/// Silently changes a host's MAC while it exchanges every kind of two-way traffic with the pod on
+/// `network`, and asserts that the traffic recovers.
 pub fn move_host(rig: &Rig, network: Network) {
     let pod = rig.lab.pod_netns(network);
     let mut host = MovingHost::start(&rig.lab, 20, &pod, &Kind::TWO_WAY).unwrap();
@@ -66,7 +68,7 @@ pub fn move_host(rig: &Rig, network: Network) {
     assert!(!outages.contains(&None), "{outages:?}, {}", status(rig));
 }
 
-/// Starts steady queries from a network's pod through the gateway, in both families.
+/// Starts continuous IPv4 and IPv6 queries through the gateway from the pod on `network`.
 pub fn routed_streams(rig: &Rig, network: Network) -> [Stream; 2] {
     let outside = rig.lab.external_netns();
     let streams = REMOTE.map(|address| {
@@ -83,7 +85,7 @@ pub fn routed_streams(rig: &Rig, network: Network) -> [Stream; 2] {
     streams
 }
 
-/// Silently gives the gateway another MAC.
+/// Changes the gateway's MAC without announcing it, and returns the time of the change.
 pub fn set_gateway_mac(rig: &Rig, mac: Mac) -> Instant {
     let line = format!("link set {EXTERNAL_INTERFACE} address {mac}\n");
     rig.lab.external_netns().ip(&line).unwrap();
@@ -105,7 +107,7 @@ pub fn move_gateway(rig: &Rig, network: Network) {
     });
 }
 
-/// Gives the default network's pod the [`EGRESS_IPS`], by SNAT rules as ovnkube writes them.
+/// Assigns [`EGRESS_IPS`] to the default network's pod, using the same SNAT rules as ovnkube.
 pub fn add_egress_ips(rig: &Rig) {
     let router = Network::DEFAULT.gateway_router();
     for (egress_ip, pod) in EGRESS_IPS
@@ -125,7 +127,8 @@ pub fn add_egress_ips(rig: &Rig) {
     }
 }
 
-/// Gives the gateway [`OTHER_MAC`] for the [`EGRESS_IPS`], which it would keep for four hours.
+/// Poisons the gateway's neighbour cache by mapping [`EGRESS_IPS`] to [`OTHER_MAC`] with a
+/// four-hour lifetime.
 pub fn misdirect_egress_ips(rig: &Rig) -> Instant {
     let outside = rig.lab.external_netns();
     for (family, address) in ["ipv4", "ipv6"].into_iter().zip(EGRESS_IPS) {
@@ -139,7 +142,8 @@ pub fn misdirect_egress_ips(rig: &Rig) -> Instant {
     Instant::now()
 }
 
-/// A host and the gateway move, and the gateway gets a wrong MAC for EgressIPs. Networks 0 and 1 need a pod.
+/// Runs every fault in turn: a host MAC change, a gateway MAC change, and stale EgressIP entries on
+/// the gateway. Requires pods on networks 0 and 1.
 pub fn heal_each_fault(rig: &Rig) {
     add_egress_ips(rig);
     move_host(rig, Network(1));

@@ -1,4 +1,5 @@
-//! The eBPF programs in the running kernel, for tests: by `BPF_PROG_TEST_RUN`, and on a veth pair.
+//! Loads the eBPF programs into the running kernel for tests, and feeds them frames through either
+//! `BPF_PROG_TEST_RUN` or a veth pair.
 
 use neighsteer::datapath::packet::PacketSocket;
 use std::{
@@ -25,12 +26,12 @@ use neighsteer_common::{
 
 use crate::{frames::hex, lab::wait_until};
 
-/// The object that ships.
+/// The production eBPF object.
 pub const SHIPPED: &str = "neighsteer.bpf.o";
-/// The object whose programs return their verdicts.
+/// A test build whose programs encode the verdict in their return value.
 pub const BENCH: &str = "neighsteer-bench.bpf.o";
 
-/// Length of `struct __sk_buff`, and where `mark` is in it.
+/// Size of `struct __sk_buff`. The ranges below are field offsets within it.
 const SK_BUFF_LEN: usize = 192;
 const MARK: std::ops::Range<usize> = 8..12;
 const INGRESS_INTERFACE: std::ops::Range<usize> = 36..40;
@@ -62,14 +63,14 @@ pub fn unsupported_reason() -> Option<String> {
     (!nix::unistd::geteuid().is_root()).then(|| "loading eBPF programs needs root".to_owned())
 }
 
-/// One object with its settings, its programs loaded on demand.
+/// A configured eBPF object. Its programs are loaded on demand.
 pub struct Programs(Ebpf);
 
 impl Programs {
     /// Reads an object and creates its maps.
     ///
     /// # Errors
-    /// If the kernel or aya refuses it.
+    /// If aya or the kernel rejects the object.
     pub fn open(name: &str, policy: Option<&Policy>, tag: Option<u32>) -> anyhow::Result<Self> {
         let validate = Validate::default();
         Self::open_with(
@@ -81,7 +82,7 @@ impl Programs {
     /// Reads an object with explicit settings, and creates its maps.
     ///
     /// # Errors
-    /// If the kernel or aya refuses it.
+    /// If aya or the kernel rejects the object.
     pub fn open_with(name: &str, settings: &Settings) -> anyhow::Result<Self> {
         let path = object(name);
         let ebpf = EbpfLoader::new()
@@ -94,15 +95,16 @@ impl Programs {
     /// Reads an object without overriding its settings, as bpftool or tc would.
     ///
     /// # Errors
-    /// If the kernel or aya refuses it.
+    /// If aya or the kernel rejects the object.
     pub fn open_plain(name: &str) -> anyhow::Result<Self> {
         Ok(Self(Ebpf::load_file(object(name))?))
     }
 
-    /// Makes the program track paths, as a healing agent does. The subnets are the /16 and the /64 of the node's addresses.
+    /// Enables path tracking, as used for healing, on the /16 and /64 subnets containing the given
+    /// node addresses.
     ///
     /// # Errors
-    /// If the object has no such map.
+    /// If the object lacks the path scope map.
     pub fn track_paths(&mut self, ipv4: Ipv4Addr, ipv6: Ipv6Addr) -> anyhow::Result<()> {
         let subnet = |node: Ipv6Addr, host_bits: u32| reachability::Subnet {
             node: reachability::address(node.octets()),
@@ -117,7 +119,7 @@ impl Programs {
         let map = self
             .0
             .map_mut(reachability::PATH_SCOPE)
-            .context("the object tracks no paths")?;
+            .context("missing PATH_SCOPE map")?;
         Ok(Array::try_from(map)?.set(0, scope, 0)?)
     }
 
@@ -147,23 +149,23 @@ impl Programs {
         Ok(program)
     }
 
-    /// Runs a loaded tc program once and checks that it left the frame as it was.
+    /// Runs a loaded tc program once and checks that the frame is unmodified.
     ///
     /// # Errors
-    /// If it is not loaded, or the kernel refuses the run: see [`can_run`].
+    /// If the program is not loaded or the kernel rejects the frame (see [`can_run`]).
     pub fn run_tc(&self, name: &str, frame: &[u8]) -> anyhow::Result<RunResult> {
         let program = self.0.program(name).with_context(|| no_program(name))?;
         let program: &SchedClassifier = program.try_into()?;
         let mut frame_out = vec![0; frame.len()];
         let mut context = [0; SK_BUFF_LEN];
         // Mark the frame as received on the loopback interface, which the kernel uses for test runs.
-        let mut received = [0; SK_BUFF_LEN];
-        received[INGRESS_INTERFACE].copy_from_slice(&1_u32.to_ne_bytes());
+        let mut context_in = [0; SK_BUFF_LEN];
+        context_in[INGRESS_INTERFACE].copy_from_slice(&1_u32.to_ne_bytes());
         let result = program
             .test_run(TestRunOptions {
                 data_in: Some(frame),
                 data_out: Some(&mut frame_out),
-                ctx_in: Some(&received),
+                ctx_in: Some(&context_in),
                 ctx_out: Some(&mut context),
                 ..TestRunOptions::default()
             })
@@ -179,10 +181,10 @@ impl Programs {
         })
     }
 
-    /// Runs a loaded XDP program once and checks that it left the frame as it was.
+    /// Runs a loaded XDP program once and checks that the frame is unmodified.
     ///
     /// # Errors
-    /// If it is not loaded, or the kernel refuses the run: see [`can_run`].
+    /// If the program is not loaded or the kernel rejects the frame (see [`can_run`]).
     pub fn run_xdp(&self, name: &str, frame: &[u8]) -> anyhow::Result<RunResult> {
         let program = self.0.program(name).with_context(|| no_program(name))?;
         let program: &Xdp = program.try_into()?;
@@ -205,15 +207,12 @@ impl Programs {
         })
     }
 
-    /// Reads `COUNTERS`, summed over the CPUs; `last_seen_ns` is the latest.
+    /// Reads `COUNTERS`, summing across CPUs and taking the most recent `last_seen_ns`.
     ///
     /// # Errors
     /// If there is no such map or it cannot be read.
     pub fn counters(&self) -> anyhow::Result<Vec<(CounterKey, CounterValue)>> {
-        let map = self
-            .0
-            .map(abi::COUNTERS)
-            .context("the object counts nothing")?;
+        let map = self.0.map(abi::COUNTERS).context("missing COUNTERS map")?;
         let map = PerCpuHashMap::<_, CounterKey, CounterValue>::try_from(map)?;
         map.iter()
             .map(|entry| {
@@ -235,10 +234,7 @@ impl Programs {
     /// # Errors
     /// If there is no such map or it cannot be read.
     pub fn checks(&self) -> anyhow::Result<CheckCounts> {
-        let map = self
-            .0
-            .map(abi::CHECKS)
-            .context("the object checks nothing")?;
+        let map = self.0.map(abi::CHECKS).context("missing CHECKS map")?;
         let map = PerCpuHashMap::<_, CheckKey, CheckCounts>::try_from(map)?;
         let mut sum = CheckCounts::default();
         for entry in map.iter() {
@@ -256,17 +252,18 @@ impl Programs {
     }
 }
 
-/// What a program did with a frame.
+/// The result of running a program on one frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunResult {
-    /// Its return value.
+    /// The program's return value.
     pub returned: u32,
-    /// `skb->mark` afterwards; 0 for XDP, which has none.
+    /// `skb->mark` after the run. Always 0 for XDP, which doesn't support marks.
     pub mark: u32,
 }
 
 impl RunResult {
-    /// The verdict that a program of [`BENCH`] packed into its return value, if it is one.
+    /// Decodes the verdict from a [`BENCH`] program's return value. Returns `None` if the value is
+    /// invalid.
     #[must_use]
     pub fn verdict(self) -> Option<Verdict> {
         Verdict::unpack(self.returned)
@@ -280,14 +277,14 @@ fn no_program(name: &str) -> String {
 /// A veth pair without background traffic. It is deleted on drop.
 #[derive(Debug)]
 pub struct Veth {
-    /// The end that sends.
+    /// Name of the sending interface.
     pub sender: String,
-    /// The end whose programs see the frames.
+    /// Name of the receiving interface, where programs are attached.
     pub receiver: String,
 }
 
 impl Veth {
-    /// Makes a pair.
+    /// Creates the pair and brings both ends up.
     ///
     /// # Errors
     /// If `ip` fails.
@@ -300,7 +297,7 @@ impl Veth {
         ip(&format!(
             "link add {sender} mtu 9000 type veth peer name {receiver} mtu 9000"
         ))?;
-        // From here on the pair is removed in every case.
+        // Construct `Self` now so that `Drop` deletes the pair if a later step fails.
         let pair = Self { sender, receiver };
         for interface in [&pair.sender, &pair.receiver] {
             // Keep the kernel from sending Router Solicitations and MLD reports.
@@ -353,28 +350,28 @@ impl ObservedVeth {
     /// Sends one frame, and returns the program's verdict and the length that it counted.
     ///
     /// # Errors
-    /// If the frame cannot be sent or does not arrive, alone, in time.
+    /// If sending fails, the frame does not arrive in time, or an unrelated frame also arrives.
     pub fn verdict(&self, frame: &[u8]) -> anyhow::Result<(Verdict, u32)> {
         let before = self.programs.observed()?.frames;
         self.socket.send(frame)?;
-        let seen = wait_until(Duration::from_secs(5), "the frame", || {
-            let seen = self
+        let observation = wait_until(Duration::from_secs(5), "the frame", || {
+            let observation = self
                 .programs
                 .observed()
                 .map_err(|error| error.to_string())?;
-            if seen.frames > before {
-                Ok(seen)
+            if observation.frames > before {
+                Ok(observation)
             } else {
-                Err(format!("{} frames seen", seen.frames))
+                Err(format!("{} frames seen", observation.frames))
             }
         })?;
         ensure!(
-            seen.frames == before + 1,
-            "another frame came in between: {seen:?}"
+            observation.frames == before + 1,
+            "received an unexpected extra frame: {observation:?}"
         );
-        let verdict = Verdict::unpack(seen.verdict)
-            .with_context(|| format!("{:#x} is no verdict", seen.verdict))?;
-        Ok((verdict, seen.length))
+        let verdict = Verdict::unpack(observation.verdict)
+            .with_context(|| format!("{:#x} is not a valid verdict", observation.verdict))?;
+        Ok((verdict, observation.length))
     }
 }
 

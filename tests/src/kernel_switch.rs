@@ -1,18 +1,20 @@
-//! An Open vSwitch with the kernel's own datapath, in the network namespace of the calling thread.
+//! Runs Open vSwitch with the kernel datapath in the calling thread's network namespace.
 
 use std::fmt::Write as _;
 
 use crate::dummy_switch::{DummySwitch, DummySwitchError};
 
-/// ovsdb-server and ovs-vswitchd; both end when it is dropped, and the datapath with the namespace.
+/// An ovsdb-server and ovs-vswitchd pair. Both are killed on drop, but the datapath remains until
+/// the namespace is destroyed.
 #[derive(Debug)]
 pub struct KernelSwitch(DummySwitch);
 
 impl KernelSwitch {
-    /// Starts both daemons, which then read two VLAN tags as ovn-controller configures them to.
+    /// Starts both daemons, configured to parse two VLAN tags as they would under ovn-controller.
     ///
-    /// `settings` are additional settings of the Open_vSwitch table, such as `other_config:hw-offload=true`:
-    /// some are read only when ovs-vswitchd starts.
+    /// `settings` are extra values for the Open_vSwitch table, such as
+    /// `other_config:hw-offload=true`. They are passed here because ovs-vswitchd only reads some of
+    /// them at startup.
     ///
     /// # Errors
     /// If a daemon does not start.
@@ -22,18 +24,19 @@ impl KernelSwitch {
         DummySwitch::start_on_system(&settings).map(Self)
     }
 
-    /// The daemons.
+    /// Returns a handle to the daemons.
     #[must_use]
     pub fn daemons(&self) -> &DummySwitch {
         &self.0
     }
 
-    /// The daemons, for killing or restarting them.
+    /// Returns a mutable handle for killing or restarting the daemons.
     pub fn daemons_mut(&mut self) -> &mut DummySwitch {
         &mut self.0
     }
 
-    /// Adds a standalone (MAC-learning) bridge with the given MAC, and existing interfaces as its ports.
+    /// Adds a standalone (MAC-learning) bridge with the given MAC and attaches existing interfaces
+    /// to it.
     ///
     /// # Errors
     /// If ovs-vsctl fails.
@@ -43,17 +46,17 @@ impl KernelSwitch {
         mac: &str,
         interfaces: &[&str],
     ) -> Result<(), DummySwitchError> {
-        let mut text = format!(
+        let mut command = format!(
             "add-br {bridge} -- set bridge {bridge} datapath_type=system fail_mode=standalone \
              other_config:hwaddr=\"{mac}\""
         );
         for interface in interfaces {
-            let _ = write!(text, " -- add-port {bridge} {interface}");
+            let _ = write!(command, " -- add-port {bridge} {interface}");
         }
-        self.vsctl(&text)
+        self.vsctl(&command)
     }
 
-    /// Connects two bridges by pairs of patch ports, named as they are given.
+    /// Connects two bridges with one pair of patch ports for each pair of names in `pairs`.
     ///
     /// # Errors
     /// If ovs-vsctl fails.
@@ -62,21 +65,21 @@ impl KernelSwitch {
         bridges: [&str; 2],
         pairs: &[(String, String)],
     ) -> Result<(), DummySwitchError> {
-        let mut text = String::new();
-        for (here, there) in pairs {
-            for (bridge, port, peer) in [(bridges[0], here, there), (bridges[1], there, here)] {
+        let mut command = String::new();
+        for (first, second) in pairs {
+            for (bridge, port, peer) in [(bridges[0], first, second), (bridges[1], second, first)] {
                 let _ = write!(
-                    text,
+                    command,
                     " -- add-port {bridge} {port} \
                      -- set interface {port} type=patch options:peer={peer}"
                 );
             }
         }
-        self.vsctl(&text)
+        self.vsctl(&command)
     }
 
-    fn vsctl(&self, text: &str) -> Result<(), DummySwitchError> {
-        let words: Vec<&str> = text.split_whitespace().collect();
-        self.0.vsctl(&words).map(drop)
+    fn vsctl(&self, command: &str) -> Result<(), DummySwitchError> {
+        let arguments: Vec<&str> = command.split_whitespace().collect();
+        self.0.vsctl(&arguments).map(drop)
     }
 }

@@ -1,4 +1,5 @@
-//! Handles the requests of one connection: lists, watches and injected faults.
+//! Request handling for the mock API server. Serves lists and watches on a single connection,
+//! applying any faults that the test has injected.
 
 use std::{io, time::Duration};
 
@@ -19,10 +20,10 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: 
     let epoch = shared.state().epoch;
     let _guard = CounterGuard::new(shared, |state| &mut state.connections);
     let mut changes = shared.changes.subscribe();
-    let is_cut =
+    let cut_signal =
         async { while shared.state().epoch == epoch && changes.changed().await.is_ok() {} };
     let mut stream = BufReader::new(stream);
-    let served = async {
+    let request_loop = async {
         while let Some(request) = Request::read(&mut stream).await? {
             if !answer(&request, stream.get_mut(), shared).await? {
                 break;
@@ -31,13 +32,13 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: 
         io::Result::Ok(())
     };
     tokio::select! {
-        // The stream is cut without notice to the client.
-        () = is_cut => {}
-        _ = served => {}
+        // Drop the stream abruptly, without a graceful shutdown.
+        () = cut_signal => {}
+        _ = request_loop => {}
     }
 }
 
-/// Increments a counter of the server's state, and decrements it on drop.
+/// Increments a counter in the server state and decrements it again on drop.
 struct CounterGuard<'a> {
     shared: &'a Shared,
     counter: fn(&mut super::State) -> &mut usize,
@@ -87,10 +88,10 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     };
     let (fault, status) = {
         let mut state = shared.state();
-        let wanted = |(path, fault_verb, _): &(&str, Verb, Fault)| {
+        let matches_request = |(path, fault_verb, _): &(&str, Verb, Fault)| {
             *path == request.path && *fault_verb == verb
         };
-        let position = state.faults.iter().position(wanted);
+        let position = state.faults.iter().position(matches_request);
         let fault = position.map(|position| state.faults.remove(position).2);
         let authorization = request.headers.get("authorization");
         let status = if authorization != Some(&format!("Bearer {}", state.token)) {
@@ -200,7 +201,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
     };
     let mut version = number("resourceVersion").unwrap_or(0);
     let seconds = number("timeoutSeconds").unwrap_or(1800);
-    let end = Instant::now() + Duration::from_secs(seconds);
+    let deadline = Instant::now() + Duration::from_secs(seconds);
     let wants_bookmarks = request.parameter("allowWatchBookmarks").as_deref() == Some("true");
     let mut changes = shared.changes.subscribe();
     let mut bookmarks = shared.state().store.bookmarks();
@@ -261,7 +262,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
             changed = changes.changed() => if changed.is_err() {
                 return Ok(false);
             },
-            () = sleep_until(end) => {
+            () = sleep_until(deadline) => {
                 chunk(stream, b"").await?;
                 return Ok(true);
             }

@@ -22,20 +22,21 @@ pub struct Cluster {
     /// The objects, keyed by the URL path of their list.
     objects: BTreeMap<String, Vec<Value>>,
     commands: Arc<Commands>,
-    /// Gets a pod's name, a forwarded port and the request, and may block. `None` means that the port is closed.
+    /// Handles port-forward requests. Called with the pod name, port and request, and may block.
+    /// Returning `None` simulates a closed port.
     pub ports: Arc<Ports>,
     /// The user's RBAC permissions. `None` allows everything.
     pub rights: Option<Vec<Right>>,
 }
 
-/// One verb on one resource.
+/// An RBAC permission to use one verb on one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Right {
     /// The namespace, or `None` for a cluster-wide permission.
     pub namespace: Option<String>,
-    /// Such as `list`.
+    /// The API verb, e.g. `list`.
     pub verb: String,
-    /// Such as `pods/exec`.
+    /// The resource or subresource, e.g. `pods/exec`.
     pub resource: String,
 }
 
@@ -65,7 +66,8 @@ impl Cluster {
             .push(object);
     }
 
-    /// Adds a node, and a running pod `agent-NODE` as the chart makes it; `change` may alter the pod.
+    /// Adds a node and a running `agent-NODE` pod like the one the Helm chart creates. Use `change`
+    /// to customise the pod.
     pub fn add_agent(&mut self, node: &str, change: impl FnOnce(&mut Value)) {
         let mut pod = json!({
             "metadata": {"name": format!("agent-{node}"), "labels": {"k8s-app": "neighsteer", "mode": "full"}},
@@ -128,8 +130,8 @@ impl Cluster {
             .into_owned()
             .collect();
         let values = |name: &str| {
-            let pairs = query.iter().filter(|pair| pair.0 == name);
-            pairs.map(|pair| pair.1.clone()).collect::<Vec<_>>()
+            let pairs = query.iter().filter(|(key, _)| key == name);
+            pairs.map(|(_, value)| value.clone()).collect::<Vec<_>>()
         };
         match parts {
             [_, pod, "portforward"] => {
@@ -141,10 +143,10 @@ impl Cluster {
             [_, pod, _] => {
                 let commands = Arc::clone(&self.commands);
                 let pod = (*pod).to_owned();
-                let words = values("command");
+                let argv = values("command");
                 let run = move || {
-                    let words: Vec<_> = words.iter().map(String::as_str).collect();
-                    commands(&pod, &words)
+                    let argv: Vec<_> = argv.iter().map(String::as_str).collect();
+                    commands(&pod, &argv)
                 };
                 spawn_blocking(run).await?.play(stream).await
             }

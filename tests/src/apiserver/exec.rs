@@ -1,4 +1,5 @@
-//! A command in a pod, as the API server streams it over a WebSocket (`v5.channel.k8s.io`).
+//! Mocks the pod `exec` endpoint by streaming a scripted command result over a WebSocket
+//! (`v5.channel.k8s.io`).
 
 use std::{io, process::Output, time::Duration};
 
@@ -15,21 +16,21 @@ use tokio_tungstenite::{
 
 use super::http::{refuse, wait_for_disconnect};
 
-/// A kubelet's messages have at most this size.
+/// Maximum size of a kubelet message.
 const CHUNK: usize = 32 << 10;
 
 /// The scripted outcome of an exec request.
 #[derive(Clone, Debug)]
 pub enum Exec {
-    /// The command prints this stdout and stderr, and exits with this code.
+    /// The command writes the given stdout and stderr, then exits with the given code.
     Exits(Vec<u8>, String, i32),
     /// The inner outcome happens after a delay.
     After(Duration, Box<Self>),
-    /// The server does not reach the kubelet, and sends nothing until the client disconnects.
+    /// Simulates an unreachable kubelet: the server stays silent until the client disconnects.
     Hangs,
-    /// The server answers with this HTTP status and message.
+    /// The server rejects the request with the given HTTP status and message.
     Refused(u16, String),
-    /// The command prints this, and the connection ends without an exit code.
+    /// The command writes the given stdout, then the connection closes without an exit code.
     Disconnects(Vec<u8>),
     /// The command prints spaces until the client disconnects.
     Endless,
@@ -38,7 +39,7 @@ pub enum Exec {
 impl From<Output> for Exec {
     fn from(output: Output) -> Self {
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        // 137 is the exit code of a container that SIGKILL has stopped.
+        // A container killed by SIGKILL exits with code 137.
         Self::Exits(output.stdout, stderr, output.status.code().unwrap_or(137))
     }
 }
@@ -49,8 +50,8 @@ impl Exec {
         mut self,
         stream: &mut S,
     ) -> io::Result<bool> {
-        while let Self::After(time, then) = self {
-            sleep(time).await;
+        while let Self::After(delay, then) = self {
+            sleep(delay).await;
             self = *then;
         }
         match &self {
@@ -87,7 +88,7 @@ impl Exec {
                     }),
                 };
                 send(3, status.to_string().as_bytes()).await?;
-                // Waits for the client's close.
+                // Wait for the client to close the connection.
                 socket.next().await;
             }
             Self::Endless => loop {

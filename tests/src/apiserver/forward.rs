@@ -1,4 +1,5 @@
-//! A port of a pod, as a kubelet forwards it over a WebSocket (`v4.channel.k8s.io`).
+//! Mocks the pod `portforward` endpoint, using the kubelet's WebSocket protocol
+//! (`v4.channel.k8s.io`).
 
 use std::io;
 
@@ -12,7 +13,8 @@ use tokio_tungstenite::{
     tungstenite::protocol::{Message, Role},
 };
 
-/// Forwards one request and its answer. `answer` may block; `None` means that the port is closed.
+/// Passes one request to `answer` and sends back the response. `answer` may block, and returns
+/// `None` to simulate a closed port.
 pub(super) async fn play<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     port: u16,
@@ -23,24 +25,24 @@ pub(super) async fn play<S: AsyncRead + AsyncWrite + Unpin>(
     stream.write_all(head.as_bytes()).await?;
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
     let message = |channel: u8, bytes: &[u8]| Message::binary([&[channel], bytes].concat());
-    // The channels for data and for errors each begin with the port.
+    // The first message on both the data channel (0) and the error channel (1) is the port number.
     for channel in [0, 1] {
-        let sent = socket.send(message(channel, &port.to_le_bytes())).await;
-        sent.map_err(io::Error::other)?;
+        let result = socket.send(message(channel, &port.to_le_bytes())).await;
+        result.map_err(io::Error::other)?;
     }
     let Some(Ok(Message::Binary(request))) = socket.next().await else {
         return Ok(false);
     };
     let request = String::from_utf8_lossy(&request[1..]).into_owned();
-    let (channel, text) = match spawn_blocking(move || answer(&request)).await? {
+    let (channel, payload) = match spawn_blocking(move || answer(&request)).await? {
         Some(answer) => (0, answer),
         None => (1, format!("error forwarding port {port}: refused")),
     };
-    for chunk in text.as_bytes().chunks(1_000) {
-        let sent = socket.send(message(channel, chunk)).await;
-        sent.map_err(io::Error::other)?;
+    for chunk in payload.as_bytes().chunks(1_000) {
+        let result = socket.send(message(channel, chunk)).await;
+        result.map_err(io::Error::other)?;
     }
-    // Waits for the client's close.
+    // Wait for the client to close the connection.
     socket.next().await;
     Ok(false)
 }

@@ -7,7 +7,7 @@ use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
 };
 
-/// A request.
+/// A parsed HTTP request.
 #[derive(Debug, Default)]
 pub(super) struct Request {
     pub(super) method: String,
@@ -23,10 +23,10 @@ impl Request {
     pub(super) async fn read<S: AsyncRead + Unpin>(
         stream: &mut BufReader<S>,
     ) -> io::Result<Option<Self>> {
-        let Some(first) = line(stream).await? else {
+        let Some(request_line) = line(stream).await? else {
             return Ok(None);
         };
-        let mut words = first.split(' ');
+        let mut words = request_line.split(' ');
         let method = words.next().unwrap_or_default().to_owned();
         let target = words.next().unwrap_or_default();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));

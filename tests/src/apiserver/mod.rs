@@ -1,6 +1,6 @@
-//! A mock Kubernetes API server: lists and watches of two kinds over HTTPS, with real
-//! resource versions, bookmarks, 410 Gone, a token, and faults on demand. With a [`Cluster`] it
-//! also has pods, runs commands in them, and checks rights.
+//! A mock Kubernetes API server. It serves list and watch requests for nodes and uplink states over
+//! HTTPS, and supports resource versions, bookmarks, 410 Gone, token authentication and fault
+//! injection. Attaching a [`Cluster`] adds pods, pod exec and RBAC checks.
 
 mod answer;
 mod cluster;
@@ -41,7 +41,7 @@ pub struct ApiServer {
     address: SocketAddr,
     acceptor: Acceptor,
     shared: Arc<Shared>,
-    listening: Option<JoinHandle<()>>,
+    accept_task: Option<JoinHandle<()>>,
 }
 
 #[derive(Clone)]
@@ -54,10 +54,10 @@ impl std::fmt::Debug for Acceptor {
 }
 
 impl ApiServer {
-    /// Starts a server without objects. The `uplinkstates` resource is not served yet.
+    /// Starts an empty server. The `uplinkstates` resource is initially disabled.
     ///
     /// # Errors
-    /// If it cannot listen, or write its files.
+    /// Fails if the listener cannot be bound or the server's files cannot be written.
     pub async fn start() -> io::Result<Self> {
         let directory = tempfile::Builder::new()
             .prefix("neighsteer-api-")
@@ -76,7 +76,7 @@ impl ApiServer {
                 state: Mutex::new(state),
                 changes: watch::Sender::new(0),
             }),
-            listening: None,
+            accept_task: None,
         };
         server.write_token("first")?;
         server.write_kubeconfig()?;
@@ -96,26 +96,26 @@ impl ApiServer {
         self.address
     }
 
-    /// Writes the files of a pod's service account: token, CA certificate and namespace.
+    /// Writes the service account files that a pod would see: token, CA certificate and namespace.
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn write_account(&self, folder: &Path) -> io::Result<()> {
-        fs::create_dir_all(folder)?;
-        fs::copy(self.path("token"), folder.join("token"))?;
-        fs::copy(self.path("ca.pem"), folder.join("ca.crt"))?;
-        fs::write(folder.join("namespace"), "ovn-kubernetes")
+    pub fn write_account(&self, account_dir: &Path) -> io::Result<()> {
+        fs::create_dir_all(account_dir)?;
+        fs::copy(self.path("token"), account_dir.join("token"))?;
+        fs::copy(self.path("ca.pem"), account_dir.join("ca.crt"))?;
+        fs::write(account_dir.join("namespace"), "ovn-kubernetes")
     }
 
-    /// Stops listening, and cuts every connection.
+    /// Stops listening and drops all connections.
     pub fn stop(&mut self) {
-        if let Some(listening) = self.listening.take() {
-            listening.abort();
+        if let Some(accept_task) = self.accept_task.take() {
+            accept_task.abort();
         }
         self.cut();
     }
 
-    /// Listens again, at the same address.
+    /// Resumes listening on the same address.
     ///
     /// # Errors
     /// If the port is taken.
@@ -125,12 +125,12 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Cuts every connection.
+    /// Drops all open connections.
     pub fn cut(&self) {
         self.change(|state| state.epoch += 1);
     }
 
-    /// Adds an object, or changes it; `object` needs `metadata.name`.
+    /// Creates or updates an object, keyed by its `metadata.name`.
     ///
     /// # Panics
     /// If the object has no name.
@@ -151,7 +151,7 @@ impl ApiServer {
         self.change(|state| state.store.forget(path, name));
     }
 
-    /// Sends bookmarks to all clients that watch and want them.
+    /// Sends a bookmark to every watcher that requested bookmarks.
     pub fn bookmark(&self) {
         self.change(|state| state.store.bookmark());
     }
@@ -161,12 +161,12 @@ impl ApiServer {
         self.change(|state| state.store.compact());
     }
 
-    /// From now on answers every request from this cluster, and from nothing else.
+    /// Routes all subsequent requests to `cluster`.
     pub fn serve_cluster(&self, cluster: Cluster) {
         self.change(|state| state.cluster = Some(Arc::new(cluster)));
     }
 
-    /// Sets whether the server serves a resource.
+    /// Enables or disables the resource at `path`.
     pub fn serve(&self, path: &'static str, serves: bool) {
         self.change(|state| state.store.serve(path, serves));
     }
@@ -249,7 +249,7 @@ impl ApiServer {
     fn listen(&mut self, listener: TcpListener) {
         let acceptor = self.acceptor.clone();
         let shared = Arc::clone(&self.shared);
-        self.listening = Some(tokio::spawn(async move {
+        self.accept_task = Some(tokio::spawn(async move {
             let mut connections = JoinSet::new();
             loop {
                 tokio::select! {

@@ -43,19 +43,19 @@ pub enum Fault {
     Body(String),
 }
 
-/// Which requests a fault is for.
+/// The type of request that a fault applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
-    /// Lists.
+    /// A list request.
     List,
-    /// Watches.
+    /// A watch request.
     Watch,
 }
 
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) state: Mutex<State>,
-    /// Changes whenever the state does.
+    /// Notifies connections whenever the state changes.
     pub(super) changes: watch::Sender<u64>,
 }
 

@@ -1,4 +1,5 @@
-//! Stores objects with their resource versions and watch events.
+//! Backing store for the mock API server. Tracks objects, their resource versions and the event
+//! history that watches replay.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,14 @@ pub const UPLINK_STATES: &str = "/apis/k8s.ovn.org/v1alpha1/uplinkstates";
 /// The URL path to which clients post events about nodes.
 pub(super) const EVENTS: &str = "/api/v1/namespaces/default/events";
 
-/// All objects. All kinds share one version counter, as in etcd.
+/// The stored objects. As in etcd, all kinds share a single version counter.
 #[derive(Debug, Default)]
 pub(super) struct Store {
     version: u64,
     collections: BTreeMap<&'static str, Collection>,
     /// The version up to which events have been discarded.
     compacted: u64,
-    /// Bookmarks that were sent, and the version of each.
+    /// The resource version of each bookmark sent so far.
     bookmarks: Vec<u64>,
 }
 
@@ -46,8 +47,12 @@ impl Store {
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
         let name = name(&object);
         let collection = self.collections.entry(path).or_default();
-        let known = collection.objects.insert(name, object.clone());
-        let kind = if known.is_some() { "MODIFIED" } else { "ADDED" };
+        let previous = collection.objects.insert(name, object.clone());
+        let kind = if previous.is_some() {
+            "MODIFIED"
+        } else {
+            "ADDED"
+        };
         collection.record(self.version, kind, path, object);
     }
 
@@ -75,9 +80,9 @@ impl Store {
         self.bookmarks.len()
     }
 
-    /// Returns the version and the watch event of the bookmark with this index.
-    pub(super) fn bookmark_event(&self, number: usize, path: &str) -> (u64, Value) {
-        let version = self.bookmarks[number];
+    /// Returns the resource version and watch event for the bookmark at the given index.
+    pub(super) fn bookmark_event(&self, index: usize, path: &str) -> (u64, Value) {
+        let version = self.bookmarks[index];
         let (api, kind) = kind(path);
         let event = json!({"type": "BOOKMARK", "object": {
             "kind": kind, "apiVersion": api,
@@ -129,12 +134,12 @@ impl Store {
             .iter()
             .filter(|(name, _)| last.is_empty() || name.as_str() > last)
             .collect();
-        let taken = limit.unwrap_or(usize::MAX).min(rest.len());
+        let page_len = limit.unwrap_or(usize::MAX).min(rest.len());
         let mut metadata = json!({"resourceVersion": version.to_string()});
-        if taken < rest.len() {
-            metadata["continue"] = json!(format!("{version}/{}", rest[taken - 1].0));
+        if page_len < rest.len() {
+            metadata["continue"] = json!(format!("{version}/{}", rest[page_len - 1].0));
         }
-        let items: Vec<&Value> = rest[..taken].iter().map(|(_, object)| *object).collect();
+        let items: Vec<&Value> = rest[..page_len].iter().map(|(_, object)| *object).collect();
         let (api, kind) = kind(path);
         Page::Found(json!({
             "kind": format!("{kind}List"), "apiVersion": api, "metadata": metadata, "items": items,

@@ -1,4 +1,4 @@
-//! The server's TLS certificate and its CA.
+//! Generates a throwaway CA and server certificate for the mock API server.
 
 use std::{fs, io, path::Path, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! Manual control of a lab: `neighsteer-lab up|down|status|shell|demo`.
+//! The `neighsteer-lab` CLI. Lets developers start, inspect and stop labs by hand, and runs the
+//! demo and the long-running lab tests.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -15,7 +16,7 @@ use neighsteer_tests::lab::{
 use neighsteer_tests::report::Output;
 use neighsteer_tests::soak;
 
-/// A node with real OVN and N UDNs in network namespaces of this machine.
+/// Simulates a node with real OVN and N UDNs in local network namespaces.
 #[derive(Debug, Parser)]
 #[command(name = "neighsteer-lab", bin_name = "cargo xtask lab", version)]
 struct Arguments {
@@ -25,45 +26,45 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum LabCommand {
-    /// Bring a lab up that stays until `down`
+    /// Start a lab and leave it running until `down`
     Up(Up),
-    /// End a lab and remove what labs left whose owner was killed
+    /// Stop a lab, and clean up any labs whose owning process was killed
     Down(Down),
     /// List the labs on this machine
     Status,
-    /// Show what steering changes, in a lab that comes and goes with it
+    /// Demonstrate the effect of steering in a temporary lab
     #[command(override_usage = "cargo xtask demo [OPTIONS]")]
     Demo(Demo),
-    /// Play histories on labs with and without the agent, and compare them
+    /// Replay event histories on labs with and without the agent, and compare the results
     #[command(override_usage = "cargo xtask twins [OPTIONS]")]
     Twins(neighsteer_tests::twins::Options),
-    /// Run a Kubernetes cluster of lab nodes, with what `cargo xtask cluster` has prepared
+    /// Run a Kubernetes cluster of lab nodes, using the files prepared by `cargo xtask cluster`
     #[command(hide = true)]
     Cluster(neighsteer_tests::kubernetes::Options),
-    /// Keep two healthy labs busy, one observed and one steered, and report each alarm
+    /// Run load on two healthy labs, one observed and one steered, and report any alarms
     Soak(Soak),
-    /// Install the packages of a Debian's root in it, beside a lab
+    /// Install the packages in a Debian root filesystem and test them against a lab
     #[command(hide = true)]
     Installed {
-        /// The root, which may be changed
+        /// The root filesystem, which may be modified
         root: PathBuf,
     },
-    /// Open a shell in a lab's node, with OVS's and OVN's tools directed to it
+    /// Open a shell on a lab node, with the OVS and OVN tools configured for that lab
     Shell(Shell),
 }
 
 #[derive(Debug, Args)]
 struct Up {
-    /// Primary UDNs besides the default network
+    /// Number of primary UDNs, excluding the default network
     #[arg(long, default_value_t = 5)]
     udns: u16,
-    /// Networks that get a pod; 0 is the default network
+    /// Networks to create a pod on (0 is the default network)
     #[arg(long, value_delimiter = ',', default_value = "0,1")]
     pods: Vec<u16>,
     /// mac_binding_age_threshold in seconds
     #[arg(long, default_value_t = 300)]
     age_threshold: u32,
-    /// Leave the fan-out flows out
+    /// Omit the fan-out flows
     #[arg(long)]
     base_flows: bool,
     #[command(flatten)]
@@ -72,10 +73,10 @@ struct Up {
 
 #[derive(Debug, Args)]
 struct Demo {
-    /// Primary UDNs besides the default network
+    /// Number of primary UDNs, excluding the default network
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
     udns: u16,
-    /// How to print the figures
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
@@ -84,7 +85,7 @@ struct Demo {
 
 #[derive(Debug, Args)]
 struct Soak {
-    /// How long
+    /// How long to run for
     #[arg(long, default_value_t = 30)]
     minutes: u16,
     #[command(flatten)]
@@ -93,27 +94,27 @@ struct Soak {
 
 #[derive(Debug, Args)]
 struct Versions {
-    /// OVN 23.03 with Open vSwitch 3.1, 25.03 with 3.5, or a release that Debian's sid or experimental has, such as
-    /// 26.03; `newest` is sid's
+    /// OVN release: 23.03 (Open vSwitch 3.1), 25.03 (Open vSwitch 3.5), or one from Debian sid or
+    /// experimental, such as 26.03. `newest` selects the release in sid
     #[arg(long, value_name = "RELEASE", env = VERSION_VARIABLE, default_value_t)]
     ovn: OvnVersion,
-    /// The release of OVN-Kubernetes whose external bridge the lab has
+    /// OVN-Kubernetes release to model the external bridge on
     #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
     ovnkube: Release,
 }
 
 #[derive(Debug, Args)]
 struct Down {
-    /// The lab's ID; may be left out when there is one
+    /// Lab ID (optional if there is only one lab)
     id: Option<String>,
-    /// All labs that no process owns
+    /// Stop all labs that are not owned by a process
     #[arg(long, conflicts_with = "id")]
     all: bool,
 }
 
 #[derive(Debug, Args)]
 struct Shell {
-    /// The lab's ID; may be left out when there is one
+    /// Lab ID (optional if there is only one lab)
     #[arg(long)]
     id: Option<String>,
     /// A command to run instead of a shell
@@ -169,8 +170,8 @@ fn run_soak(soak: &Soak) -> ExitCode {
         })
     };
     let is_quiet = thread::scope(|scope| {
-        let observed = scope.spawn(|| run((false, "observing")));
-        run((true, "steering")) & observed.join().unwrap_or_default()
+        let observer = scope.spawn(|| run((false, "observing")));
+        run((true, "steering")) & observer.join().unwrap_or_default()
     });
     ExitCode::from(u8::from(!is_quiet))
 }
@@ -211,11 +212,11 @@ fn run_demo(demo: &Demo) -> Result<ExitCode, LabError> {
             println!("{}", text.unwrap_or_else(|error| error.to_string()));
         }
     }
-    let broken = report.unmet_expectations();
-    for promise in &broken {
-        eprintln!("neighsteer-lab: not as promised: {promise}");
+    let failures = report.unmet_expectations();
+    for failure in &failures {
+        eprintln!("neighsteer-lab: not as promised: {failure}");
     }
-    Ok(if broken.is_empty() {
+    Ok(if failures.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -243,7 +244,7 @@ fn take_down(down: &Down) -> Result<ExitCode, LabError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The lab with this ID, or the only one that no process owns.
+/// Selects a lab that is not owned by a process. `id` may be omitted if there is exactly one.
 fn choose(id: Option<&str>) -> Result<String, LabError> {
     let candidates: Vec<String> = labs()
         .into_iter()
@@ -302,13 +303,13 @@ fn open_shell(shell: &Shell) -> Result<ExitCode, LabError> {
     let environment = lab.shell_environment();
     lab.link_control_sockets()?;
     let node = lab.node_netns().clone();
-    // The lab stays when the shell ends, however it ends.
+    // Detach first so that the lab keeps running no matter how the shell exits.
     lab.detach()?;
     let mut command: Command = node.command(&program);
     let status = command
         .args(arguments)
         .envs(environment)
-        // The build that started this program has set these variables.
+        // Don't leak these variables from the build environment into the shell.
         .env_remove("LD_LIBRARY_PATH")
         .env_remove("NEIGHSTEER_SETUP")
         .status()

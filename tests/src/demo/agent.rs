@@ -1,4 +1,4 @@
-//! What the demo reads from the agent.
+//! Helpers that wait for the agent to become ready before the demo takes measurements.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use crate::lab::{
     wait_until,
 };
 
-/// How long the agent may take until it steers.
+/// Timeout for the agent to start steering.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The priority of the steering flows.
 const STEERING_PRIORITY: u16 = 52;
 
-/// Waits until the agent steers, and the followers' patch ports are no-flood.
+/// Waits until steering is active and the followers' patch ports are marked no-flood.
 ///
 /// # Errors
 /// If that takes more than a minute, or the agent exits.
@@ -46,7 +46,8 @@ pub fn wait_until_steered(lab: &Lab, agent: &mut AgentProcess) -> Result<()> {
     })?
 }
 
-/// Waits until followers without a row use the source's bindings.
+/// Waits until the shared lookup is active, so that followers can fall back to the source's
+/// bindings.
 pub(crate) fn wait_for_shared_lookup(lab: &Lab) -> Result<()> {
     wait_until(TIMEOUT, "the shared lookup", || {
         let status = lab.status().map_err(|error| error.to_string())?;

@@ -1,4 +1,5 @@
-//! The demo's individual measurements.
+//! Measurements used by the demo and benchmarks: flow lookups per frame, ovs-vswitchd CPU time,
+//! first-ping latency and recovery from a stale MAC.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,11 +16,13 @@ use crate::lab::{
 };
 use crate::stale_macs;
 
-/// Frames sent to measure what new neighbours cost: enough for a tick of CPU time each way.
+/// Number of frames sent to measure the cost of new neighbours. This is enough to register a CPU
+/// tick with or without steering.
 pub const FRAMES: u8 = 50;
-/// The time between frames. It lets ovn-controller write the rows of a fanned-out frame at 100 UDNs.
+/// Interval between frames. At 100 UDNs, this leaves ovn-controller time to write all rows for a
+/// fanned-out frame.
 const PACE: Duration = Duration::from_millis(100);
-/// The daemons are idle when they use less than 30 ms in this time.
+/// The daemons are considered idle if they use less than 30 ms of CPU time within this window.
 const IDLE_WINDOW: Duration = Duration::from_millis(600);
 const MAX_IDLE_CPU: Duration = Duration::from_millis(30);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -36,7 +39,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// Returns the addresses of a run. Each run number has different ones.
+    /// Returns a set of addresses unique to the given run number.
     #[must_use]
     pub fn for_run(run: u8) -> Self {
         Self {
@@ -46,7 +49,7 @@ impl Addresses {
         }
     }
 
-    /// The hosts that several pods connect to together.
+    /// Returns the target hosts for the simultaneous connection test.
     pub(super) fn hosts_for_together(&self) -> [Ipv4Addr; 3] {
         [1, 2, 3].map(|number| Ipv4Addr::new(172, 18, 90 + self.run, number))
     }
@@ -58,7 +61,7 @@ impl Addresses {
         )
     }
 
-    /// One unicast ARP reply of each neighbour.
+    /// Builds one unicast ARP reply from each neighbour.
     fn replies(&self) -> Vec<Vec<u8>> {
         let neighbours = (1..=FRAMES).map(|number| self.neighbour(number));
         neighbours
@@ -76,7 +79,7 @@ fn translation(lab: &Lab, frame: &[u8]) -> Result<Translation> {
     })
 }
 
-/// Traces a unicast ARP reply of a host that is not known yet.
+/// Traces a unicast ARP reply from an unknown host.
 ///
 /// # Errors
 /// If the trace fails.
@@ -88,7 +91,7 @@ pub fn arp_reply(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
     )
 }
 
-/// Traces a unicast Neighbor Advertisement of a host that is not known yet.
+/// Traces a unicast Neighbor Advertisement from an unknown host.
 pub(crate) fn advertisement(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
     let target = addresses.host_ipv6;
     translation(
@@ -102,7 +105,7 @@ pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
     let capture = lab.capture_outside()?;
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     lab.send_from_outside(&[request], Duration::ZERO)?;
-    let is_answer = |frame: &[u8]| {
+    let is_reply = |frame: &[u8]| {
         // ARP (EtherType at 12), operation reply (at 20), sender address (at 28).
         frame.get(12..14) == Some(&[8, 6])
             && frame.get(20..22) == Some(&[0, 2])
@@ -111,15 +114,16 @@ pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
     wait_until(
         PING_TIMEOUT,
         "an answer to a request for the node's address",
-        || match capture.count(is_answer) {
+        || match capture.count(is_reply) {
             0 => Err("none"),
             _ => Ok(()),
         },
     )?;
-    capture.count_when_quiet(Duration::from_millis(500), is_answer)
+    capture.count_when_quiet(Duration::from_millis(500), is_reply)
 }
 
-/// How long the first UDN's new IPv4 connections fail after their host has silently got another MAC.
+/// Measures how long new IPv4 connections from the first UDN fail after the destination silently
+/// changes its MAC.
 pub(super) fn stale_mac(lab: &Lab, addresses: &Addresses) -> Result<Option<Duration>> {
     let pod = lab.pod_netns(Network(1));
     stale_macs::new_connection_outage(lab, addresses.run, &pod, MAX_OUTAGE)
@@ -128,9 +132,9 @@ pub(super) fn stale_mac(lab: &Lab, addresses: &Addresses) -> Result<Option<Durat
 /// The result of [`new_neighbours`].
 #[derive(Debug)]
 pub struct Neighbours {
-    /// CPU time of ovs-vswitchd for 1,000 frames.
+    /// ovs-vswitchd CPU time per 1,000 frames.
     pub cpu_seconds_per_1000: f64,
-    /// Neighbours that any router knows, of 50.
+    /// How many of the 50 neighbours were learnt by at least one router.
     pub known: usize,
     /// The largest number of routers that have a binding for the same neighbour.
     pub routers: usize,
@@ -138,11 +142,11 @@ pub struct Neighbours {
 
 /// Sends a unicast ARP reply from each of [`FRAMES`] new neighbours, and waits until OVN is idle.
 ///
-/// Not all of them need to be learned: ovn-controller has a queue of limited length for bindings
-/// that it has to write, and drops the rest.
+/// Some neighbours may not be learnt, because ovn-controller drops bindings when its write queue is
+/// full.
 ///
 /// # Errors
-/// When OVN learns none of them.
+/// If OVN learns none of the neighbours.
 pub fn new_neighbours(lab: &Lab, addresses: &Addresses, mirrored: bool) -> Result<Neighbours> {
     let neighbours: BTreeSet<_> = (1..=FRAMES)
         .map(|number| addresses.neighbour(number).1.to_string())
@@ -155,16 +159,17 @@ pub fn new_neighbours(lab: &Lab, addresses: &Addresses, mirrored: bool) -> Resul
         routers.retain(|ip, _| neighbours.contains(ip));
         Ok(routers)
     };
-    // Bindings appear with a delay. Before that, idle daemons do not mean that the work is done.
-    let enough = if mirrored { lab.networks().count() } else { 1 };
-    let cpu_seconds_per_1000 = cpu_of_replies(lab, addresses, || {
+    // Bindings are written after a delay, so the daemons can look idle before the work has been
+    // done.
+    let required = if mirrored { lab.networks().count() } else { 1 };
+    let cpu_seconds_per_1000 = measure_reply_cpu(lab, addresses, || {
         wait_until(SETTLE_TIMEOUT, "a new neighbour's bindings", || {
             let routers = routers_by_neighbour().map_err(|error| error.to_string())?;
-            let most = routers.values().copied().max().unwrap_or_default();
-            if most >= enough {
+            let max_routers = routers.values().copied().max().unwrap_or_default();
+            if max_routers >= required {
                 Ok(())
             } else {
-                Err(format!("on {most} of {enough} routers"))
+                Err(format!("on {max_routers} of {required} routers"))
             }
         })
     })?;
@@ -176,8 +181,8 @@ pub fn new_neighbours(lab: &Lab, addresses: &Addresses, mirrored: bool) -> Resul
     })
 }
 
-/// Whether a pod's packet leaves for the first of [`new_neighbours`]. That neighbour answers no ARP
-/// request, so the router must have had its MAC.
+/// Checks whether a pod can send to the first neighbour from [`new_neighbours`]. That neighbour
+/// never answers ARP requests, so success proves that the router already had its MAC.
 pub(super) fn sends_to_new_neighbour(
     lab: &Lab,
     network: Network,
@@ -185,29 +190,29 @@ pub(super) fn sends_to_new_neighbour(
 ) -> Result<bool> {
     let (mac, ip) = addresses.neighbour(1);
     let capture = lab.capture_outside()?;
-    // IPv4 has the EtherType 0x0800, at 12.
+    // Match the IPv4 EtherType (0x0800) at offset 12.
     let is_packet = |frame: &[u8]| frame.starts_with(&mac.0) && frame.get(12..14) == Some(&[8, 0]);
     let deadline = Instant::now() + PING_TIMEOUT;
-    let mut has_left = false;
-    while !has_left && Instant::now() < deadline {
+    let mut was_sent = false;
+    while !was_sent && Instant::now() < deadline {
         lab.ping(network, ip.into(), Duration::from_secs(1))?;
-        has_left = capture.count(is_packet) > 0;
+        was_sent = capture.count(is_packet) > 0;
     }
-    Ok(has_left)
+    Ok(was_sent)
 }
 
-/// Sends the frames of [`new_neighbours`] again, as hosts do every minute or so. Returns the CPU time of ovs-vswitchd for
-/// 1,000, in seconds.
+/// Resends the frames from [`new_neighbours`], as real hosts do about once a minute. Returns
+/// ovs-vswitchd CPU seconds per 1,000 frames.
 ///
 /// # Errors
 /// If a lab command fails.
 pub fn known_neighbours(lab: &Lab, addresses: &Addresses) -> Result<f64> {
-    // The datapath forgets the flow of a frame after 10 s.
+    // Purge the datapath flows, which would have expired after 10 s.
     lab.appctl(Daemon::Vswitchd, &["revalidator/purge"])?;
-    cpu_of_replies(lab, addresses, || Ok(()))
+    measure_reply_cpu(lab, addresses, || Ok(()))
 }
 
-fn cpu_of_replies(
+fn measure_reply_cpu(
     lab: &Lab,
     addresses: &Addresses,
     wait_for_rows: impl FnOnce() -> Result<()>,
@@ -217,21 +222,22 @@ fn cpu_of_replies(
     lab.send_from_outside(&addresses.replies(), PACE)?;
     wait_for_rows()?;
     wait_until_idle(lab)?;
-    let used = lab.cpu(Daemon::Vswitchd)?.saturating_sub(before);
-    Ok(used.as_secs_f64() * 1000.0 / f64::from(FRAMES))
+    let cpu_used = lab.cpu(Daemon::Vswitchd)?.saturating_sub(before);
+    Ok(cpu_used.as_secs_f64() * 1000.0 / f64::from(FRAMES))
 }
 
-/// Waits until Open vSwitch and OVN have nothing to do.
+/// Waits until Open vSwitch and OVN are idle.
 ///
 /// # Errors
 /// If they are still busy after five minutes.
 pub fn wait_until_idle(lab: &Lab) -> Result<()> {
     let daemons = [Daemon::Vswitchd, Daemon::Controller, Daemon::Northd];
-    let used = || -> Result<Duration> { daemons.into_iter().map(|daemon| lab.cpu(daemon)).sum() };
-    let mut window = (Instant::now(), used()?);
+    let cpu_used =
+        || -> Result<Duration> { daemons.into_iter().map(|daemon| lab.cpu(daemon)).sum() };
+    let mut window = (Instant::now(), cpu_used()?);
     wait_until(SETTLE_TIMEOUT, "the daemons to be idle", || {
         let (since, cpu_at_start) = window;
-        let now = used().map_err(|error| error.to_string())?;
+        let now = cpu_used().map_err(|error| error.to_string())?;
         if now.saturating_sub(cpu_at_start) > MAX_IDLE_CPU {
             window = (Instant::now(), now);
             return Err(format!(
@@ -255,13 +261,13 @@ pub(crate) fn first_ping(lab: &Lab, network: Network, host: IpAddr) -> Result<Op
     lab.ping(network, host, PING_TIMEOUT)
 }
 
-/// What Open vSwitch does with one inbound frame.
+/// Summary of how Open vSwitch processes an inbound frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Translation {
-    /// Lookups in flow tables.
+    /// Number of flow table lookups.
     pub lookups: usize,
-    /// Whether the limit of 4,096 was hit.
+    /// Whether the 4,096-resubmit limit was hit.
     pub over_limit: bool,
-    /// Gateway routers that learn the binding from the frame itself.
+    /// Number of gateway routers that learn the binding directly from the frame.
     pub routers_that_learn: usize,
 }

@@ -1,4 +1,4 @@
-//! The demo: one node with N UDNs, the fan-out flows and the steered ones side by side.
+//! Implements `cargo xtask demo`, which compares fan-out and steering on a single node with N UDNs.
 
 mod agent;
 mod measure;
@@ -19,16 +19,17 @@ pub use self::measure::{
 pub use self::progress::{Progress, report_activity};
 pub use self::report::{FirstPing, Mode, Report};
 
-/// How long the agent may take to end.
+/// Timeout for the agent to exit.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The steps that [`run`] announces.
+/// Number of progress steps reported by [`run`].
 const STEPS: u64 = 13;
 
-/// Brings a lab up and measures in it, first with the fan-out flows, then with an agent at its default settings.
+/// Starts a lab and runs the measurements twice: first with the fan-out flows, then with an agent
+/// using its default settings.
 ///
 /// # Errors
-/// If the lab or the agent does not start or respond. Bad figures are not an error:
-/// [`Report::unmet_expectations`] checks them.
+/// If the lab or agent fails to start or respond. Poor results are not an error; use
+/// [`Report::unmet_expectations`] to check them.
 pub fn run(
     udns: u16,
     version: OvnVersion,
@@ -52,7 +53,7 @@ pub fn run(
         )
         .version(version)
         .release(ovnkube)
-        // The figures are about the first and the last UDNs of the fan-out.
+        // Don't shuffle: the demo measures the first and last UDNs in the fan-out.
         .shuffle(false)
         .start()?;
     let versions = lab.versions()?;
@@ -99,7 +100,8 @@ fn measure_mode(
 
     progress.step(format_args!("{name}: sending frames of new neighbours"));
     let mut neighbours = new_neighbours(lab, &addresses, false)?;
-    // Few networks have a pod, so the last UDN stands for all that use the shared lookup.
+    // Only a few networks have pods, so treat the last UDN as representative of all networks using
+    // the shared lookup.
     if has_shared_lookup && measure::sends_to_new_neighbour(lab, last, &addresses)? {
         neighbours.routers = lab.networks().count();
     }

@@ -1,4 +1,4 @@
-//! Progress output on standard error: a bar on a terminal, and plain lines otherwise.
+//! Reports progress on stderr, using a progress bar on a terminal and plain log lines otherwise.
 
 use std::fmt::Display;
 use std::io::IsTerminal as _;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// The bar that is on the terminal.
+/// The progress bar currently being displayed, if any.
 static CURRENT_BAR: Mutex<Option<ProgressBar>> = Mutex::new(None);
 
 /// Reports the current activity within a step, next to the bar if there is one.
@@ -18,28 +18,28 @@ pub fn report_activity(what: impl Display) {
     }
 }
 
-/// Announces steps.
+/// Reports progress through a sequence of steps.
 #[derive(Debug)]
 pub struct Progress {
     bar: ProgressBar,
     prints_lines: bool,
-    started: Instant,
+    start_time: Instant,
     step: u64,
 }
 
 impl Progress {
-    /// A bar if standard error is a terminal, lines if it is not.
+    /// Creates a reporter that draws a bar if stderr is a terminal and prints lines otherwise.
     #[must_use]
     pub fn new() -> Self {
         Self {
             bar: ProgressBar::hidden(),
             prints_lines: !std::io::stderr().is_terminal(),
-            started: Instant::now(),
+            start_time: Instant::now(),
             step: 0,
         }
     }
 
-    /// Starts a run with this number of steps.
+    /// Starts a run with the given number of steps.
     pub fn begin(&mut self, steps: u64) {
         self.bar = ProgressBar::with_draw_target(
             Some(steps),
@@ -66,7 +66,7 @@ impl Progress {
         self.bar.set_prefix(what.to_string());
         self.bar.set_message("");
         if self.prints_lines {
-            eprintln!("{:6.1} s  {what}", self.started.elapsed().as_secs_f64());
+            eprintln!("{:6.1} s  {what}", self.start_time.elapsed().as_secs_f64());
         }
     }
 
@@ -75,7 +75,7 @@ impl Progress {
         set_current_bar(None);
         self.bar.finish_and_clear();
         if self.prints_lines {
-            eprintln!("{:6.1} s  done", self.started.elapsed().as_secs_f64());
+            eprintln!("{:6.1} s  done", self.start_time.elapsed().as_secs_f64());
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The demo's figures: as data, as text, and what must be true of them.
+//! Holds the demo results, formats them as a table, and checks that they show the expected
+//! improvements.
 
 use std::fmt::{self, Display};
 
@@ -8,53 +9,55 @@ use super::measure::{FRAMES, Translation};
 use super::together::{self, CONNECTIONS_PER_POD, Together};
 use crate::lab::Versions;
 
-/// How many lookups Open vSwitch makes for one frame before it gives up.
+/// Maximum number of lookups that Open vSwitch performs for one frame.
 const RESUBMIT_LIMIT: usize = 4096;
 
-/// One packet to an unresolved host.
+/// The result of a single ping to an unresolved host.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct FirstPing {
-    /// From the request to the answer, ms; `None` when there was no answer.
+    /// Round-trip time in milliseconds, or `None` if there was no reply.
     pub round_trip_ms: Option<f64>,
 }
 
-/// The figures of one set of flows.
+/// Results for one flow configuration (fan-out or steered).
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Mode {
     /// A unicast ARP reply.
     pub arp_reply: Translation,
     /// A unicast Neighbor Advertisement.
     pub advertisement: Translation,
-    /// CPU time of ovs-vswitchd for 1,000 ARP replies of as many new neighbours.
+    /// ovs-vswitchd CPU time per 1,000 ARP replies, each from a new neighbour.
     pub vswitchd_cpu_seconds_per_1000_frames: f64,
-    /// New neighbours, of the 50 that sent a frame, that any gateway router knows afterwards.
+    /// How many of the 50 new neighbours were learnt by at least one gateway router.
     pub neighbours_known: usize,
-    /// Gateway routers that can send to a new neighbour afterwards, by a row or the shared lookup.
+    /// Number of gateway routers that can reach a new neighbour, using either their own row or the
+    /// shared lookup.
     pub routers_with_binding: usize,
     /// Replies to one broadcast request for the node's address.
     pub replies_to_who_has: usize,
-    /// Connections that start together.
+    /// Results for simultaneous connections.
     pub together: Together,
-    /// The time until a new connection works after its host has silently got another MAC; `None` if that is over 10 s.
+    /// Time until new connections succeed after a host silently changes its MAC, or `None` if it
+    /// exceeds 10 s.
     pub stale_mac_seconds: Option<f64>,
-    /// The last UDN's pod, IPv4.
+    /// First IPv4 ping from the last UDN's pod.
     pub ping_ipv4: FirstPing,
-    /// The last UDN's pod, IPv6.
+    /// First IPv6 ping from the last UDN's pod.
     pub ping_ipv6: FirstPing,
 }
 
-/// All figures of a run.
+/// The complete results of a demo run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// Primary UDNs besides the default network.
+    /// Number of primary UDNs, excluding the default network.
     pub udns: u16,
     /// The versions of OVN and Open vSwitch.
     pub versions: Versions,
-    /// The release of OVN-Kubernetes whose bridge the lab had.
+    /// The OVN-Kubernetes release that the lab's bridge was modelled on.
     pub ovnkube: String,
-    /// The figures with the fan-out flows.
+    /// Results with the fan-out flows.
     pub legacy: Mode,
-    /// Steered flows, with the agent's mirror.
+    /// Results with steering and mirroring.
     pub steered: Mode,
     /// The agent's resident memory at the end.
     pub agent_resident_bytes: u64,
@@ -65,24 +68,24 @@ impl Report {
     #[must_use]
     pub fn unmet_expectations(&self) -> Vec<String> {
         let steered = &self.steered;
-        let mut broken = Vec::new();
-        let mut promise = |kept: bool, text: String| {
-            if !kept {
-                broken.push(text);
+        let mut unmet = Vec::new();
+        let mut check = |is_met: bool, text: String| {
+            if !is_met {
+                unmet.push(text);
             }
         };
         for (kind, steered, legacy) in [
             ("ARP reply", steered.arp_reply, self.legacy.arp_reply),
             ("NA", steered.advertisement, self.legacy.advertisement),
         ] {
-            promise(
+            check(
                 !steered.over_limit && steered.lookups < legacy.lookups,
                 format!(
                     "steered, a unicast {kind} takes {} lookups (legacy {})",
                     steered.lookups, legacy.lookups
                 ),
             );
-            promise(
+            check(
                 steered.routers_that_learn == 1,
                 format!(
                     "steered, {} routers learn from a unicast {kind}, not the default one alone",
@@ -91,24 +94,24 @@ impl Report {
             );
         }
         let routers = usize::from(self.udns) + 1;
-        promise(
+        check(
             steered.routers_with_binding == routers,
             format!(
                 "steered, {} of {routers} routers can send to a new neighbour",
                 steered.routers_with_binding
             ),
         );
-        promise(
+        check(
             steered.replies_to_who_has > 0,
             "steered, nobody answers for the node's address".to_owned(),
         );
-        promise(
+        check(
             steered.stale_mac_seconds.is_some(),
             "with the agent, a stale MAC does not heal".to_owned(),
         );
         let retried = steered.together.retried;
         let legacy_retried = self.legacy.together.retried;
-        promise(
+        check(
             retried <= legacy_retried,
             format!(
                 "steered, {} connections that start together wait for a retry (legacy {})",
@@ -116,15 +119,15 @@ impl Report {
             ),
         );
         for (family, ping) in [("IPv4", steered.ping_ipv4), ("IPv6", steered.ping_ipv6)] {
-            promise(
+            check(
                 ping.round_trip_ms.is_some(),
                 format!("steered and mirrored, the first {family} ping is not answered"),
             );
         }
-        broken
+        unmet
     }
 
-    /// One sentence that says what the agent has gained in this run.
+    /// Summarises the agent's effect in one sentence.
     fn verdict(&self) -> String {
         if !self.unmet_expectations().is_empty() {
             return "This run does not show all the gains that the agent should bring.".to_owned();
@@ -148,10 +151,10 @@ impl Report {
         }
     }
 
-    /// The table's lines: what, legacy, steered.
+    /// Returns the table rows as `[label, legacy, steered]`.
     fn lines(&self) -> Vec<[String; 3]> {
-        let row = |what: &str, cell: &dyn Fn(&Mode) -> String| {
-            [what.to_owned(), cell(&self.legacy), cell(&self.steered)]
+        let row = |label: &str, cell: &dyn Fn(&Mode) -> String| {
+            [label.to_owned(), cell(&self.legacy), cell(&self.steered)]
         };
         let limit = |translation: Translation| {
             if translation.over_limit {
@@ -238,10 +241,10 @@ impl Display for Report {
         let first = width(0);
         let second = width(1);
         let third = width(2);
-        for (number, [what, legacy, steered]) in lines.iter().enumerate() {
+        for (number, [label, legacy, steered]) in lines.iter().enumerate() {
             writeln!(
                 formatter,
-                "{what:<first$}   {legacy:>second$}   {steered:>third$}"
+                "{label:<first$}   {legacy:>second$}   {steered:>third$}"
             )?;
             if number == 0 {
                 writeln!(formatter, "{}", "─".repeat(first + second + third + 6))?;
@@ -320,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_shows_everything_breaks_no_promise() {
+    fn successful_run_meets_all_expectations() {
         assert_eq!(
             report(mode(1, 51, Some(14.0))).unmet_expectations(),
             Vec::<String>::new()
@@ -328,13 +331,13 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_ping_breaks_a_promise_for_each_family() {
-        let broken = report(mode(1, 51, None)).unmet_expectations();
-        assert_eq!(broken.len(), 2, "{broken:?}");
+    fn lost_pings_are_reported_per_family() {
+        let unmet = report(mode(1, 51, None)).unmet_expectations();
+        assert_eq!(unmet.len(), 2, "{unmet:?}");
     }
 
     #[test]
-    fn a_connection_that_waits_only_with_the_agent_breaks_a_promise() {
+    fn retries_above_baseline_are_reported() {
         let mut report = report(mode(1, 51, Some(14.0)));
         report.steered.together.retried = 1;
         assert_eq!(report.unmet_expectations().len(), 1);
@@ -343,13 +346,13 @@ mod tests {
     }
 
     #[test]
-    fn fan_out_while_steered_breaks_promises() {
-        let broken = report(mode(81, 4097, Some(1.0))).unmet_expectations();
-        assert_eq!(broken.len(), 4, "{broken:?}");
+    fn fan_out_while_steered_is_reported() {
+        let unmet = report(mode(81, 4097, Some(1.0))).unmet_expectations();
+        assert_eq!(unmet.len(), 4, "{unmet:?}");
     }
 
     #[test]
-    fn the_last_sentence_says_what_was_gained_and_only_if_it_was() {
+    fn verdict_claims_gains_only_on_success() {
         let last = |ping| {
             report(mode(1, 51, ping))
                 .to_string()
@@ -363,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_says_where_the_limit_was_hit() {
+    fn table_flags_resubmit_limit() {
         let text = report(mode(1, 51, Some(14.0))).to_string();
         assert!(text.contains("more than 4,096 (limit hit)"), "{text}");
     }

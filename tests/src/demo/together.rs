@@ -1,4 +1,5 @@
-//! Connections that start together to a new neighbour, as after a rollout.
+//! Measures simultaneous connections from several pods to a new neighbour, as happens after a
+//! rollout.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -9,44 +10,46 @@ use super::measure::wait_until_idle;
 use crate::control_plane;
 use crate::lab::{GATEWAY_IPV4, Lab, Network, Result, TCP_RETRY};
 
-/// The UDNs whose pods connect: the first ones, which the fan-out reaches on a node of any size.
+/// Number of participating UDNs. We use the first few, which the fan-out reaches regardless of node
+/// size.
 pub const UDNS: u16 = 7;
-/// The connections of each pod.
+/// Number of connections that each pod opens.
 pub const CONNECTIONS_PER_POD: usize = 2;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The results of the connections to some new neighbours.
+/// Aggregate results for connections to several new neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Together {
     /// The number of connections.
     pub connections: usize,
-    /// The connections that waited for TCP's retry, or got no answer.
+    /// Number of connections that needed a TCP retransmission or timed out.
     pub retried: usize,
-    /// The median time until the neighbour's answer, ms; `None` if most got none.
+    /// Median response time in milliseconds, or `None` if most connections timed out.
     pub median_ms: Option<f64>,
-    /// The node's ARP requests for these neighbours.
+    /// Number of ARP requests that the node sent for these neighbours.
     pub requests: usize,
 }
 
-/// The networks whose pods connect on a node with this number of UDNs.
+/// Returns the participating networks on a node with `udns` UDNs.
 pub fn networks(udns: u16) -> impl Iterator<Item = Network> {
     (1..=udns.min(UDNS)).map(Network)
 }
 
-/// Lets each pod resolve its own router, which is not what is measured.
+/// Warms up each pod so that the measurement excludes resolving its own router.
 ///
 /// # Errors
-/// When the lab fails.
+/// If a lab operation fails.
 pub fn prepare(lab: &Lab) -> Result<()> {
     let networks: Vec<_> = networks(lab.state().udns).collect();
     lab.connect_together(&networks, 1, GATEWAY_IPV4.into(), TIMEOUT)
         .map(drop)
 }
 
-/// Lets the pods connect to a host that no router knows, on an idle node. Returns each connection's time.
+/// Waits for the node to go idle, then connects all pods to an unresolved host. Returns the latency
+/// of each connection.
 ///
 /// # Errors
-/// When the lab fails.
+/// If a lab operation fails.
 pub fn connect(lab: &Lab, host: Ipv4Addr) -> Result<Vec<Option<Duration>>> {
     let networks: Vec<_> = networks(lab.state().udns).collect();
     lab.add_external_host(host.into())?;

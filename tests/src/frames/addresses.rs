@@ -1,19 +1,19 @@
-//! The addresses of the test frames.
+//! MAC and IP address constants for building test frames.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use neighsteer::ids::Mac;
 
-/// `ff:ff:ff:ff:ff:ff`.
+/// The Ethernet broadcast address.
 pub const BROADCAST: Mac = Mac([0xff; 6]);
 
-/// Six zero bytes: what the target hardware address of an ARP request holds.
+/// The all-zero MAC, used as the target hardware address in ARP requests.
 pub const ZERO_MAC: Mac = Mac([0; 6]);
 
-/// The MAC address that the bridge and its gateway routers share, in tests without a lab.
+/// The MAC shared by the bridge and its gateway routers in tests that don't use a lab.
 pub const BRIDGE_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x03]);
 
-/// A host on the external network, in tests without a lab.
+/// The external host's MAC in tests that don't use a lab.
 pub const HOST_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x63]);
 
 /// The node's address.

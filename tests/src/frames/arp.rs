@@ -1,4 +1,4 @@
-//! ARP over Ethernet (RFC 826, RFC 5227).
+//! Builds valid and malformed ARP packets for tests (RFC 826, RFC 5227).
 
 use std::net::Ipv4Addr;
 
@@ -10,23 +10,24 @@ use super::{
     ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
 };
 
-/// Operation: request.
+/// ARP request opcode.
 pub const REQUEST: u16 = 1;
-/// Operation: reply.
+/// ARP reply opcode.
 pub const REPLY: u16 = 2;
 
-/// One ARP packet. The type and length fields need not match the body, which is always that of Ethernet and IPv4.
+/// An ARP packet. The body always uses the Ethernet/IPv4 layout, regardless of the type and length
+/// fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arp {
-    /// 1 is Ethernet.
+    /// Hardware type (1 for Ethernet).
     pub hardware_type: u16,
-    /// An Ethernet type.
+    /// Protocol type, as an EtherType.
     pub protocol_type: u16,
-    /// 6 for Ethernet.
+    /// Hardware address length (6 for Ethernet).
     pub hardware_length: u8,
-    /// 4 for IPv4.
+    /// Protocol address length (4 for IPv4).
     pub protocol_length: u8,
-    /// 1 is a request, 2 a reply.
+    /// Opcode (1 for a request, 2 for a reply).
     pub operation: u16,
     /// Sender hardware address.
     pub sender_mac: Mac,
@@ -59,10 +60,10 @@ impl Arp {
         }
     }
 
-    /// Builds a request for `wanted`, with a zero target hardware address.
+    /// Builds a request for `target`, with a zero target hardware address.
     #[must_use]
-    pub const fn request(from_mac: Mac, from_ip: Ipv4Addr, wanted: Ipv4Addr) -> Self {
-        Self::new(REQUEST, (from_mac, from_ip), (ZERO_MAC, wanted))
+    pub const fn request(from_mac: Mac, from_ip: Ipv4Addr, target: Ipv4Addr) -> Self {
+        Self::new(REQUEST, (from_mac, from_ip), (ZERO_MAC, target))
     }
 
     /// Builds a reply: `from_ip` is at `from_mac`.
@@ -71,10 +72,10 @@ impl Arp {
         Self::new(REPLY, (from_mac, from_ip), (to_mac, to_ip))
     }
 
-    /// Builds an ARP probe for `wanted` (RFC 5227, 2.1.1).
+    /// Builds an ARP probe for `target` (RFC 5227, 2.1.1).
     #[must_use]
-    pub const fn probe(from_mac: Mac, wanted: Ipv4Addr) -> Self {
-        Self::request(from_mac, Ipv4Addr::UNSPECIFIED, wanted)
+    pub const fn probe(from_mac: Mac, target: Ipv4Addr) -> Self {
+        Self::request(from_mac, Ipv4Addr::UNSPECIFIED, target)
     }
 
     /// Builds a gratuitous ARP request for `ip` (RFC 5227, 2.3).

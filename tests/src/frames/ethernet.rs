@@ -1,4 +1,5 @@
-//! Ethernet frames: addresses, VLAN tags, and Ethernet II or LLC/SNAP framing.
+//! Builds Ethernet frames for tests, with optional VLAN tags and either Ethernet II or LLC/SNAP
+//! framing.
 
 use std::net::Ipv6Addr;
 
@@ -8,7 +9,7 @@ use super::Mac;
 pub const TPID_C: u16 = 0x8100;
 /// IEEE 802.1ad service tag.
 pub const TPID_S: u16 = 0x88a8;
-/// The pre-standard QinQ tag, which Open vSwitch does not read.
+/// The pre-standard QinQ tag, which Open vSwitch does not recognise.
 pub const TPID_OLD_QINQ: u16 = 0x9100;
 
 /// ARP (RFC 826).
@@ -27,7 +28,7 @@ pub fn multicast_mac(group: Ipv6Addr) -> Mac {
     Mac([0x33, 0x33, a, b, c, d])
 }
 
-/// One VLAN tag, as it is in the frame.
+/// A VLAN tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag {
     /// Tag protocol identifier, host order.
@@ -66,13 +67,13 @@ impl Tag {
 /// How a frame encodes the type of its payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Framing {
-    /// Ethernet II: a type of at least 0x0600. Anything may be written here.
+    /// Ethernet II. Valid EtherTypes start at 0x0600, but tests may use any value.
     Type(u16),
     /// IEEE 802.3: a length, then LLC and SNAP (RFC 1042).
     Snap(Snap),
 }
 
-/// The headers of an 802.3 frame that carries a type.
+/// The length, LLC and SNAP headers of an 802.3 frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Snap {
     /// The length field; `None` uses the actual length.
@@ -81,7 +82,7 @@ pub struct Snap {
     pub access_points: [u8; 2],
     /// LLC control (3: unnumbered information).
     pub control: u8,
-    /// Organization; zero says that `ethertype` is an Ethernet type.
+    /// The OUI. Zero means that `ethertype` is a standard EtherType.
     pub organization: [u8; 3],
     /// The payload's EtherType.
     pub ethertype: u16,
@@ -101,7 +102,7 @@ impl Snap {
     }
 }
 
-/// One frame, from the destination address on, without preamble, padding and FCS.
+/// An Ethernet frame, excluding the preamble, padding and FCS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EthernetFrame {
     /// Destination address.
@@ -110,7 +111,7 @@ pub struct EthernetFrame {
     pub source: Mac,
     /// VLAN tags, outermost first.
     pub tags: Vec<Tag>,
-    /// Type, or length and LLC.
+    /// Either an EtherType or an 802.3 length with LLC/SNAP headers.
     pub framing: Framing,
     /// The bytes after the headers.
     pub payload: Vec<u8>,
@@ -133,7 +134,7 @@ impl EthernetFrame {
         self
     }
 
-    /// The bytes on the wire.
+    /// Encodes the frame in wire format.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(64 + self.payload.len());
@@ -146,8 +147,8 @@ impl EthernetFrame {
         match &self.framing {
             Framing::Type(ethertype) => bytes.extend_from_slice(&ethertype.to_be_bytes()),
             Framing::Snap(snap) => {
-                let true_length = u16::try_from(self.payload.len() + 8).unwrap_or(u16::MAX);
-                let length = snap.length.unwrap_or(true_length);
+                let actual_length = u16::try_from(self.payload.len() + 8).unwrap_or(u16::MAX);
+                let length = snap.length.unwrap_or(actual_length);
                 bytes.extend_from_slice(&length.to_be_bytes());
                 bytes.extend_from_slice(&snap.access_points);
                 bytes.push(snap.control);

@@ -1,4 +1,4 @@
-//! IPv6: header, extension headers, fragments (RFC 8200).
+//! Builds IPv6 packets for tests, including extension headers and fragments (RFC 8200).
 
 use std::net::Ipv6Addr;
 
@@ -25,19 +25,19 @@ pub const NO_NEXT_HEADER: u8 = 59;
 /// Next header: destination options.
 pub const DESTINATION_OPTIONS: u8 = 60;
 
-/// One extension header: the number that announces it and its bytes, whose first one (the next
-/// header) is filled in when the packet is written.
+/// An IPv6 extension header. Its first byte, the Next Header field, is filled in when the packet is
+/// encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extension {
-    /// The next-header value that leads to it.
+    /// The Next Header value that identifies this extension.
     pub number: u8,
     /// The whole header.
     pub bytes: Vec<u8>,
 }
 
 impl Extension {
-    /// Hop-by-hop options, destination options or a routing header of `8 + 8 * extra` bytes, its
-    /// content padding (PadN) or zero.
+    /// Builds a hop-by-hop, destination options or routing header that is `8 + 8 * extra` bytes
+    /// long. Options headers are filled with PadN and routing headers with zeros.
     #[must_use]
     pub fn options(number: u8, extra: u8) -> Self {
         let length = 8 + 8 * usize::from(extra);
@@ -50,8 +50,8 @@ impl Extension {
         Self { number, bytes }
     }
 
-    /// An authentication header (RFC 4302) of `4 * (length_field + 2)` bytes; 4 is usual (96 bits of
-    /// check value), and below 1 its own fixed fields do not fit.
+    /// Builds an authentication header (RFC 4302) that is `4 * (length_field + 2)` bytes long. The
+    /// usual value is 4, for a 96-bit ICV. Zero is too short to hold the fixed fields.
     #[must_use]
     pub fn authentication(length_field: u8) -> Self {
         let mut bytes = vec![0; (usize::from(length_field) + 2) * 4];
@@ -62,7 +62,7 @@ impl Extension {
         }
     }
 
-    /// A fragment header; `offset` in units of 8 bytes.
+    /// Builds a fragment header. `offset` is in units of 8 bytes.
     #[must_use]
     pub fn fragment(offset: u16, more: bool) -> Self {
         let field = (offset << 3) | u16::from(more);
@@ -75,10 +75,10 @@ impl Extension {
     }
 }
 
-/// One IPv6 packet.
+/// An IPv6 packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ipv6 {
-    /// The version nibble, 6.
+    /// The version field, normally 6.
     pub version: u8,
     /// Source address.
     pub source: Ipv6Addr,
@@ -104,12 +104,12 @@ impl Ipv6 {
         self
     }
 
-    /// The bytes of the packet.
+    /// Encodes the packet.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        let true_length =
+        let actual_length =
             self.payload.len() + self.extensions.iter().map(|e| e.bytes.len()).sum::<usize>();
-        let numbers: Vec<u8> = self
+        let next_headers: Vec<u8> = self
             .extensions
             .iter()
             .map(|extension| extension.number)
@@ -118,8 +118,8 @@ impl Ipv6 {
         let mut bytes = Ipv6Header {
             payload_length: self
                 .payload_length
-                .unwrap_or_else(|| u16::try_from(true_length).unwrap_or(u16::MAX)),
-            next_header: IpNumber(numbers[0]),
+                .unwrap_or_else(|| u16::try_from(actual_length).unwrap_or(u16::MAX)),
+            next_header: IpNumber(next_headers[0]),
             hop_limit: self.hop_limit,
             source: self.source.octets(),
             destination: self.destination.octets(),
@@ -128,7 +128,7 @@ impl Ipv6 {
         .to_bytes()
         .to_vec();
         bytes[0] = (self.version << 4) | (bytes[0] & 0x0f);
-        for (extension, next) in self.extensions.iter().zip(&numbers[1..]) {
+        for (extension, next) in self.extensions.iter().zip(&next_headers[1..]) {
             let start = bytes.len();
             bytes.extend_from_slice(&extension.bytes);
             if let Some(first) = bytes.get_mut(start) {

@@ -1,7 +1,7 @@
-//! Frames for tests, from the ordinary to the malformed.
+//! Builders for valid and malformed test frames.
 //!
-//! Every builder starts from what a well-behaved host sends; its fields are public, so that a test
-//! can spoil exactly one of them. Nothing here knows how the classifier reads a frame.
+//! Each builder defaults to a well-formed frame and exposes its fields so that tests can corrupt
+//! them individually. The builders are independent of the classifier's parser.
 
 mod addresses;
 pub mod arp;
@@ -21,13 +21,13 @@ pub use ipv6::{Extension, Ipv6};
 pub use ndp::{Ndp, NdpOption};
 pub use neighsteer::ids::Mac;
 
-/// Bytes as hex digits, as `ovs-appctl ofproto/trace` takes a frame.
+/// Hex-encodes a frame for `ovs-appctl ofproto/trace`.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A unicast ARP reply: `from_ip` is at `from_mac`.
+/// Builds a unicast ARP reply that maps `from_ip` to `from_mac`.
 #[must_use]
 pub fn arp_reply(from_mac: Mac, from_ip: Ipv4Addr, to_mac: Mac, to_ip: Ipv4Addr) -> Vec<u8> {
     Arp::reply(from_mac, from_ip, to_mac, to_ip)
@@ -35,21 +35,22 @@ pub fn arp_reply(from_mac: Mac, from_ip: Ipv4Addr, to_mac: Mac, to_ip: Ipv4Addr)
         .to_bytes()
 }
 
-/// A broadcast ARP request: who has `wanted`?
+/// Builds a broadcast ARP request for `target_ip`.
 #[must_use]
-pub fn who_has(from_mac: Mac, from_ip: Ipv4Addr, wanted: Ipv4Addr) -> Vec<u8> {
-    Arp::request(from_mac, from_ip, wanted)
+pub fn who_has(from_mac: Mac, from_ip: Ipv4Addr, target_ip: Ipv4Addr) -> Vec<u8> {
+    Arp::request(from_mac, from_ip, target_ip)
         .frame(BROADCAST)
         .to_bytes()
 }
 
-/// A broadcast ARP announcement (gratuitous ARP, RFC 5227, 3): `ip` is at `mac`.
+/// Builds a broadcast gratuitous ARP that maps `ip` to `mac` (RFC 5227, 3).
 #[must_use]
 pub fn arp_announcement(mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
     Arp::announcement(mac, ip).frame(BROADCAST).to_bytes()
 }
 
-/// A solicited unicast Neighbor Advertisement: `target` (also the source address) is at `from_mac`.
+/// Builds a solicited unicast Neighbor Advertisement that maps `target` to `from_mac`. `target` is
+/// also the source address.
 #[must_use]
 pub fn neighbor_advertisement(
     from_mac: Mac,
@@ -63,7 +64,8 @@ pub fn neighbor_advertisement(
         .to_bytes()
 }
 
-/// An unsolicited Neighbor Advertisement to all nodes (RFC 4861, 7.2.6): `target` is at `from_mac`.
+/// Builds an unsolicited all-nodes Neighbor Advertisement that maps `target` to `from_mac` (RFC
+/// 4861, 7.2.6).
 #[must_use]
 pub fn unsolicited_advertisement(from_mac: Mac, target: Ipv6Addr) -> Vec<u8> {
     Ndp::advertisement(target, false, from_mac)
@@ -72,7 +74,7 @@ pub fn unsolicited_advertisement(from_mac: Mac, target: Ipv6Addr) -> Vec<u8> {
         .to_bytes()
 }
 
-/// A Neighbor Solicitation to the solicited-node multicast group of `target`.
+/// Builds a Neighbor Solicitation addressed to the solicited-node multicast group for `target`.
 #[must_use]
 pub fn neighbor_solicitation(from_mac: Mac, from_ip: Ipv6Addr, target: Ipv6Addr) -> Vec<u8> {
     let group = ndp::solicited_node(target);
@@ -82,7 +84,7 @@ pub fn neighbor_solicitation(from_mac: Mac, from_ip: Ipv6Addr, target: Ipv6Addr)
         .to_bytes()
 }
 
-/// A unicast Neighbor Solicitation (reachability probe, RFC 4861, 7.3.3).
+/// Builds a unicast Neighbor Solicitation, as used for reachability probes (RFC 4861, 7.3.3).
 #[must_use]
 pub fn unicast_solicitation(
     from_mac: Mac,

@@ -1,4 +1,4 @@
-//! Neighbor Discovery messages with their options and checksums (RFC 4861).
+//! Builds Neighbor Discovery messages for tests, including options and checksums (RFC 4861).
 
 use std::net::Ipv6Addr;
 
@@ -17,9 +17,9 @@ pub const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 /// ICMPv6 type: Redirect.
 pub const REDIRECT: u8 = 137;
 
-/// The all-nodes group of the link.
+/// The link-local all-nodes multicast address.
 pub const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-/// The all-routers group of the link.
+/// The link-local all-routers multicast address.
 pub const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 2);
 
 /// The solicited-node multicast group of an address (RFC 4291, 2.7.1).
@@ -29,14 +29,14 @@ pub fn solicited_node(address: Ipv6Addr) -> Ipv6Addr {
     Ipv6Addr::from([0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c])
 }
 
-/// One option: its length field need not be that of its content.
+/// An NDP option. The length field does not have to match the content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NdpOption {
     /// 1: source link-layer address, 2: target link-layer address, 3: prefix, 5: MTU, 14: nonce.
     pub kind: u8,
-    /// In units of 8 bytes; 0 is malformed.
+    /// Option length in units of 8 bytes. Zero is invalid.
     pub length: u8,
-    /// What follows type and length.
+    /// The option data following the type and length fields.
     pub content: Vec<u8>,
 }
 
@@ -62,12 +62,12 @@ impl NdpOption {
     }
 }
 
-/// One message.
+/// A Neighbor Discovery message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ndp {
     /// ICMPv6 type.
     pub kind: u8,
-    /// ICMPv6 code, 0.
+    /// ICMPv6 code, normally 0.
     pub code: u8,
     /// The fixed part after the checksum.
     pub body: Vec<u8>,
@@ -121,7 +121,7 @@ impl Ndp {
         }
     }
 
-    /// Builds a Redirect: `destination` is better reached through `target`.
+    /// Builds a Redirect that advertises `target` as a better next hop for `destination`.
     #[must_use]
     pub fn redirect(target: Ipv6Addr, destination: Ipv6Addr, mac: Mac) -> Self {
         Self {
@@ -132,7 +132,7 @@ impl Ndp {
         }
     }
 
-    /// The ICMPv6 part, with the checksum for these addresses.
+    /// Encodes the ICMPv6 message, using the given addresses to compute the checksum.
     #[must_use]
     pub fn to_bytes(&self, source: Ipv6Addr, destination: Ipv6Addr) -> Vec<u8> {
         let mut rest = self.body.clone();

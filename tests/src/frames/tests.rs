@@ -1,9 +1,11 @@
+//! Checks the frame builders against `etherparse` and known byte sequences.
+
 use etherparse::{NetSlice, SlicedPacket, TransportSlice};
 
 use super::*;
 
 #[test]
-fn an_advertisement_carries_a_valid_checksum_and_its_option() {
+fn advertisement_has_valid_checksum_and_option() {
     let frame = neighbor_advertisement(HOST_MAC, HOST_IP6, BRIDGE_MAC, NODE_IP6);
     let packet = SlicedPacket::from_ethernet(&frame).unwrap();
     let Some(TransportSlice::Icmpv6(icmp)) = packet.transport else {
@@ -18,7 +20,7 @@ fn an_advertisement_carries_a_valid_checksum_and_its_option() {
 }
 
 #[test]
-fn a_solicitation_goes_to_the_group_of_its_target() {
+fn solicitation_uses_solicited_node_group() {
     let frame = neighbor_solicitation(HOST_MAC, HOST_IP6, NODE_IP6);
     assert_eq!(&frame[..6], [0x33, 0x33, 0xff, 0, 0, 3]);
     let packet = SlicedPacket::from_ethernet(&frame).unwrap();
@@ -29,7 +31,7 @@ fn a_solicitation_goes_to_the_group_of_its_target() {
 }
 
 #[test]
-fn an_arp_reply_reads_back() {
+fn arp_reply_round_trips() {
     let frame = arp_reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP);
     let packet = SlicedPacket::from_ethernet(&frame).unwrap();
     let Some(NetSlice::Arp(arp)) = packet.net else {
@@ -70,7 +72,7 @@ fn tags_are_written_outermost_first() {
 }
 
 #[test]
-fn a_snap_frame_has_a_length_field() {
+fn snap_frame_has_length_field() {
     let frame = Arp::announcement(HOST_MAC, HOST_IP)
         .frame(BROADCAST)
         .in_snap()

@@ -1,4 +1,4 @@
-//! ARP bodies.
+//! Proptest strategies for valid and malformed ARP packets.
 
 use std::net::Ipv4Addr;
 
@@ -10,7 +10,7 @@ use crate::frames::{Arp, HOST_IP, NODE_IP, ethernet::ETHERTYPE_ARP};
 pub(super) fn body() -> impl Strategy<Value = Body> {
     (packet(), length()).prop_map(|(arp, length)| {
         let mut bytes = arp.to_bytes().to_vec();
-        // Ethernet's minimum payload is 46 bytes; a body may also be short.
+        // Optionally truncate the packet, or pad it to Ethernet's 46-byte minimum payload.
         bytes.resize(length.unwrap_or(bytes.len()), 0);
         Body {
             ethertype: ETHERTYPE_ARP,
@@ -58,14 +58,15 @@ fn address() -> impl Strategy<Value = Ipv4Addr> {
     ]
 }
 
-/// Hardware type, protocol type, their address lengths: one of the four may be odd.
+/// Generates `(hardware type, protocol type, hardware length, protocol length)`, occasionally
+/// randomising one field.
 fn sizes() -> impl Strategy<Value = (u16, u16, u8, u8)> {
     prop_oneof![
         12 => Just((1, 0x0800, 6, 4)),
-        1 => any::<u16>().prop_map(|odd| (odd, 0x0800, 6, 4)),
-        1 => any::<u16>().prop_map(|odd| (1, odd, 6, 4)),
-        1 => any::<u8>().prop_map(|odd| (1, 0x0800, odd, 4)),
-        1 => any::<u8>().prop_map(|odd| (1, 0x0800, 6, odd)),
+        1 => any::<u16>().prop_map(|value| (value, 0x0800, 6, 4)),
+        1 => any::<u16>().prop_map(|value| (1, value, 6, 4)),
+        1 => any::<u8>().prop_map(|value| (1, 0x0800, value, 4)),
+        1 => any::<u8>().prop_map(|value| (1, 0x0800, 6, value)),
         // InfiniBand (RFC 4391) has 20-byte hardware addresses.
         1 => Just((32, 0x0800, 20, 4)),
     ]

@@ -1,4 +1,5 @@
-//! IPv6 packets, most of them with a Neighbor Discovery message.
+//! Proptest strategies for valid and malformed IPv6 packets, most of which carry a Neighbor
+//! Discovery message.
 
 use std::net::Ipv6Addr;
 
@@ -98,7 +99,7 @@ fn extensions() -> impl Strategy<Value = Vec<Extension>> {
     prop_oneof![
         10 => Just(Vec::new()),
         6 => vec(extension.clone(), 1..4),
-        // Around the bound of the classifier's walk.
+        // Chain lengths close to the classifier's extension header limit.
         2 => vec(short, 9..16),
         2 => (vec(extension.clone(), 0..3), fragment, vec(extension, 0..2))
             .prop_map(|(before, fragment, after)| [before, vec![fragment], after].concat()),
@@ -106,7 +107,7 @@ fn extensions() -> impl Strategy<Value = Vec<Extension>> {
 }
 
 fn message() -> impl Strategy<Value = Ndp> {
-    let ordinary = prop_oneof![
+    let valid = prop_oneof![
         3 => Just(Ndp::solicitation(NODE_IP6, HOST_MAC)),
         4 => Just(Ndp::advertisement(HOST_IP6, true, HOST_MAC)),
         1 => Just(Ndp::advertisement(NODE_IP6, false, BRIDGE_MAC)),
@@ -121,15 +122,15 @@ fn message() -> impl Strategy<Value = Ndp> {
     let kind = prop_oneof![14 => Just(None), 1 => any::<u8>().prop_map(Some), 1 => (132..139u8).prop_map(Some)];
     let code = prop_oneof![8 => Just(0u8), 1 => any::<u8>()];
     let options = prop_oneof![4 => Just(None), 1 => vec(option(), 0..4).prop_map(Some)];
-    (ordinary, kind, code, options).prop_map(|(ordinary, kind, code, options)| Ndp {
-        kind: kind.unwrap_or(ordinary.kind),
+    (valid, kind, code, options).prop_map(|(valid, kind, code, options)| Ndp {
+        kind: kind.unwrap_or(valid.kind),
         code,
-        options: options.unwrap_or(ordinary.options),
-        body: ordinary.body,
+        options: options.unwrap_or(valid.options),
+        body: valid.body,
     })
 }
 
-/// An option whose length field need not fit.
+/// Generates an option whose length field may not match its content.
 fn option() -> impl Strategy<Value = NdpOption> {
     (any::<u8>(), 0..4u8, vec(any::<u8>(), 0..30)).prop_map(|(kind, length, content)| NdpOption {
         kind,
@@ -138,7 +139,7 @@ fn option() -> impl Strategy<Value = NdpOption> {
     })
 }
 
-/// Generates a length that truncates the message within its header or its fixed part, or `None`.
+/// Occasionally generates a length that truncates the message within its header or fixed fields.
 fn length() -> impl Strategy<Value = Option<usize>> {
     prop_oneof![
         10 => Just(None),

@@ -19,7 +19,7 @@ pub(super) struct Body {
     pub(super) bytes: Vec<u8>,
 }
 
-/// All of a frame but its payload.
+/// The link-layer headers of a frame.
 #[derive(Clone, Debug)]
 pub(super) struct Header {
     destination: Mac,

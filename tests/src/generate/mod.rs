@@ -1,4 +1,4 @@
-//! Frames and policies for property tests, biased to what hosts rarely send.
+//! Proptest strategies for classifier inputs (frames and policies), biased towards edge cases.
 //!
 //! Addresses and VLAN IDs come from small sets, so that frames and policies often match. Each header
 //! field is usually valid, so that an invalid one is tested in isolation. Some frames are then
@@ -15,14 +15,14 @@ use proptest::{collection::vec, prelude::*, sample::Index};
 
 use crate::frames::{BRIDGE_MAC, EthernetFrame, HOST_IP, HOST_IP6, Mac, NODE_IP, NODE_IP6, hex};
 
-/// The input of one call of the classifier.
+/// The inputs for a single classifier call.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Case {
-    /// The frame, less the outer tag.
+    /// The frame bytes, excluding `outer_tag`.
     pub frame: Vec<u8>,
     /// The outer VLAN tag, if the kernel has moved it into the metadata.
     pub outer_tag: Option<OuterTag>,
-    /// What the classifier knows of the bridge.
+    /// The bridge configuration passed to the classifier.
     pub policy: Policy,
 }
 
@@ -38,8 +38,8 @@ impl fmt::Debug for Case {
 }
 
 impl Case {
-    /// The frame with the outer tag back in it, as it was on the wire. A frame that ends before the
-    /// place of a tag has none.
+    /// Reinserts the outer tag to reconstruct the frame as it was on the wire. Frames too short to
+    /// hold both MAC addresses are returned unchanged.
     #[must_use]
     pub fn on_the_wire(&self) -> Vec<u8> {
         match (self.outer_tag, self.frame.split_at_checked(12)) {
@@ -98,7 +98,8 @@ fn node_addresses() -> impl Strategy<Value = NodeAddresses> {
         .prop_map(|addresses| addresses.into_iter().collect())
 }
 
-/// Generates a frame of up to about 3,000 bytes, which fits the one page of `BPF_PROG_TEST_RUN`.
+/// Generates a frame of up to about 3,000 bytes, to stay within the one-page limit for
+/// `BPF_PROG_TEST_RUN`.
 pub fn frame() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         30 => (structured().boxed(), corruption().boxed()).prop_map(|(frame, corruption)| {
@@ -110,7 +111,7 @@ pub fn frame() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// Generates a frame whose layers are in order, though their fields may be invalid.
+/// Generates a correctly layered frame whose individual fields may be invalid.
 fn structured() -> impl Strategy<Value = EthernetFrame> {
     let body = prop_oneof![
         4 => arp::body().boxed(),
@@ -121,11 +122,11 @@ fn structured() -> impl Strategy<Value = EthernetFrame> {
     (link::header().boxed(), body).prop_map(|(header, body)| header.with_body(body))
 }
 
-/// Damage that is applied to an encoded frame.
+/// A mutation applied to an encoded frame.
 #[derive(Clone, Debug)]
 enum Corruption {
     None,
-    Cut(Index),
+    Truncate(Index),
     Flip(Vec<Index>),
     Pad(usize),
 }
@@ -133,7 +134,7 @@ enum Corruption {
 fn corruption() -> impl Strategy<Value = Corruption> {
     prop_oneof![
         14 => Just(Corruption::None),
-        3 => any::<Index>().prop_map(Corruption::Cut),
+        3 => any::<Index>().prop_map(Corruption::Truncate),
         4 => vec(any::<Index>(), 1..4).prop_map(Corruption::Flip),
         2 => (1..64usize).prop_map(Corruption::Pad),
     ]
@@ -143,16 +144,17 @@ impl Corruption {
     fn apply(&self, mut bytes: Vec<u8>) -> Vec<u8> {
         match self {
             Self::None => {}
-            Self::Cut(at) => bytes.truncate(at.index(bytes.len() + 1)),
+            Self::Truncate(position) => bytes.truncate(position.index(bytes.len() + 1)),
             Self::Flip(bits) => {
                 for bit in bits {
-                    // Half of the flips hit the headers, however long the frame is.
-                    let reach = bytes
+                    // For an even number of flips, target the first 80 bytes so that headers are
+                    // hit even in long frames.
+                    let span = bytes
                         .len()
                         .min(if bits.len() % 2 == 0 { 80 } else { usize::MAX });
-                    if reach > 0 {
-                        let at = bit.index(reach * 8);
-                        bytes[at / 8] ^= 1 << (at % 8);
+                    if span > 0 {
+                        let position = bit.index(span * 8);
+                        bytes[position / 8] ^= 1 << (position % 8);
                     }
                 }
             }

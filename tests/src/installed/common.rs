@@ -1,4 +1,4 @@
-//! Helpers shared by the tests of the service and of the image.
+//! Helpers shared by the systemd service and container image tests.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -7,8 +7,8 @@ use crate::lab::{LabError, Result};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn write(file: &Path, text: &str) -> Result<()> {
-    let created = file.parent().map_or(Ok(()), fs::create_dir_all);
-    created
+    let parent_result = file.parent().map_or(Ok(()), fs::create_dir_all);
+    parent_result
         .and_then(|()| fs::write(file, text))
         .map_err(LabError::io("write", file.display()))
 }

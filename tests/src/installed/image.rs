@@ -1,5 +1,5 @@
-//! Runs the image in podman with the mounts, capabilities, settings and service account of the
-//! chart's pod.
+//! Runs the agent image under podman with the same mounts, capabilities, settings and service
+//! account as the Helm chart.
 
 use std::{fmt::Write as _, future, io, path::Path, sync::mpsc, thread};
 
@@ -16,16 +16,17 @@ use crate::{
     lab::{Lab, LabError, Result, wait_until},
 };
 
-/// The prefix that runs a command in the pod.
+/// Prefix for running a command inside the pod.
 pub(super) const ENTER: &str = "podman exec agent";
-/// The options that are not read from the manifest. The lab's sockets have non-default names.
+/// Base podman command, with the options that are not taken from the manifest. The OVN socket paths
+/// are overridden because the lab uses non-default names.
 const RUN: &str = "podman run --network=host --cgroups=disabled --read-only --read-only-tmpfs=false \
     --user=0 --cap-drop=all --security-opt=no-new-privileges --security-opt=seccomp=unconfined \
     --volume=/pod/account:/var/run/secrets/kubernetes.io/serviceaccount:ro \
     --volume=/pod/settings:/etc/neighsteer:ro --env=NEIGHSTEER_NODE_NAME=node \
     --env=NEIGHSTEER_OVN_NB=unix:/var/run/ovn/nb.sock --env=NEIGHSTEER_OVN_SB=unix:/var/run/ovn/sb.sock";
 
-/// An agent in its image.
+/// An agent running in a container.
 pub(super) struct Pod<'a> {
     machine: &'a Machine,
     run: String,
@@ -53,8 +54,8 @@ impl<'a> Pod<'a> {
         for capability in pod.capabilities() {
             let _ = write!(run, " --cap-add={capability}");
         }
-        for (folder, mount_point) in pod.host_folders() {
-            let _ = write!(run, " --volume={folder}:{mount_point}:rslave");
+        for (host_path, mount_point) in pod.host_folders() {
+            let _ = write!(run, " --volume={host_path}:{mount_point}:rslave");
         }
         machine.run("mkdir -p /run/neighsteer && podman load --input /packages/new.oci.tar")?;
         let image = concat!("neighsteer:", env!("CARGO_PKG_VERSION"));
@@ -67,7 +68,7 @@ impl<'a> Pod<'a> {
         })
     }
 
-    /// Waits until the agent watches the cluster's nodes.
+    /// Waits until the agent has opened a watch on the cluster's nodes.
     pub(super) fn wait_for_node_watch(&self) -> Result<()> {
         wait_until(TIMEOUT, "the agent to watch nodes", || {
             match self.api.watches() {
@@ -84,15 +85,15 @@ impl<'a> Pod<'a> {
     }
 }
 
-/// Starts an API server on the node's loopback interface. Its thread ends with this process.
+/// Starts a mock API server on the node's loopback interface. It runs until this process exits.
 fn serve(lab: &Lab) -> Result<ApiServer> {
     let node = lab.node_netns().clone();
-    let (started, server) = mpsc::channel();
+    let (server_tx, server) = mpsc::channel();
     thread::spawn(move || {
         node.enter(|| -> io::Result<()> {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
-                drop(started.send(ApiServer::start().await));
+                drop(server_tx.send(ApiServer::start().await));
                 future::pending().await
             })
         })

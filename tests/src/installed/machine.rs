@@ -1,4 +1,4 @@
-//! Boots Debian with systemd as PID 1, in the network namespace of a lab's node.
+//! Boots a Debian system inside a lab node's network namespace, with systemd as PID 1.
 
 use std::{
     fs,
@@ -20,13 +20,13 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Boots the Debian in `root`, which may be changed.
+    /// Boots the Debian root filesystem at `root`. Its contents may be modified.
     pub(super) fn boot(lab: &Lab, root: &Path) -> Result<Self> {
         let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
         let cgroup_root = mounts.lines().find_map(|line| {
-            let mut words = line.split(' ').skip(1);
-            let mount_point = words.next()?;
-            if words.next()? == "cgroup2" {
+            let mut fields = line.split(' ').skip(1);
+            let mount_point = fields.next()?;
+            if fields.next()? == "cgroup2" {
                 Some(mount_point)
             } else {
                 None
@@ -68,7 +68,7 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // Killing PID 1 kills all other processes of its namespace.
+        // Killing PID 1 also kills every other process in its PID namespace.
         let _ = self.init.kill();
         let _ = self.init.wait();
         let remove = || {

@@ -1,5 +1,6 @@
-//! The packages on a Debian with systemd: the service steers, and is upgraded, killed, rolled back and removed
-//! while frames come in. Then the image steers there.
+//! End-to-end test for the release packages on Debian with systemd. It upgrades, kills, rolls back
+//! and removes a steering service under continuous traffic, then checks that the container image
+//! can steer on the same system.
 
 mod common;
 mod image;
@@ -23,14 +24,15 @@ use crate::{
 };
 use common::{TIMEOUT, write};
 
-/// After this long without a frame, the host has received the whole stream.
+/// The stream is considered complete once no frame has arrived for this long.
 const QUIET: Duration = Duration::from_secs(1);
-/// The operator's `WatchdogSec`: shorter than the unit's, so that a frozen agent is soon replaced.
+/// Operator override for `WatchdogSec`. It is shorter than the unit's default so that a hung agent
+/// is replaced quickly.
 const WATCHDOG: Duration = Duration::from_secs(5);
 const DROP_INS: &str = "/run/systemd/system/neighsteer.service.d";
 /// The sender of the test stream. No real host has this MAC.
 const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
-/// The steps that [`run`] announces.
+/// Number of progress steps reported by [`run`].
 const STEPS: u64 = 11;
 const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
 
@@ -41,7 +43,7 @@ const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flo
 pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     progress.begin(STEPS);
     progress.step("booting a Debian with systemd in a lab's node");
-    // No flow manager: the test reads the flows' counters, which a replacement would reset.
+    // Disable the manager, since replacing the flows would reset the counters that this test reads.
     let lab = Lab::builder().manager(false).udns(2).start()?;
     let before = lab.bridge_state()?;
     let variables = "NEIGHSTEER_OVN_NB=unix:/run/openvswitch/nb.sock\n\
@@ -51,7 +53,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let service = Service(&machine, "");
     let check_clean = || {
         expect("the bridge at the end", &lab.bridge_state()?, &before)?;
-        nothing_is_left(&machine)
+        ensure_no_leftover_files(&machine)
     };
 
     progress.step("installing the Debian package: the service observes");
@@ -59,34 +61,36 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     service.wait("an agent that observes", |status| {
         status["steering_gate"] == false
     })?;
-    let verified = machine.run("systemd-analyze verify --man=no neighsteer.service 2>&1")?;
+    let verify_output = machine.run("systemd-analyze verify --man=no neighsteer.service 2>&1")?;
     expect(
         "the output of systemd-analyze verify",
-        &verified,
+        &verify_output,
         &String::new(),
     )?;
-    // The exposure score runs from 0 to 100; a unit without any restriction has 96.
+    // Exposure scores range from 0 to 100. An unrestricted unit scores 96.
     machine.run("systemd-analyze security --threshold=40 neighsteer.service")?;
     progress.step("changing its settings: it steers, observes and steers again");
     let reload_with = |settings: &str| {
         write(&root.join("etc/neighsteer/config.toml"), settings)?;
         machine.run("systemctl reload neighsteer").map(drop)
     };
-    // Commands do not read /etc/default/neighsteer. Their output goes to stderr, which a failure's message includes.
+    // Source /etc/default/neighsteer explicitly, since the CLI doesn't read it. Redirect output to
+    // stderr so that it appears in failure messages.
     let run_in_shell = |commands: &str| {
         machine.run(&format!(
             "set -a && . /etc/default/neighsteer && ({commands}) >&2"
         ))
     };
-    // The manual's steps from observing to steering and back.
+    // Follow the documented steps for switching from observing to steering and back.
     run_in_shell(
         "neighsteer doctor && neighsteer status && neighsteer audit && neighsteer agent --steer --dry-run",
     )?;
     reload_with("steer = true\n")?;
-    service.wait_until_it_steers()?;
+    service.wait_for_steering()?;
     wait_until(TIMEOUT, "the manual's checks to pass", || {
-        let checked = run_in_shell("neighsteer status && neighsteer audit && neighsteer bindings");
-        checked.map(drop).map_err(|error| error.to_string())
+        let check_result =
+            run_in_shell("neighsteer status && neighsteer audit && neighsteer bindings");
+        check_result.map(drop).map_err(|error| error.to_string())
     })?;
     reload_with("steer = false\n")?;
     wait_until(TIMEOUT, "the bridge to be as before", || {
@@ -95,9 +99,9 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
             .and_then(|now| expect("the bridge", &now, &before));
         is_restored.map_err(|error| error.to_string())
     })?;
-    // The former package may not know `steer`.
+    // The older package may not support the `steer` setting.
     reload_with(GATES)?;
-    service.wait_until_it_steers()?;
+    service.wait_for_steering()?;
 
     let neighbour = Ipv4Addr::new(172, 18, 7, 7);
     let reply = arp_reply(NEIGHBOUR, neighbour, BRIDGE_MAC, NODE_IPV4);
@@ -105,15 +109,15 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let (sent, result) = during_stream(&lab, &reply, || {
         progress.step("1,000 frames a second: rollback and upgrade");
         service.install("former.deb")?;
-        service.wait_until_it_steers()?;
+        service.wait_for_steering()?;
         service.install("new.deb")?;
-        service.wait_until_it_steers()?;
+        service.wait_for_steering()?;
         progress.step("kill -9");
         service.set_watchdog()?;
-        let kill_recovery = service.restarts_after("KILL")?;
+        let kill_recovery = service.measure_restart("KILL")?;
         progress.step("the agent hangs");
-        service.keeps_the_operators_watchdog()?;
-        let hang_recovery = service.restarts_after("STOP")?;
+        service.ensure_watchdog_override()?;
+        let hang_recovery = service.measure_restart("STOP")?;
         Ok::<_, LabError>([kill_recovery, hang_recovery])
     });
     let [kill_recovery, hang_recovery] = result?;
@@ -124,12 +128,12 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         &is_noticed_in_time,
         &true,
     )?;
-    service.wait_until_all_are_counted(&lab, sent)?;
+    service.wait_for_frame_count(&lab, sent)?;
 
     progress.step("1,000 frames a second: removal");
-    let (sent_during_removal, removed) =
+    let (sent_during_removal, removal_result) =
         during_stream(&lab, &reply, || machine.run("dpkg --purge neighsteer"));
-    removed?;
+    removal_result?;
     let received = host.count_when_quiet(QUIET, |frame| frame == reply)?;
     expect(
         "frames that the host got",
@@ -141,13 +145,13 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     progress.step("installing the RPM: the service steers");
     write(&root.join("etc/neighsteer/config.toml"), GATES)?;
     machine.run("rpm --install --nodeps /packages/new.rpm")?;
-    // As on the systems that take an RPM, Open vSwitch has a user of its own.
+    // Simulate an RPM-based distribution, where Open vSwitch runs as a dedicated user.
     machine.run(
         "chown nobody:nogroup /run/openvswitch/db.sock \
          && install -D -m 644 -t /etc/systemd/system/neighsteer.service.d /usr/share/neighsteer/openvswitch-user.conf \
          && systemctl enable --now neighsteer",
     )?;
-    service.wait_until_it_steers()?;
+    service.wait_for_steering()?;
     progress.step("removing the RPM");
     machine.run("rpm --erase --nodeps neighsteer && chown root:root /run/openvswitch/db.sock")?;
     check_clean()?;
@@ -155,10 +159,10 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     progress.step("running the image as the chart does: it steers");
     let pod = Pod::start(&lab, &machine, root)?;
     let service = Service(&machine, image::ENTER);
-    service.wait_until_it_steers()?;
+    service.wait_for_steering()?;
     pod.wait_for_node_watch()?;
     let (sent_to_image, ()) = during_stream(&lab, &reply, || ());
-    service.wait_until_all_are_counted(&lab, sent_to_image)?;
+    service.wait_for_frame_count(&lab, sent_to_image)?;
     progress.step("cleaning up from the image");
     pod.clean_up()?;
     check_clean()?;
@@ -174,7 +178,8 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     Ok(())
 }
 
-/// The agent in the machine, and the prefix for its commands, such as `podman exec`.
+/// Handle to an installed agent: the machine it runs on, and a command prefix such as
+/// `podman exec`.
 struct Service<'a>(&'a Machine, &'static str);
 
 impl Service<'_> {
@@ -194,15 +199,15 @@ impl Service<'_> {
         Ok(serde_json::from_str(&output).unwrap_or_default())
     }
 
-    fn wait(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Result<()> {
+    fn wait(&self, what: &str, predicate: impl Fn(&Value) -> bool) -> Result<()> {
         wait_until(TIMEOUT, what, || match self.query("status") {
-            Ok(status) if wanted(&status) => Ok(()),
+            Ok(status) if predicate(&status) => Ok(()),
             Ok(status) => Err(status.to_string()),
             Err(error) => Err(error.to_string()),
         })
     }
 
-    fn wait_until_it_steers(&self) -> Result<()> {
+    fn wait_for_steering(&self) -> Result<()> {
         self.wait("an agent that steers", |status| {
             let bridges = status["steering"].as_array().into_iter().flatten();
             let mut bridges = bridges.filter(|bridge| bridge["bridge"] == BRIDGE);
@@ -214,61 +219,62 @@ impl Service<'_> {
 
     /// Sets `WatchdogSec` for the next start.
     fn set_watchdog(&self) -> Result<()> {
-        let written = self.0.run(&format!(
+        let write_result = self.0.run(&format!(
             "mkdir -p {DROP_INS} && printf '[Service]\\nWatchdogSec={WATCHDOG:?}\\n' > {DROP_INS}/watchdog.conf \
              && systemctl daemon-reload"
         ));
-        written.map(drop)
+        write_result.map(drop)
     }
 
-    fn keeps_the_operators_watchdog(&self) -> Result<()> {
-        let shown = self
+    fn ensure_watchdog_override(&self) -> Result<()> {
+        let watchdog = self
             .0
             .run("systemctl show --value --property WatchdogUSec neighsteer")?;
         expect(
             "the unit's WatchdogSec",
-            &shown.trim(),
+            &watchdog.trim(),
             &&*format!("{WATCHDOG:?}"),
         )
     }
 
-    /// Sends a signal to the agent, and returns the time until its replacement steers.
-    fn restarts_after(&self, signal: &str) -> Result<Duration> {
+    /// Sends a signal to the agent and returns how long its replacement takes to start steering.
+    fn measure_restart(&self, signal: &str) -> Result<Duration> {
         let process = || self.0.run("systemctl show --property MainPID neighsteer");
-        let former = process()?;
+        let old_pid = process()?;
         let start = Instant::now();
         self.0.run(&format!(
             "systemctl kill --kill-whom main --signal {signal} neighsteer"
         ))?;
         wait_until(TIMEOUT, "another agent", || match process() {
-            Ok(now) if now != former && !now.contains("=0") => Ok(()),
+            Ok(now) if now != old_pid && !now.contains("=0") => Ok(()),
             now => Err(format!("{now:?}")),
         })?;
-        self.wait_until_it_steers()?;
+        self.wait_for_steering()?;
         Ok(start.elapsed())
     }
 
-    fn wait_until_all_are_counted(&self, lab: &Lab, sent: u64) -> Result<()> {
+    fn wait_for_frame_count(&self, lab: &Lab, sent: u64) -> Result<()> {
         let our_cookie = format!("cookie={COOKIE}");
-        // A stop removes the flows, so the last agent's flow has counted only the end of the stream.
+        // Stopping an agent removes its flows, so the flow counter only covers traffic since the
+        // last restart.
         wait_until(
             TIMEOUT,
             "every frame to be counted, and the last ones steered",
             || {
-                let seen = (
+                let actual = (
                     lab.flow_counters(&["priority=52,arp", &our_cookie]),
-                    self.counted(),
+                    self.steered_replies(),
                 );
-                match &seen {
-                    (Ok((1.., 1)), Ok(counted)) if *counted == sent => Ok(()),
-                    _ => Err(format!("{seen:?} of {sent}")),
+                match &actual {
+                    (Ok((1.., 1)), Ok(steered_replies)) if *steered_replies == sent => Ok(()),
+                    _ => Err(format!("{actual:?} of {sent}")),
                 }
             },
         )
     }
 
     /// Returns the number of steered ARP replies that the eBPF program has counted.
-    fn counted(&self) -> Result<u64> {
+    fn steered_replies(&self) -> Result<u64> {
         let stats = self.query("stats")?;
         let counters = stats.as_array().into_iter().flatten();
         let counters = counters
@@ -282,15 +288,21 @@ impl Service<'_> {
     }
 }
 
-fn nothing_is_left(machine: &Machine) -> Result<()> {
-    let left = "find /sys/fs/bpf /usr /run/systemd -mindepth 1 -name '*neighsteer*'";
-    expect("files that are left", &machine.run(left)?, &String::new())
+fn ensure_no_leftover_files(machine: &Machine) -> Result<()> {
+    let find_leftovers = "find /sys/fs/bpf /usr /run/systemd -mindepth 1 -name '*neighsteer*'";
+    expect(
+        "files that are left",
+        &machine.run(find_leftovers)?,
+        &String::new(),
+    )
 }
 
-fn expect<T: PartialEq + std::fmt::Debug>(what: &str, seen: &T, wanted: &T) -> Result<()> {
-    if seen == wanted {
+fn expect<T: PartialEq + std::fmt::Debug>(what: &str, actual: &T, expected: &T) -> Result<()> {
+    if actual == expected {
         Ok(())
     } else {
-        Err(LabError::Other(format!("{what}: {seen:?}, not {wanted:?}")))
+        Err(LabError::Other(format!(
+            "{what}: {actual:?}, not {expected:?}"
+        )))
     }
 }

@@ -1,4 +1,5 @@
-//! A machine's own cgroups, in which its kubelet may do what it wants.
+//! Creates and removes a private cgroup subtree for each simulated machine, which its kubelet is
+//! free to manage.
 
 use std::{
     fs, io,
@@ -16,11 +17,12 @@ const CONTROLLERS: [&str; 4] = ["cpu", "cpuset", "memory", "pids"];
 /// How long the kernel may take to empty a cgroup whose processes were killed.
 const EMPTY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns the path for a cgroup of this name in each hierarchy.
+/// Returns the path for the cgroup `name` in each hierarchy.
 pub(super) fn paths(name: &str) -> Result<Vec<PathBuf>> {
     let own_cgroups =
         fs::read_to_string("/proc/self/cgroup").context("cannot read /proc/self/cgroup")?;
-    // Only cgroup v2 has this file. To enable a controller there would change the machine.
+    // This file only exists with cgroup v2. Report missing controllers instead of enabling them, to
+    // avoid modifying the host.
     if let Ok(enabled) = fs::read_to_string(Path::new(ROOT).join("cgroup.subtree_control")) {
         ensure_controllers(&enabled)?;
     }
@@ -31,7 +33,7 @@ pub(super) fn paths(name: &str) -> Result<Vec<PathBuf>> {
 }
 
 fn ensure_controllers(enabled: &str) -> Result<()> {
-    let is_missing = |wanted: &&str| !enabled.split_whitespace().any(|name| name == *wanted);
+    let is_missing = |expected: &&str| !enabled.split_whitespace().any(|name| name == *expected);
     let missing: Vec<_> = CONTROLLERS.into_iter().filter(is_missing).collect();
     ensure!(
         missing.is_empty(),
@@ -41,8 +43,11 @@ fn ensure_controllers(enabled: &str) -> Result<()> {
     Ok(())
 }
 
-/// The cgroups below which a machine's are made. With cgroup v1 they are this process's cgroups, so that its limits hold. With
-/// v2 the parent is the root: no other cgroup can have both processes and children with controllers.
+/// Returns the parent directories for a machine's cgroups.
+///
+/// With cgroup v1 we nest under the current process's cgroups so that its limits still apply. With
+/// v2 we must use the root, the only cgroup that can both contain processes and delegate
+/// controllers to children.
 fn parents(own_cgroups: &str) -> Vec<PathBuf> {
     let v1: Vec<_> = own_cgroups.lines().filter_map(v1_path).collect();
     if v1.is_empty() { vec![ROOT.into()] } else { v1 }
@@ -52,13 +57,13 @@ fn parents(own_cgroups: &str) -> Vec<PathBuf> {
 fn v1_path(line: &str) -> Option<PathBuf> {
     let (_id, rest) = line.split_once(':')?;
     let (controllers, path) = rest.split_once(':')?;
-    let folder = controllers.trim_start_matches("name=");
-    if folder.is_empty() {
+    let hierarchy = controllers.trim_start_matches("name=");
+    if hierarchy.is_empty() {
         return None;
     }
     Some(
         Path::new(ROOT)
-            .join(folder)
+            .join(hierarchy)
             .join(path.trim_start_matches('/')),
     )
 }
@@ -66,7 +71,7 @@ fn v1_path(line: &str) -> Option<PathBuf> {
 pub(super) fn create(cgroup: &Path) -> Result<()> {
     let create = || {
         fs::create_dir(cgroup)?;
-        // A cpuset of v1 starts empty, and takes no process then.
+        // A v1 cpuset starts out empty and rejects processes until it is populated.
         if cgroup.join("cpuset.effective_cpus").exists() {
             for file in ["cpuset.cpus", "cpuset.mems"] {
                 fs::write(cgroup.join(file), fs::read(cgroup.with_file_name(file))?)?;
@@ -77,7 +82,7 @@ pub(super) fn create(cgroup: &Path) -> Result<()> {
     create().with_context(|| format!("cannot create the cgroup {}", cgroup.display()))
 }
 
-/// Removes a cgroup with all below it, if it exists.
+/// Recursively removes a cgroup, if it exists.
 pub(super) fn remove(cgroup: &Path) -> Result<()> {
     let what = format_args!("the cgroup {} to be empty", cgroup.display());
     Ok(wait_uninterruptibly(
@@ -85,12 +90,13 @@ pub(super) fn remove(cgroup: &Path) -> Result<()> {
         what,
         || match remove_tree(cgroup) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !cgroup.exists() => Ok(()),
-            removed => removed,
+            result => result,
         },
     )?)
 }
 
-/// Removes the folders of a cgroup. Its files cannot be removed, and need not be.
+/// Removes a cgroup's directory tree. The control files cannot be unlinked, but don't prevent
+/// removal.
 fn remove_tree(cgroup: &Path) -> io::Result<()> {
     for entry in fs::read_dir(cgroup)? {
         let entry = entry?;
@@ -106,17 +112,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn with_cgroup_v1_a_machine_stays_below_this_process_in_each_hierarchy() {
+    fn v1_nests_under_current_cgroups() {
         let own_cgroups = "9:name=systemd:/\n4:memory:/jobs/a:b\n2:cpu,cpuacct:/\n0::/\n";
-        let wanted = ["systemd", "memory/jobs/a:b", "cpu,cpuacct"];
+        let expected = ["systemd", "memory/jobs/a:b", "cpu,cpuacct"];
         assert_eq!(
             parents(own_cgroups),
-            wanted.map(|path| Path::new(ROOT).join(path))
+            expected.map(|path| Path::new(ROOT).join(path))
         );
     }
 
     #[test]
-    fn missing_controllers_are_named_with_the_command_that_enables_them() {
+    fn missing_controller_error_suggests_fix() {
         ensure_controllers("cpuset cpu io memory pids\n").unwrap();
         let error = ensure_controllers("cpuset memory\n")
             .unwrap_err()
@@ -125,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn with_cgroup_v2_a_machine_is_below_the_root() {
+    fn v2_nests_under_root() {
         assert_eq!(
             parents("0::/user.slice/session-1.scope\n"),
             [Path::new(ROOT)]

@@ -1,4 +1,5 @@
-//! Starts the machines of a cluster, and creates its first objects.
+//! Brings up the test cluster: starts the labs, control plane and kubelets, then creates the
+//! initial Kubernetes objects.
 
 use std::path::Path;
 
@@ -14,7 +15,8 @@ use super::{
 };
 use crate::demo::Progress;
 
-/// A running cluster. Its processes end when it is dropped; [`Record::remove`] removes the rest.
+/// A running cluster. Dropping it stops its processes; call [`Record::remove`] to clean up the
+/// remaining resources.
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     pub(super) switches: Switches,
@@ -22,12 +24,13 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// The number of steps that [`Cluster::start`] announces.
+    /// Number of progress steps reported by [`Cluster::start`].
     pub(super) const STEPS: u64 = 3;
 
-    /// Starts a cluster, and returns once all nodes are ready. The [`Record`] lists all that was made, also after an error.
-    pub(super) fn start(folder: &Path, shape: &Shape, progress: &mut Progress) -> Result<Self> {
-        let mut record = Record::create(folder)?;
+    /// Starts a cluster and waits until all nodes are ready. Every resource is tracked in the
+    /// [`Record`], even if startup fails.
+    pub(super) fn start(directory: &Path, shape: &Shape, progress: &mut Progress) -> Result<Self> {
+        let mut record = Record::create(directory)?;
         progress.step(format_args!("starting {} lab nodes", shape.nodes));
         let mut nodes = Vec::new();
         for number in 1..=shape.nodes {
@@ -37,12 +40,12 @@ impl Cluster {
         last.lab.name_pod(TENANT, POD.0, POD.1)?;
         let switches = Switches::connect(&first.lab, &nodes)?;
         record.set_control(&switches.control)?;
-        files::write(folder, &nodes)?;
+        files::write(directory, &nodes)?;
 
         progress.step("starting the control plane");
         machine::start_control(&first.lab, &switches.control, &mut record)?;
-        let user = User::new(folder, switches.control.clone());
-        let logs = folder.join("logs");
+        let user = User::new(directory, switches.control.clone());
+        let logs = directory.join("logs");
         let log_hint = || format!("the logs are in {}", logs.display());
         user.until("kubectl get serviceaccount default")
             .with_context(log_hint)?;
@@ -63,7 +66,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Creates the namespaces and the tenant's pod, which a cluster has before neighsteer is installed.
+    /// Creates the namespaces and tenant pod that would already exist before neighsteer is
+    /// installed.
     fn create_objects(&self) -> Result<()> {
         let (namespace, pod) = POD;
         let user = &self.user;
@@ -90,7 +94,7 @@ impl Cluster {
         self.nodes.last().context("the cluster has no node")
     }
 
-    /// Leaves the cluster running when this process ends.
+    /// Leaves the cluster running after this process exits.
     pub(super) fn detach(self) -> Result<()> {
         for node in self.nodes {
             node.lab.detach()?;

@@ -1,4 +1,4 @@
-//! The command line that `cargo xtask cluster` hands over to.
+//! Implements the `up`, `test`, `shell` and `down` subcommands behind `cargo xtask cluster`.
 
 use std::{
     ffi::OsString,
@@ -13,10 +13,10 @@ use clap::{Args, Subcommand};
 use super::{cluster::Cluster, host::Host, record::Record, scenario, shape::Shape, user::User};
 use crate::demo::Progress;
 
-/// Arguments of `neighsteer-lab cluster`.
+/// Arguments for `neighsteer-lab cluster`.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// The folder with `bin`, `images` and, for `test`, the sources of the releases
+    /// Directory containing `bin`, `images` and, for `test`, the release sources
     folder: PathBuf,
     #[command(subcommand)]
     subcommand: ClusterCommand,
@@ -63,7 +63,7 @@ impl Options {
     }
 }
 
-/// Starts a cluster, and removes all of it if the start fails.
+/// Starts a cluster, cleaning up if startup fails.
 fn start(folder: &Path, shape: &Shape, progress: &mut Progress) -> Result<Cluster> {
     Record::ensure_none(folder)?;
     Cluster::start(folder, shape, progress).inspect_err(|_| {
@@ -111,11 +111,11 @@ fn test(folder: &Path, shape: &Shape, numbers: &[usize], keep: bool) -> Result<(
     result
 }
 
-/// Replaces this process with a shell or command that reaches the cluster. Returns only with an error.
-fn shell(folder: &Path, words: &[OsString]) -> Result<()> {
+/// Replaces this process with a shell or command configured for the cluster. Only returns on error.
+fn shell(folder: &Path, argv: &[OsString]) -> Result<()> {
     let user = User::new(folder, Record::read(folder)?.control()?);
     let default = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
-    let (program, arguments) = words.split_first().unwrap_or((&default, &[]));
+    let (program, arguments) = argv.split_first().unwrap_or((&default, &[]));
     let error = user.command(program).args(arguments).exec();
     Err(anyhow!(error).context("cannot run nsenter"))
 }

@@ -1,4 +1,5 @@
-//! The credentials and settings of a cluster. Its machines have them in `/run/cluster`.
+//! Generates the test cluster's credentials and configuration files, which each machine sees under
+//! `/run/cluster`.
 
 use std::{
     fmt::Write as _,
@@ -16,22 +17,23 @@ use crate::certificates::{Authority, Key, Validity};
 
 const CNI: &str = include_str!("cni.sh");
 
-/// Writes the credentials and settings, and removes the logs and the home folder of the last cluster.
-pub(super) fn write(folder: &Path, nodes: &[Node]) -> Result<()> {
+/// Clears the previous cluster's logs and home directory, then writes new credentials and
+/// configuration.
+pub(super) fn write(directory: &Path, nodes: &[Node]) -> Result<()> {
     for name in ["cni", "home", "logs"] {
-        let subfolder = folder.join(name);
-        let _ = fs::remove_dir_all(&subfolder);
-        fs::create_dir(&subfolder)
-            .with_context(|| format!("cannot create {}", subfolder.display()))?;
+        let subdirectory = directory.join(name);
+        let _ = fs::remove_dir_all(&subdirectory);
+        fs::create_dir(&subdirectory)
+            .with_context(|| format!("cannot create {}", subdirectory.display()))?;
     }
     let write = |name: &str, mode: u32, text: &str| {
-        let file = folder.join(name);
+        let file = directory.join(name);
         let mut options = OpenOptions::new();
         options.create(true).write(true).truncate(true).mode(mode);
-        let written = options
+        let result = options
             .open(&file)
-            .and_then(|mut opened| opened.write_all(text.as_bytes()));
-        written.with_context(|| format!("cannot write {}", file.display()))
+            .and_then(|mut handle| handle.write_all(text.as_bytes()));
+        result.with_context(|| format!("cannot write {}", file.display()))
     };
 
     let authority = Authority::new("lab")?;

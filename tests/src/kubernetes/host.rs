@@ -1,11 +1,13 @@
-//! What a kubelet or containerd would change on the machine itself if it could.
+//! Verifies that the test cluster leaves the host untouched, by snapshotting the sysctls and
+//! directories that kubelet and containerd normally modify.
 
 use std::{fs, path::Path};
 
 use anyhow::{Result, ensure};
 
-/// The sysctls that a kubelet sets, below `/proc/sys`. `machine.sh` puts plain files in their place.
-const SETTINGS: [&str; 6] = [
+/// Sysctls that the kubelet sets, relative to `/proc/sys`. `machine.sh` masks them with regular
+/// files.
+const SYSCTLS: [&str; 6] = [
     "vm/overcommit_memory",
     "vm/panic_on_oom",
     "kernel/panic",
@@ -13,7 +15,7 @@ const SETTINGS: [&str; 6] = [
     "kernel/keys/root_maxkeys",
     "kernel/keys/root_maxbytes",
 ];
-const FOLDERS: [&str; 10] = [
+const DIRECTORIES: [&str; 10] = [
     "/etc/cni",
     "/opt/containerd",
     "/run/containerd",
@@ -26,32 +28,32 @@ const FOLDERS: [&str; 10] = [
     "/var/log/pods",
 ];
 
-/// The state of this machine: a line for each sysctl and folder.
+/// A snapshot of the host, with one line per sysctl or directory.
 pub(super) struct Host(Vec<String>);
 
 impl Host {
     pub(super) fn read() -> Self {
-        let settings = SETTINGS.iter().chain(&["kernel/hostname"]).map(|name| {
+        let settings = SYSCTLS.iter().chain(&["kernel/hostname"]).map(|name| {
             let value = fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default();
             format!("{name} is {}", value.trim())
         });
-        let folders = FOLDERS.map(|folder| {
-            if Path::new(folder).exists() {
-                format!("{folder} exists")
+        let directories = DIRECTORIES.map(|directory| {
+            if Path::new(directory).exists() {
+                format!("{directory} exists")
             } else {
-                format!("{folder} does not exist")
+                format!("{directory} does not exist")
             }
         });
-        Self(settings.chain(folders).collect())
+        Self(settings.chain(directories).collect())
     }
 
     pub(super) fn ensure_unchanged(&self) -> Result<()> {
-        let Self(mut now) = Self::read();
-        now.retain(|line| !self.0.contains(line));
+        let Self(mut changes) = Self::read();
+        changes.retain(|line| !self.0.contains(line));
         ensure!(
-            now.is_empty(),
+            changes.is_empty(),
             "this machine has changed: now {}",
-            now.join(", ")
+            changes.join(", ")
         );
         Ok(())
     }
@@ -62,10 +64,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_has_a_plain_file_for_each_setting_of_the_kubelet() {
+    fn machine_script_masks_all_kubelet_sysctls() {
         let script = include_str!("machine.sh");
         assert!(
-            SETTINGS
+            SYSCTLS
                 .iter()
                 .all(|setting| script.contains(&format!(" {setting}=")))
         );

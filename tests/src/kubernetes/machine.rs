@@ -1,24 +1,26 @@
-//! The machines of a cluster: process trees with namespaces and cgroups of their own.
+//! Starts the cluster's simulated machines. Each one is a process tree isolated in its own
+//! namespaces and cgroups.
 
 use anyhow::Result;
 
 use super::{cgroups, node::Node, record::Record};
 use crate::lab::{Lab, Namespace};
 
-/// Joins the cgroups before `--`, and runs the rest with them as its root. The first `unshare` stays outside: with cgroup v2,
-/// a process in that root would keep the kubelet from using controllers.
+/// Script that joins the cgroups listed before `--`, then runs the remaining arguments in a cgroup
+/// namespace rooted there. The outer `unshare` process must not join: with cgroup v2, a process in
+/// that root would prevent the kubelet from using controllers.
 const ENTER_CGROUPS: &str =
     r#"until [ "$1" = -- ]; do echo 0 >"$1/cgroup.procs"; shift; done; exec unshare --cgroup "$@""#;
 const MACHINE: &str = include_str!("machine.sh");
 const CONTROL: &str = include_str!("control.sh");
 const NODE: &str = include_str!("node.sh");
 
-/// Starts etcd and the control plane. They end with `lab`.
+/// Starts etcd and the control plane. They are stopped when `lab` is torn down.
 pub(super) fn start_control(lab: &Lab, network: &Namespace, record: &mut Record) -> Result<()> {
     start("control", lab, network, CONTROL, record).map(drop)
 }
 
-/// Starts containerd and the kubelet, and returns a process that has the node's mounts.
+/// Starts containerd and the kubelet. Returns the PID of a process in the node's mount namespace.
 pub(super) fn start_node(node: &Node, record: &mut Record) -> Result<u32> {
     let address = node.addresses.ipv4;
     let version = env!("CARGO_PKG_VERSION");

@@ -1,7 +1,8 @@
-//! A real Kubernetes cluster on one machine: etcd, the control plane, and for each node a lab with containerd and a kubelet.
+//! Runs a real Kubernetes cluster on a single host. It consists of etcd, the control plane, and one
+//! lab per node running containerd and a kubelet.
 //!
-//! `cargo xtask cluster` puts programs and images into a folder, and this starts them. Everything belongs to a lab, and
-//! ends with it. Needs root.
+//! `cargo xtask cluster` stages the binaries and images in a directory, and this module launches
+//! them. Each component is owned by a lab and torn down with it. Requires root.
 
 mod cgroups;
 mod cluster;

@@ -1,6 +1,7 @@
-//! The cluster's two networks: the segment of the uplinks with its gateway and hosts, and one for Kubernetes itself.
+//! Sets up the cluster's two networks: an external segment connecting the uplinks, gateway and
+//! hosts, and a management network for Kubernetes traffic.
 //!
-//! They are separate, so that a test can cut a node off from either.
+//! Keeping them separate lets tests disconnect a node from either one independently.
 
 use std::net::Ipv4Addr;
 
@@ -10,24 +11,25 @@ use neighsteer::ids::Mac;
 use super::node::Node;
 use crate::lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Namespace};
 
-/// The cluster IP of the Service `kubernetes`. The API server has it itself, so no proxy is needed. `control.sh` has it too.
+/// Cluster IP of the `kubernetes` Service. It is assigned directly to the API server, so no proxy
+/// is needed. Keep in sync with `control.sh`.
 pub(super) const API_SERVER: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
-/// The Linux bridge in each of the two namespaces. Its ports have the nodes' names.
+/// Name of the Linux bridge in both namespaces. Its ports are named after the nodes.
 const SWITCH: &str = "switch";
 const CONTROL: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-/// The interface of a host on the segment.
+/// Interface name used by hosts on the external segment.
 pub(super) const HOST_INTERFACE: &str = "eth0";
 
-/// The namespaces that have the switches.
+/// The namespaces containing the two switches.
 pub(super) struct Switches {
-    /// The namespace of the uplinks' switch, which is also the gateway.
+    /// Contains the uplink switch and also acts as the gateway.
     pub(super) segment: Namespace,
     /// The namespace in which the control plane and the user's commands run.
     pub(super) control: Namespace,
 }
 
 impl Switches {
-    /// Makes both switches, which end with `owner`, and connects the nodes.
+    /// Creates both switches and connects the nodes. The switches are torn down with `owner`.
     pub(super) fn connect(owner: &Lab, nodes: &[Node]) -> Result<Self> {
         let segment = owner.add_namespace("segment")?;
         segment.sysctl("net/ipv6/conf/default/disable_ipv6", "1")?;
@@ -58,7 +60,7 @@ impl Switches {
             lab.plug_into(&segment, SWITCH, name)?;
             let node = lab.node_netns();
             add_port(&control, name, node, "mgmt0")?;
-            // New interfaces of a lab's node answer no ARP request.
+            // By default, new interfaces on a lab node ignore all ARP requests.
             node.sysctl("net/ipv4/conf/mgmt0/arp_ignore", "1")?;
             node.ip(&format!(
                 "addr add {management}/24 dev mgmt0\n\
@@ -68,7 +70,7 @@ impl Switches {
         Ok(Self { segment, control })
     }
 
-    /// Puts a host with this address on the segment. The host ends with `owner`.
+    /// Adds a host to the external segment. It is torn down with `owner`.
     pub(super) fn add_host(
         &self,
         owner: &Lab,
@@ -87,14 +89,14 @@ impl Switches {
     }
 }
 
-/// Runs `meanwhile` while the cable on a switch's port is cut: its other end has no carrier.
-pub(super) fn without_cable<T>(
+/// Runs `action` with a switch port down, so that the peer loses carrier as if unplugged.
+pub(super) fn with_port_down<T>(
     switch: &Namespace,
     port: &str,
-    meanwhile: impl FnOnce() -> Result<T>,
+    action: impl FnOnce() -> Result<T>,
 ) -> Result<T> {
     switch.ip(&format!("link set {port} down\n"))?;
-    let result = meanwhile();
+    let result = action();
     switch.ip(&format!("link set {port} up\n"))?;
     result
 }

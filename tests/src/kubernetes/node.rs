@@ -1,4 +1,5 @@
-//! One node: a lab in place of ovnkube-node, and its Node object.
+//! A node in the test cluster. Pairs a Kubernetes Node object with a lab that stands in for
+//! ovnkube-node.
 
 use std::{collections::BTreeSet, fs, net::Ipv4Addr, path::PathBuf, process::Command};
 
@@ -18,12 +19,12 @@ pub(super) struct Node {
     pub(super) addresses: Addresses,
     /// The address at which the API server reaches the node's kubelet.
     pub(super) management: Ipv4Addr,
-    /// The PID of a process that has the node's mounts, once the machine runs.
+    /// PID of a process in the node's mount namespace. Set once the machine has started.
     pub(super) machine: u32,
 }
 
 impl Node {
-    /// Starts the lab of the node with this number, from 1 to 9.
+    /// Starts the lab for node `number` (1 to 9).
     pub(super) fn start(number: u8, shape: &Shape, record: &mut Record) -> Result<Self> {
         let builder = Lab::builder().udns(shape.udns).version(shape.ovn);
         let lab = builder.pods([0, TENANT.0]).start()?;
@@ -40,7 +41,7 @@ impl Node {
         })
     }
 
-    /// Waits for the node's kubelet, and writes the annotations that ovnkube-node would.
+    /// Waits for the node to become ready, then adds the annotations normally set by ovnkube-node.
     pub(super) fn join(&self, user: &User) -> Result<()> {
         let name = &self.name;
         let Addresses { mac, ipv4, ipv6 } = self.addresses;
@@ -51,7 +52,7 @@ impl Node {
             .map(drop)
     }
 
-    /// The path of one of the node's files, as seen from outside the node.
+    /// Translates a path inside the node to a path on the host.
     fn file(&self, path: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root", self.machine)).join(path)
     }
@@ -92,7 +93,8 @@ impl Node {
                 .lines()
                 .map(str::to_owned),
         );
-        // The state file outlives `cleanup`, but may list nothing that still needs to be removed.
+        // `cleanup` leaves the state file in place, but it must not list anything still awaiting
+        // removal.
         let state = fs::read(self.file("run/neighsteer/state.json"));
         if let Ok(state) = state {
             let state: Value = serde_json::from_slice(&state).context("state.json is not JSON")?;

@@ -1,4 +1,5 @@
-//! What a cluster has made on this machine, written down first so that `down` also works after `kill -9`.
+//! Persists a list of the host resources that a cluster creates. It is written up front so that
+//! `down` can clean up even after `kill -9`.
 
 use std::{
     fs,
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::cgroups;
 use crate::lab::{Lab, Namespace, remove_labs};
 
-/// xtask takes this file to mean that a cluster is up.
+/// xtask checks for this file to detect a running cluster.
 const FILE: &str = "cluster.json";
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -52,11 +53,11 @@ impl Record {
     }
 
     fn write(&self) -> Result<()> {
-        let new = self.folder.join("cluster.new");
+        let temp_file = self.folder.join("cluster.new");
         let file = self.folder.join(FILE);
-        let written = fs::write(&new, serde_json::to_vec_pretty(self)?);
-        written
-            .and_then(|()| fs::rename(&new, &file))
+        let result = fs::write(&temp_file, serde_json::to_vec_pretty(self)?);
+        result
+            .and_then(|()| fs::rename(&temp_file, &file))
             .with_context(|| format!("cannot write {}", file.display()))
     }
 
@@ -82,7 +83,7 @@ impl Record {
         )
     }
 
-    /// Ends the recorded labs, and removes the cgroups and then the record.
+    /// Stops the recorded labs, removes their cgroups, and finally deletes the record.
     pub(super) fn remove(folder: &Path) -> Result<()> {
         let record = Self::read(folder)?;
         remove_labs(|lab| record.labs.contains(&lab.id))?;

@@ -1,15 +1,15 @@
-//! What a cluster is made of.
+//! Defines the test cluster's size options and the tenant workload that runs on it.
 
 use clap::Args;
 
 use crate::lab::{Network, OvnVersion};
 
-/// The only Pod object of a tenant, as namespace and name. The pod is on the last node.
+/// `(namespace, name)` of the only tenant Pod object. It runs on the last node.
 pub(super) const POD: (&str, &str) = ("shop", "web");
-/// The UDN of [`POD`]. Every node has a lab's pod in this UDN.
+/// The UDN that [`POD`] belongs to. Every node also has a simulated lab pod on this network.
 pub(super) const TENANT: Network = Network(1);
 
-/// The number of nodes, the number of UDNs on each node, and the release of OVN.
+/// The node count, UDNs per node and OVN release.
 #[derive(Debug, Args)]
 pub(super) struct Shape {
     #[arg(long)]

@@ -1,4 +1,5 @@
-//! The administrator's shell: it reaches only this cluster, and has none of the caller's settings for kubectl or Helm.
+//! Runs shell commands as the cluster administrator. Commands can only reach the test cluster and
+//! don't inherit the caller's kubectl or Helm configuration.
 
 use std::{
     env,
@@ -15,11 +16,11 @@ use serde_json::Value;
 use super::wait::until;
 use crate::lab::Namespace;
 
-/// The log of every command and its output, relative to the cluster's folder.
+/// Log file for all commands and their output, relative to the cluster directory.
 pub(super) const TRANSCRIPT: &str = "logs/commands.log";
 
 pub(super) struct User {
-    folder: PathBuf,
+    directory: PathBuf,
     network: Namespace,
 }
 
@@ -32,18 +33,18 @@ pub(super) struct CommandOutput {
 }
 
 impl User {
-    pub(super) fn new(folder: &Path, network: Namespace) -> Self {
-        let folder = folder.to_owned();
-        Self { folder, network }
+    pub(super) fn new(directory: &Path, network: Namespace) -> Self {
+        let directory = directory.to_owned();
+        Self { directory, network }
     }
 
-    /// The user's home folder.
+    /// Returns the user's home directory.
     pub(super) fn home(&self) -> PathBuf {
-        self.folder.join("home")
+        self.directory.join("home")
     }
 
     pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut path = self.folder.join("bin").into_os_string();
+        let mut path = self.directory.join("bin").into_os_string();
         path.push(":");
         path.push(env::var_os("PATH").unwrap_or_default());
         let mut command = self.network.command(program);
@@ -52,11 +53,11 @@ impl User {
             .env("PATH", path)
             .env("HOME", self.home());
         command.envs(env::vars_os().filter(|(name, _)| name == "TERM" || name == "LANG"));
-        command.env("KUBECONFIG", self.folder.join("kubeconfig"));
+        command.env("KUBECONFIG", self.directory.join("kubeconfig"));
         command
     }
 
-    /// Runs a line of shell, whatever its exit code.
+    /// Runs a shell command without checking its exit code.
     pub(super) fn attempt(&self, line: &str) -> Result<CommandOutput> {
         let output = self
             .command("sh")
@@ -67,7 +68,7 @@ impl User {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let stdout = text(&output.stdout);
         let stderr = text(&output.stderr);
-        let file = self.folder.join(TRANSCRIPT);
+        let file = self.directory.join(TRANSCRIPT);
         let log = File::options().create(true).append(true).open(&file);
         log.and_then(|mut log| writeln!(log, "$ {line}\n{stdout}{stderr}({})\n", output.status))
             .with_context(|| format!("cannot write {}", file.display()))?;
@@ -81,19 +82,19 @@ impl User {
         })
     }
 
-    /// Runs a line that must end with 0, and returns its output.
+    /// Runs a shell command and returns its stdout, failing on a non-zero exit code.
     pub(super) fn run(&self, line: &str) -> Result<String> {
-        Ok(self.attempt(line)?.ending_with(0)?.stdout)
+        Ok(self.attempt(line)?.expect_exit(0)?.stdout)
     }
 
-    /// Repeats a line until it ends with 0.
+    /// Retries a shell command until it succeeds.
     pub(super) fn until(&self, line: &str) -> Result<String> {
         until(&format!("`{line}`"), || self.run(line))
     }
 }
 
 impl CommandOutput {
-    pub(super) fn ending_with(self, wanted: i32) -> Result<Self> {
+    pub(super) fn expect_exit(self, expected: i32) -> Result<Self> {
         let Self {
             line,
             code,
@@ -102,21 +103,21 @@ impl CommandOutput {
         } = &self;
         let code = code.map_or("a signal".to_owned(), |code| code.to_string());
         ensure!(
-            self.code == Some(wanted),
-            "`{line}` ended with {code}, not {wanted}:\n{stdout}{stderr}"
+            self.code == Some(expected),
+            "`{line}` exited with {code}, expected {expected}:\n{stdout}{stderr}"
         );
         Ok(self)
     }
 
-    /// Fails unless the command has printed each of these texts.
-    pub(super) fn printing(self, texts: &[&str]) -> Result<Self> {
+    /// Checks that each of the given strings appears in stdout or stderr.
+    pub(super) fn expect_output(self, fragments: &[&str]) -> Result<Self> {
         let Self {
             line,
             stdout,
             stderr,
             ..
         } = &self;
-        for text in texts {
+        for text in fragments {
             ensure!(
                 stdout.contains(text) || stderr.contains(text),
                 "`{line}` did not print {text:?}:\n{stdout}{stderr}"

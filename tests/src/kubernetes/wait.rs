@@ -1,4 +1,4 @@
-//! Waits for a condition of the cluster.
+//! A polling helper for waiting until the cluster reaches an expected state.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use anyhow::Result;
 
 use crate::lab::wait_until;
 
-/// How long a condition may take on a busy machine.
+/// Long enough for the cluster to converge on a busy machine.
 const TIMEOUT: Duration = Duration::from_mins(4);
 
-/// Repeats an attempt until one succeeds. After a timeout, the error has the last failure.
+/// Retries `attempt` until it succeeds. On timeout, the error includes the most recent failure.
 pub(super) fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     Ok(wait_until(TIMEOUT, what, || {
         attempt().map_err(|error| {
-            // An attempt starts kubectl, which would take the processor from the cluster.
+            // Each attempt spawns kubectl, so back off to avoid starving the cluster of CPU.
             std::thread::sleep(Duration::from_secs(1));
             format!("{error:#}")
         })

@@ -1,4 +1,4 @@
-//! The machine that a run measures on.
+//! Collects the hardware and OS details that are recorded with each benchmark run.
 
 use std::{fs, process::Command, thread, time::Duration};
 
@@ -27,7 +27,7 @@ pub(crate) fn read(ovnkube: Release) -> anyhow::Result<Machine> {
     })
 }
 
-/// The value of a key in a file of `/proc` or `/etc`.
+/// Looks up `name` in the contents of a key-value file from `/proc` or `/etc`.
 fn value(text: &str, name: &str, separator: char) -> String {
     let mut lines = text.lines().filter_map(|line| line.split_once(separator));
     let found = lines.find(|(key, _)| key.trim() == name);
@@ -35,11 +35,11 @@ fn value(text: &str, name: &str, separator: char) -> String {
     value.trim().trim_matches('"').to_owned()
 }
 
-/// Measures for one second how busy the processors are, in percent.
+/// Samples CPU utilisation for one second and returns it as a percentage.
 fn busy() -> anyhow::Result<f64> {
     let times = || -> anyhow::Result<[f64; 2]> {
         let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
-        // user, nice, system, idle, iowait, … (proc(5)).
+        // The columns are user, nice, system, idle, iowait, etc. See proc(5).
         let times = text.lines().next().unwrap_or_default().split_whitespace();
         let times: Vec<f64> = times
             .skip(1)
@@ -47,11 +47,11 @@ fn busy() -> anyhow::Result<f64> {
             .collect();
         Ok([times.iter().sum(), times.iter().skip(3).take(2).sum()])
     };
-    let [all, idle] = times()?;
-    // The window that is measured.
+    let [total, idle] = times()?;
+    // Sampling window.
     thread::sleep(Duration::from_secs(1));
-    let [all_now, idle_now] = times()?;
-    let busy = 1.0 - (idle_now - idle) / (all_now - all).max(1.0);
+    let [total_now, idle_now] = times()?;
+    let busy = 1.0 - (idle_now - idle) / (total_now - total).max(1.0);
     Ok((busy * 100.0).round())
 }
 

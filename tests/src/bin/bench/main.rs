@@ -1,4 +1,5 @@
-//! The benchmark suite: `cargo xtask bench`.
+//! Entry point for `cargo xtask bench`. Runs the selected scenarios, or loads a previous run, and
+//! outputs the results as tables, JSON or an HTML report.
 
 mod machine;
 mod mirror;
@@ -24,7 +25,8 @@ use neighsteer_tests::{
 
 use self::plan::Plan;
 
-/// The file in the report's folder that is saved after each step. `--from` can read it if the suite is killed.
+/// Checkpoint file, written to the report directory after each step. If the suite is killed, pass
+/// it to `--from` to recover the results.
 const PARTIAL: &str = "partial.json";
 
 /// Measures neighsteer and a baseline side by side, and prints the figures with their ratios.
@@ -70,7 +72,7 @@ struct Args {
 }
 
 impl Args {
-    fn folder(&self) -> &Path {
+    fn output_dir(&self) -> &Path {
         self.to
             .as_deref()
             .unwrap_or(Path::new("target/performance"))
@@ -78,18 +80,18 @@ impl Args {
 }
 
 fn main() -> anyhow::Result<ExitCode> {
-    let mut words: Vec<_> = std::env::args_os().collect();
-    match words.get_mut(1) {
+    let mut argv: Vec<_> = std::env::args_os().collect();
+    match argv.get_mut(1) {
         Some(word) if word == reference::COMMAND => {
-            words.remove(0);
-            reference::run(reference::Args::parse_from(words))?;
+            argv.remove(0);
+            reference::run(reference::Args::parse_from(argv))?;
             return Ok(ExitCode::SUCCESS);
         }
         // Accept `report` as an alias of `--report`.
         Some(word) if word == "report" => *word = "--report".into(),
         _ => {}
     }
-    let args = Args::parse_from(words);
+    let args = Args::parse_from(argv);
     let earlier = args.keep.as_deref().map(read).transpose()?;
     let (mut run, mut data) = match &args.from {
         Some(file) => read(file)?,
@@ -97,9 +99,9 @@ fn main() -> anyhow::Result<ExitCode> {
     };
     if let Some((earlier, _)) = earlier {
         run.keep(&earlier);
-        data = file_text(&run)?;
+        data = to_json(&run)?;
     }
-    // Print the run before writing the page, so that an unwritable folder does not lose it.
+    // Print the results first so that they are not lost if the report directory is unwritable.
     if args.output == Output::Json {
         println!("{}", serde_json::to_string(&run)?);
     }
@@ -124,7 +126,7 @@ fn main() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!run.failures.is_empty())))
 }
 
-/// Reads an earlier run, and returns it with its JSON text.
+/// Loads a previous run, returning both the parsed results and the raw JSON.
 fn read(file: &Path) -> anyhow::Result<(Run, String)> {
     let name = file.display();
     let data = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
@@ -132,12 +134,12 @@ fn read(file: &Path) -> anyhow::Result<(Run, String)> {
     Ok((run, data))
 }
 
-/// Measures a new run, and returns it with its JSON text.
+/// Runs the benchmarks, returning both the results and their JSON encoding.
 fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
     let names = [&args.names[..], &args.only].concat();
     let mut scenarios = select(&names)?;
     if args.quick && names.is_empty() && args.networks.is_empty() {
-        // These do not fit into the 10 minutes.
+        // These scenarios would exceed the 10-minute budget for `--quick`.
         scenarios.retain(|name| {
             ![
                 "hosts", "rest", "busy", "healing", "nodes", "churn", "zone", "files",
@@ -146,7 +148,7 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
         });
     }
     let ovn = args.ovn.map_or_else(|| "newest".parse(), Ok)?;
-    let partial = args.folder().join(PARTIAL);
+    let partial = args.output_dir().join(PARTIAL);
     let save = |run: &Run| {
         let data = serde_json::to_string(run).map_err(anyhow::Error::from);
         if let Err(error) = data.and_then(|data| write(&partial, &data)) {
@@ -158,19 +160,20 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
         scenarios,
         save,
     )?;
-    let data = file_text(&run)?;
+    let data = to_json(&run)?;
     Ok((run, data))
 }
 
-fn file_text(run: &Run) -> serde_json::Result<String> {
+fn to_json(run: &Run) -> serde_json::Result<String> {
     Ok(serde_json::to_string_pretty(run)? + "\n")
 }
 
-/// Writes the page and the documents; returns the page's path.
+/// Writes the HTML report, plus the Markdown docs if `--docs` is set. Returns the path to the
+/// report.
 fn report(args: &Args, run: &Run, data: &str) -> anyhow::Result<PathBuf> {
-    let folder = args.folder();
-    let page = folder.join("index.html");
-    write(&folder.join(DATA), data)?;
+    let output_dir = args.output_dir();
+    let page = output_dir.join("index.html");
+    write(&output_dir.join(DATA), data)?;
     write(&page, &run.html()?)?;
     if args.docs {
         write(&Path::new(FOLDER).join(DATA), data)?;
@@ -182,8 +185,8 @@ fn report(args: &Args, run: &Run, data: &str) -> anyhow::Result<PathBuf> {
 }
 
 fn write(file: &Path, text: &str) -> anyhow::Result<()> {
-    let folder = file.parent().map_or(Ok(()), fs::create_dir_all);
-    folder
+    let output_dir = file.parent().map_or(Ok(()), fs::create_dir_all);
+    output_dir
         .and_then(|()| fs::write(file, text))
         .with_context(|| format!("cannot write {}", file.display()))
 }

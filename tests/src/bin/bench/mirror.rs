@@ -1,4 +1,5 @@
-//! The mirrors that the scenarios compare.
+//! A common interface for starting and monitoring the mirror implementations that the benchmarks
+//! compare.
 
 use std::net::IpAddr;
 
@@ -9,24 +10,24 @@ use neighsteer_tests::{
 
 use crate::{node, reference::Reference};
 
-/// What writes the followers' MAC bindings.
+/// Selects how the followers' MAC bindings are populated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Nothing: the fan-out flows bring each frame to the routers.
+    /// No mirror. The fan-out flows deliver every frame to the routers.
     Legacy,
-    /// Nothing, on a steered bridge.
+    /// No mirror, but the bridge is steered.
     None,
     Reference,
     /// The agent with its default settings.
     Default,
     /// The agent with `--mirror asked`.
     Asked,
-    /// The default settings without the redirect of a failover.
+    /// The agent with failover redirects disabled (`--no-redirect`).
     RowsAlone,
 }
 
 impl Kind {
-    /// Returns the mirror's name in figures.
+    /// Returns the label used for this variant in the results.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Legacy => variant::LEGACY,
@@ -38,7 +39,7 @@ impl Kind {
         }
     }
 
-    /// How the agent's settings differ from the default.
+    /// Returns the extra agent flags for this variant.
     fn flags(self) -> &'static [&'static str] {
         match self {
             Self::Asked => &["--mirror=asked"],
@@ -56,7 +57,8 @@ pub(crate) enum Mirror<'a> {
 }
 
 impl<'a> Mirror<'a> {
-    /// Resets the node, starts the mirror for rows with an age threshold of `age` seconds, and waits until it is idle.
+    /// Resets the node, starts the mirror and waits until it is idle. `age` is the MAC binding age
+    /// threshold in seconds.
     pub(crate) fn start(lab: &'a Lab, kind: Kind, age: u32) -> anyhow::Result<Self> {
         let flows = match kind {
             Kind::None | Kind::Reference => FlowSet::Steering,
@@ -90,7 +92,8 @@ impl<'a> Mirror<'a> {
         })
     }
 
-    /// Waits until followers can use the source's binding of a host, if this mirror lets them.
+    /// Waits until the followers can use the source's binding for `host`. Returns immediately if
+    /// this variant does not share bindings.
     pub(crate) fn wait_until_shared(&self, lab: &Lab, host: IpAddr) -> anyhow::Result<()> {
         match self {
             Self::None => Ok(()),

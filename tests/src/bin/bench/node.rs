@@ -1,4 +1,5 @@
-//! Lab and agent helpers that several scenarios share.
+//! Helpers shared by the benchmark scenarios for resetting the lab, starting agents and waiting for
+//! them to converge.
 
 use std::{
     collections::BTreeMap,
@@ -22,11 +23,11 @@ use serde_json::json;
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// OVN-Kubernetes' `mac_binding_age_threshold`, in seconds.
 pub(crate) const AGE_S: u32 = 300;
-/// An age threshold with which no row needs a refresh during a scenario.
+/// An age threshold high enough that rows never need refreshing during a scenario.
 pub(crate) const LONG_AGE_S: u32 = 36_000;
-/// For how long new routers announce their addresses.
+/// How long newly created routers keep announcing their addresses.
 pub(crate) const ANNOUNCEMENTS: Duration = Duration::from_secs(35);
-/// The daemons that work for each row, by their names in figures.
+/// The daemons involved in processing each row, with the labels used in the results.
 pub(crate) const DAEMONS: [(&str, Daemon); 4] = [
     ("southbound", Daemon::Southbound),
     ("northd", Daemon::Northd),
@@ -36,24 +37,27 @@ pub(crate) const DAEMONS: [(&str, Daemon); 4] = [
 /// How often OVN refreshes the binding of an active neighbour: 3/16 of the threshold.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(56);
 
-/// The flag for the lab's own folder of pins, so that no other agent's programs are touched.
+/// Returns a `--bpffs` flag pointing at the lab's private pin directory, to avoid touching programs
+/// loaded by other agents.
 fn pins(lab: &Lab) -> String {
     format!("--bpffs={}", lab.pins().display())
 }
 
-/// Resets the node to these flows of OVN-Kubernetes, without MAC bindings or anything of an agent.
+/// Removes all agent state and MAC bindings from the node, then installs the given OVN-Kubernetes
+/// flow set.
 pub(crate) fn reset(lab: &Lab, flows: FlowSet) -> anyhow::Result<()> {
     let mut cleanup = lab.neighsteer(&["cleanup", &pins(lab)])?;
     let output = cleanup.args(lab.agent_flags()).output()?;
     anyhow::ensure!(
-        // Exit code 1 means that the cleanup has finished with findings.
+        // Exit code 1 means that cleanup completed but reported findings.
         matches!(output.status.code(), Some(0 | 1)),
         "neighsteer cleanup failed: {}",
         String::from_utf8_lossy(&output.stderr)
     );
     lab.clear_mac_bindings()?;
     if flows == FlowSet::Legacy && lab.state().release != Release::Master {
-        // A release does not clear the flags that `FlowSet::Steering` has set.
+        // Released versions of OVN-Kubernetes don't clear the no-flood flags set by
+        // `FlowSet::Steering`.
         lab.clear_no_flood()?;
     }
     Ok(lab.set_flows(flows)?)
@@ -92,8 +96,8 @@ pub(crate) fn under_load<T>(
     measure: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     thread::scope(|scope| {
-        let (stop, stopped) = channel();
-        let load = scope.spawn(move || load(&stopped));
+        let (stop, stop_rx) = channel();
+        let load = scope.spawn(move || load(&stop_rx));
         let result = measure();
         drop(stop);
         let load = load.join().map_err(|_| anyhow!("the load panicked"))?;
@@ -102,19 +106,19 @@ pub(crate) fn under_load<T>(
     })
 }
 
-/// A process's resident memory, in MB.
+/// Returns the resident memory of a process in MB.
 pub(crate) fn resident_mb(pid: u32) -> anyhow::Result<f64> {
     let kilobytes = memory_bytes(pid, "VmRSS")? / 1_000;
     Ok(f64::from(u32::try_from(kilobytes)?) / 1e3)
 }
 
-/// Starts an agent that only observes, with its eBPF program.
+/// Starts an observe-only agent with the eBPF program enabled.
 pub(crate) fn spawn_observer(lab: &Lab) -> anyhow::Result<AgentProcess> {
     bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
     Ok(lab.agent([pins(lab)])?)
 }
 
-/// Starts a steering agent with its eBPF program.
+/// Starts a steering agent with the eBPF program enabled.
 pub(crate) fn spawn_agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
     bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
     let steering_flags = [
@@ -133,7 +137,7 @@ pub(crate) fn agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
     Ok(agent)
 }
 
-/// The fields of the agent's status that are needed here.
+/// The subset of the agent's status that the benchmarks use.
 #[derive(Deserialize)]
 struct Status {
     settled: bool,
@@ -161,13 +165,13 @@ fn status(lab: &Lab) -> anyhow::Result<Status> {
 }
 
 impl MirrorStatus {
-    /// The number of rows that the agent has written since its start.
+    /// Returns the number of rows written since the agent started.
     pub(crate) fn written(&self) -> u64 {
         self.counters.writes.values().sum()
     }
 }
 
-/// The status of the agent's mirror.
+/// Fetches the mirror status from the agent.
 pub(crate) fn mirror(lab: &Lab) -> anyhow::Result<MirrorStatus> {
     // A status request can time out while the node is overloaded.
     let mirror = wait_until(TIMEOUT, "the agent's status", || status(lab))?
@@ -176,7 +180,7 @@ pub(crate) fn mirror(lab: &Lab) -> anyhow::Result<MirrorStatus> {
     mirror.context("the agent does not mirror")
 }
 
-/// Waits until every router has a neighbour's row.
+/// Waits until every router has a MAC binding for `host`.
 pub(crate) fn wait_for_copies(lab: &Lab, host: IpAddr) -> anyhow::Result<()> {
     wait_until(TIMEOUT, "a neighbour's copies", || {
         match lab.mac_bindings(host) {
@@ -187,7 +191,7 @@ pub(crate) fn wait_for_copies(lab: &Lab, host: IpAddr) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the agent's shared lookup is active, unless the agent's settings have none.
+/// Waits until the shared lookup is active. Returns immediately if it is disabled.
 pub(crate) fn wait_for_shared_lookup(lab: &Lab) -> anyhow::Result<()> {
     Ok(wait_until(TIMEOUT, "the shared lookup", || {
         let status = lab.status().map_err(|error| error.to_string())?;
@@ -199,14 +203,14 @@ pub(crate) fn wait_for_shared_lookup(lab: &Lab) -> anyhow::Result<()> {
     })?)
 }
 
-/// Waits until the agent is idle, and its mirror is as wanted.
-pub(crate) fn settled(lab: &Lab, wanted: impl Fn(&MirrorStatus) -> bool) -> anyhow::Result<()> {
+/// Waits until the agent is idle and its mirror status satisfies `predicate`.
+pub(crate) fn settled(lab: &Lab, predicate: impl Fn(&MirrorStatus) -> bool) -> anyhow::Result<()> {
     wait_until(TIMEOUT, "the agent to converge", || {
         let mut status = status(lab).map_err(|error| format!("{error:#}"))?;
         let ready = status.settled && status.mirror_lock.as_deref() == Some("held");
         let mirror = status.mirror.remove(BRIDGE).ok_or("no mirror")?;
         let is_idle = mirror.in_flight == 0 && mirror.queued.values().all(|count| *count == 0);
-        if ready && mirror.synced && is_idle && wanted(&mirror) {
+        if ready && mirror.synced && is_idle && predicate(&mirror) {
             Ok(())
         } else {
             Err(format!("settled with the lock: {ready}; {mirror:?}"))

@@ -1,44 +1,48 @@
-//! The sizes, rounds and timeouts of a run.
+//! Chooses the lab sizes, round counts and timeouts for a benchmark run, based on `--quick` and
+//! `--networks`.
 
 use std::time::Duration;
 
 use neighsteer_tests::lab::{OvnVersion, Release};
 
-/// The service addresses of one lab in `rest`.
+/// Number of service addresses in the `rest` lab that has services.
 const SERVICES: u16 = 1_000;
-/// The UDNs of the largest node.
+/// Number of UDNs on the largest node.
 const MAX_UDNS: u16 = 500;
-/// Followers and other nodes of the scenario `nodes`.
+/// `(followers, other nodes)` pairs for the `nodes` scenario.
 const NODES: [(u16, u16); 2] = [(50, 50), (200, 200)];
-/// Smaller sizes for OVN 23.03, whose northd takes minutes with more rows.
+/// Smaller sizes for OVN 23.03, where northd takes minutes to process more rows than this.
 const NODES_23_03: [(u16, u16); 3] = [(50, 20), (50, 50), (100, 50)];
 
-/// What a run measures.
+/// Parameters for a benchmark run.
 pub(crate) struct Plan {
     pub(crate) quick: bool,
     pub(crate) ovn: OvnVersion,
     pub(crate) ovnkube: Release,
-    /// Numbers of UDNs, one lab each.
+    /// UDN counts to benchmark. Each runs in a separate lab.
     pub(crate) networks: Vec<u16>,
-    /// The sizes for `gateway`. Like `loads` and `rows`, it is a subset, because each size takes minutes.
+    /// UDN counts for `gateway`. As with `loads` and `rows`, this is a subset of `networks` because
+    /// each size takes minutes.
     gateway: Vec<u16>,
-    /// The sizes at which `churn` runs, and `pings` also measures under load.
+    /// UDN counts for `churn` and for the under-load measurements in `pings`.
     loads: Vec<u16>,
     rows: Vec<u16>,
-    /// The release, followers and other nodes for `nodes`, one lab each.
+    /// `(OVN release, followers, other nodes)` for each lab in the `nodes` scenario.
     pub(crate) nodes: Vec<(OvnVersion, u16, u16)>,
-    /// The networks, and as many nodes, of the large cluster in `zone`.
+    /// Cluster size for `zone`, used as both the network count and the node count.
     pub(crate) zone: u16,
-    /// The UDNs and service addresses for `rest`, one lab each.
+    /// `(UDNs, service addresses)` for each lab in the `rest` scenario.
     pub(crate) rest: Vec<(u16, u16)>,
-    /// For how long `rest` measures an agent. Half of it is a multiple of the manager's 15 s.
+    /// Measurement window for each agent in `rest`. Half the window is a multiple of the manager's
+    /// 15 s sync interval.
     pub(crate) rest_window: Duration,
     pub(crate) rounds: u8,
-    /// Pings of each kind, over all rounds.
+    /// Total number of pings of each kind across all rounds.
     pub(crate) pings: u16,
-    /// Numbers of neighbours for `rows`.
+    /// Neighbour counts for the `rows` scenario.
     pub(crate) neighbours: &'static [u8],
-    /// How much faster than on a node rows age in `rows`, and for how long it measures.
+    /// Factor by which `rows` accelerates ageing compared with a real node. `window` is that
+    /// scenario's measurement period.
     pub(crate) speedup: u32,
     pub(crate) window: Duration,
     /// The timeout for one scenario at one size.
@@ -47,7 +51,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// If `networks` is not empty, it replaces the sizes of every scenario but `zone`.
+    /// Builds the plan. A non-empty `networks` overrides the sizes for every scenario except
+    /// `zone`.
     pub(crate) fn new(quick: bool, networks: &[u16], ovn: OvnVersion, ovnkube: Release) -> Self {
         let nodes = match ovn {
             OvnVersion::V23_03 => &NODES_23_03[..],
@@ -59,9 +64,11 @@ impl Plan {
             ovnkube,
             networks: vec![5, 60, MAX_UDNS],
             gateway: vec![60, MAX_UDNS],
-            // With 500, each load has the reference mirror write 25,000 rows, again and again: that takes longer than all the rest.
+            // At 500 UDNs, each load would make the reference mirror write 25,000 rows repeatedly,
+            // which takes longer than the rest of the suite.
             loads: vec![60],
-            // With 500, OVN 26.03 would send about 800 probes a second at this speedup. `hosts` covers that size.
+            // At 500 UDNs and this speedup, OVN 26.03 would send about 800 probes per second.
+            // `hosts` covers that size instead.
             rows: vec![60],
             nodes: nodes
                 .iter()
@@ -93,7 +100,7 @@ impl Plan {
                 speedup: 30,
                 window: Duration::from_secs(6),
                 step_timeout: Duration::from_mins(3),
-                // The rest of the 10 minutes is for stopping the lab.
+                // Leave enough of the 10-minute budget to shut down the lab.
                 run_timeout: Duration::from_secs(570),
                 ..full
             }
@@ -128,7 +135,7 @@ impl Plan {
         }
     }
 
-    /// The numbers of UDNs at which a scenario runs on the shared lab.
+    /// Returns the UDN counts at which `scenario` runs on the shared lab.
     pub(crate) fn sizes(&self, scenario: &str) -> &[u16] {
         match scenario {
             "frames" | "pings" | "files" => &self.networks,
@@ -146,7 +153,7 @@ impl Plan {
     }
 }
 
-/// How many of the UDNs send traffic in `rows`: a tenth.
+/// Returns the number of UDNs that send traffic in `rows` (10%, rounded up).
 pub(crate) fn active_udns(networks: u16) -> u16 {
     networks.div_ceil(10)
 }

@@ -1,8 +1,10 @@
-//! The reference mirror, which works as newer sources of OVN-Kubernetes do. It is a process of its own.
+//! A baseline mirror that uses the same algorithm as recent OVN-Kubernetes code. It runs as a
+//! separate process.
 //!
-//! It monitors both tables as a whole. What the source learns goes to all followers in one transaction. One
-//! worker writes new neighbours and other MACs, and one refreshes rows before they age. The database client is
-//! neighsteer's, so that only the algorithm differs.
+//! It monitors the entire `MAC_Binding` and `Port_Binding` tables, and copies each binding that the
+//! source learns to all followers in a single transaction. One worker handles new neighbours and
+//! MAC changes while another refreshes rows before they expire. It reuses neighsteer's database
+//! client so that only the algorithm differs.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -28,21 +30,21 @@ use neighsteer_tests::{
 use serde::{Deserialize, Serialize};
 use tokio::{sync::mpsc, task::JoinHandle};
 
-/// The first argument with which the bench starts itself as this mirror.
+/// Subcommand that the benchmark binary uses to re-execute itself as this mirror.
 pub(crate) const COMMAND: &str = "reference-mirror";
 const PORT_BINDING: &str = "Port_Binding";
-/// How long the followers' rows may take.
+/// Timeout for writing all follower rows.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Mirrors until its standard input ends
+/// Runs the mirror until stdin is closed
 #[derive(clap::Parser)]
 pub(crate) struct Args {
     #[arg(long)]
     southbound: Remote,
-    /// The port of the source
+    /// The source's logical port
     #[arg(long)]
     source: String,
-    /// The age threshold of rows, in seconds
+    /// The MAC binding age threshold, in seconds
     #[arg(long)]
     age: u32,
 }
@@ -116,7 +118,7 @@ impl Drop for Reference {
     }
 }
 
-/// What is known of a neighbour.
+/// Per-neighbour state.
 struct Neighbour {
     mac: Arc<str>,
     /// When the neighbour's rows were last written; `None` before the first write.
@@ -128,7 +130,7 @@ struct Neighbour {
 
 type TransactResult = Result<Vec<OperationResult>, TransactError>;
 
-/// Writes one neighbour after the other.
+/// Writes queued neighbours one at a time.
 #[derive(Default)]
 struct Worker {
     queue: VecDeque<Arc<str>>,
@@ -137,13 +139,13 @@ struct Worker {
 
 impl Worker {
     async fn finished(&mut self) -> (Arc<str>, TransactResult) {
-        let Some((ip, answer)) = &mut self.in_flight else {
+        let Some((ip, response)) = &mut self.in_flight else {
             return pending().await;
         };
         let ip = Arc::clone(ip);
-        let answer = answer.await;
+        let response = response.await;
         self.in_flight = None;
-        (ip, answer.unwrap_or_else(|_| Ok(Vec::new())))
+        (ip, response.unwrap_or_else(|_| Ok(Vec::new())))
     }
 
     fn is_idle(&self) -> bool {
@@ -155,7 +157,7 @@ struct Mirror {
     client: Client,
     source: String,
     age: Duration,
-    /// External ports of the followers, with their datapaths.
+    /// Maps each follower's external port to its datapath.
     ports: BTreeMap<Arc<str>, Uuid>,
     neighbours: BTreeMap<Arc<str>, Neighbour>,
     new: Worker,
@@ -211,8 +213,8 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
                 Event::Changes(batch) => mirror.apply(&batch.changes),
                 Event::Disconnected { error } => return Err(error.into()),
             },
-            (ip, answer) = mirror.new.finished() => mirror.settle(&ip, answer),
-            (ip, answer) = mirror.refresh.finished() => mirror.settle(&ip, answer),
+            (ip, response) = mirror.new.finished() => mirror.settle(&ip, response),
+            (ip, response) = mirror.refresh.finished() => mirror.settle(&ip, response),
             _ = scan.tick() => mirror.scan(),
             request = requests.recv(), if is_synced => {
                 if request.is_none() {
@@ -226,7 +228,7 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
 }
 
 impl Mirror {
-    /// 3/16 of the age threshold.
+    /// Returns the interval between refresh scans, which is 3/16 of the age threshold.
     fn scan_interval(&self) -> Duration {
         self.age * 3 / 16
     }
@@ -261,13 +263,13 @@ impl Mirror {
         }
     }
 
-    /// Handles a change of the source's row. If that row is deleted, the followers' rows are left to expire.
+    /// Handles a change to a source row. If the row was deleted, its copies are left to expire.
     fn learn(&mut self, change: &Change) {
-        let text = |column| {
+        let string_column = |column| {
             let row = change.new.as_ref().or(change.old.as_ref())?;
             row.string(column).ok()
         };
-        let Some((ip, mac)) = text("ip").zip(text("mac")) else {
+        let Some((ip, mac)) = string_column("ip").zip(string_column("mac")) else {
             return;
         };
         if change.new.is_none() {
@@ -302,7 +304,7 @@ impl Mirror {
         }
     }
 
-    /// Gives each worker that is free its next neighbour.
+    /// Starts the next queued write on each idle worker.
     fn pump(&mut self) {
         for worker in [&mut self.new, &mut self.refresh] {
             while worker.in_flight.is_none() {
@@ -315,19 +317,19 @@ impl Mirror {
                 neighbour.is_queued = false;
                 let operations = operations(&self.ports, &ip, neighbour);
                 let client = self.client.clone();
-                let answer = tokio::spawn(async move { client.transact(&operations).await });
-                worker.in_flight = Some((ip, answer));
+                let response = tokio::spawn(async move { client.transact(&operations).await });
+                worker.in_flight = Some((ip, response));
             }
         }
     }
 
-    fn settle(&mut self, ip: &Arc<str>, answer: TransactResult) {
+    fn settle(&mut self, ip: &Arc<str>, response: TransactResult) {
         let Some(neighbour) = self.neighbours.get_mut(ip) else {
             return;
         };
-        neighbour.needs_rewrite = answer.is_err();
+        neighbour.needs_rewrite = response.is_err();
         if neighbour.needs_rewrite {
-            // A router has learnt the neighbour itself.
+            // The write conflicted with a row that a router learnt on its own, so retry.
             if !std::mem::replace(&mut neighbour.is_queued, true) {
                 self.new.queue.push_back(Arc::clone(ip));
             }
@@ -335,9 +337,9 @@ impl Mirror {
         }
         self.written += u64::try_from(self.ports.len()).unwrap_or_default();
         let now = Instant::now();
-        // The first refreshes are spread over the time that rows live.
-        let spread = self.age * 13 / 16 * fastrand::u32(..1_000) / 1_000;
-        let first = now.checked_sub(spread).unwrap_or(now);
+        // Stagger the initial refreshes across the row lifetime.
+        let jitter = self.age * 13 / 16 * fastrand::u32(..1_000) / 1_000;
+        let first = now.checked_sub(jitter).unwrap_or(now);
         neighbour.written = Some(if neighbour.written.is_none() {
             first
         } else {
@@ -346,7 +348,8 @@ impl Mirror {
     }
 }
 
-/// Builds the writes of one neighbour for all followers. Like OVN-Kubernetes, it finds rows by port and address.
+/// Builds the operations that write one neighbour to every follower. As in OVN-Kubernetes, rows are
+/// matched by port and address.
 fn operations(
     ports: &BTreeMap<Arc<str>, Uuid>,
     ip: &Arc<str>,

@@ -1,4 +1,5 @@
-//! Runs the scenarios one after the other, each with a timeout. Those of one size share a lab.
+//! Runs the benchmark scenarios sequentially, each with a timeout. Scenarios with the same UDN
+//! count share a lab.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,10 +23,11 @@ use crate::{
     },
 };
 
-type OnLab = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
+type LabScenario = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
 
-/// `rows` and `hosts` are first, because daemons do not give memory back.
-const ON_LAB: [(&str, OnLab); 9] = [
+/// Scenarios that run on the shared lab. `rows` and `hosts` run first because the daemons never
+/// release memory.
+const LAB_SCENARIOS: [(&str, LabScenario); 9] = [
     ("rows", rows::measure),
     ("hosts", hosts::measure),
     ("frames", frames::measure),
@@ -45,11 +47,13 @@ struct Runner<'a> {
     run: Run,
 }
 
-/// Measures these scenarios. A step that fails is recorded in the run, and the next one starts. After an interrupt the
-/// remaining steps are recorded as failures. `save` gets the run after each step.
+/// Runs the given scenarios, calling `save` with the results so far after each step.
+///
+/// A failed step is recorded and does not stop the run. If the process is interrupted, all
+/// remaining steps are recorded as failures.
 ///
 /// # Errors
-/// If the machine cannot be described.
+/// Fails if the machine details cannot be collected.
 pub(crate) fn run(
     plan: Plan,
     scenarios: BTreeSet<&str>,
@@ -101,19 +105,19 @@ pub(crate) fn run(
     Ok(runner.run.with_ratios())
 }
 
-/// Returns whether SIGINT or SIGTERM has arrived, which makes every wait fail.
+/// Returns whether SIGINT or SIGTERM was received. Either signal makes every subsequent wait fail.
 fn is_interrupted() -> bool {
-    let waited = lab::wait_until(Duration::ZERO, "nothing", || Ok::<_, &str>(()));
-    matches!(waited, Err(LabError::Interrupted))
+    let outcome = lab::wait_until(Duration::ZERO, "nothing", || Ok::<_, &str>(()));
+    matches!(outcome, Err(LabError::Interrupted))
 }
 
-/// Every scenario at each of its sizes, in the order in which they run.
+/// Returns one step per scenario and size, in execution order.
 fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
     let programs: Measure<'_> =
         Box::new(|runner| programs::measure(runner.plan, &mut runner.run.figures));
     let mut steps = vec![("programs", "tc and XDP".to_owned(), programs)];
     for &udns in &plan.networks {
-        for (scenario, measure) in ON_LAB {
+        for (scenario, measure) in LAB_SCENARIOS {
             if plan.sizes(scenario).contains(&udns) {
                 let measure: Measure<'_> = Box::new(move |runner| runner.on_lab(udns, measure));
                 steps.push((scenario, format!("UDNs: {udns}"), measure));
@@ -163,14 +167,15 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
 }
 
 impl Runner<'_> {
-    /// Measures on the previous step's lab if it has the right size, or else on a new one.
-    fn on_lab(&mut self, udns: u16, measure: OnLab) -> anyhow::Result<()> {
+    /// Runs a scenario, reusing the previous lab if its size matches and starting a new one
+    /// otherwise.
+    fn on_lab(&mut self, udns: u16, measure: LabScenario) -> anyhow::Result<()> {
         let lab = match self.lab.take().filter(|lab| lab.state().udns == udns) {
             Some(lab) => lab,
             None => {
                 report_activity("starting OVN");
                 let pods = active_udns(udns).max(together::UDNS).min(udns);
-                // The figures are about the first and the last UDNs of the fan-out.
+                // Don't shuffle: the scenarios measure the first and last UDNs in the fan-out.
                 let builder = Lab::builder().udns(udns).shuffle(false);
                 let builder = builder.release(self.plan.ovnkube);
                 let builder = builder.pods((0..=pods).chain([udns]));
@@ -184,8 +189,8 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn record_versions(&mut self, lab: &Lab, is_chosen: bool) -> anyhow::Result<()> {
-        if is_chosen {
+    fn record_versions(&mut self, lab: &Lab, is_selected_release: bool) -> anyhow::Result<()> {
+        if is_selected_release {
             let Versions { ovn, open_vswitch } = lab.versions()?;
             self.run.machine.ovn = ovn;
             self.run.machine.open_vswitch = open_vswitch;

@@ -1,4 +1,5 @@
-//! The plugin saves every node's bundle, and a user without any access to a node reads them.
+//! Checks that bundles collected by the kubectl plugin can be read without access to the cluster,
+//! and produce the same output as the live nodes.
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -12,7 +13,8 @@ use crate::{
     lab::GATEWAY_IPV4,
 };
 
-/// Runs `neighsteer "$@"` on the bundle `$0` as `nobody`, without a network, `/run`, or the labs' directories.
+/// Script that runs `neighsteer "$@"` on the bundle `$0` as `nobody`, with no access to the
+/// network, `/run` or the lab directories.
 const RUN_ISOLATED: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
     for place in /run /tmp; do mount -t tmpfs laptop $place; done
     cd /tmp
@@ -20,20 +22,20 @@ const RUN_ISOLATED: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
     cat <&4 >case.tar.gz
     chmod 755 neighsteer case.tar.gz
     exec setpriv --reuid 65534 --regid 65534 --clear-groups env -i ./neighsteer "$@" --from case.tar.gz"#;
-/// The JSON fields that change from one second to the next, an incident's text among them.
+/// JSON fields that change over time, including the incident description (`what`).
 const VOLATILE_FIELDS: [&str; 5] = ["age_ms", "changed_ms", "figures", "last_ms", "what"];
 
 pub(super) fn read_elsewhere(scene: &Scene) -> Result<()> {
     let why = format!("why {}/{} {GATEWAY_IPV4} --passive", POD.0, POD.1);
     let last = scene.cluster.last()?;
     with_duplicate(scene, "case", |announce| {
-        // A row may change between the recording and the live answer.
+        // Retry, since a row may change between collecting the bundle and querying the live node.
         until("the same answers from bundles and nodes", || {
             announce()?;
-            let incidents = scene.plugin("incidents")?.ending_with(1)?;
-            incidents.printing(&[&DUPLICATE.to_string()])?;
+            let incidents = scene.plugin("incidents")?.expect_exit(1)?;
+            incidents.expect_output(&[&DUPLICATE.to_string()])?;
             scene.cluster.user.run("rm -rf ~/case")?;
-            scene.plugin("bundle ~/case")?.ending_with(0)?;
+            scene.plugin("bundle ~/case")?.expect_exit(0)?;
             for node in &scene.cluster.nodes {
                 announce()?;
                 for (command, code) in [
@@ -53,11 +55,11 @@ pub(super) fn read_elsewhere(scene: &Scene) -> Result<()> {
 fn compare(scene: &Scene, node: &Node, command: &str, code: i32) -> Result<()> {
     let name = &node.name;
     let command = format!("{command} --output json");
-    let answer = |ran: CommandOutput| ran.ending_with(code)?.json().map(comparable);
-    let live = answer(scene.on_node(node, &command)?)?;
+    let output = |result: CommandOutput| result.expect_exit(code)?.json().map(normalise);
+    let live = output(scene.on_node(node, &command)?)?;
     let line =
         format!("unshare --mount --net sh -ec '{RUN_ISOLATED}' ~/case/{name}.tar.gz {command}");
-    let recorded = answer(scene.cluster.user.attempt(&line)?)?;
+    let recorded = output(scene.cluster.user.attempt(&line)?)?;
     ensure!(
         live == recorded,
         "`{command}` on {name}: {live}\nfrom its bundle: {recorded}"
@@ -65,18 +67,20 @@ fn compare(scene: &Scene, node: &Node, command: &str, code: i32) -> Result<()> {
     Ok(())
 }
 
-/// Removes the parts that differ by design: times, growing counts, and the reason that no probe was sent.
-fn comparable(answer: Value) -> Value {
-    match answer {
+/// Normalises the parts that are expected to differ: times, running counts and the reason for
+/// skipping a probe.
+fn normalise(output: Value) -> Value {
+    match output {
         Value::Object(fields) => {
             let is_wire = fields.get("part").is_some_and(|part| part == "wire");
             let differs =
                 |name: &str| VOLATILE_FIELDS.contains(&name) || (is_wire && name == "advice");
-            let kept = fields.into_iter().filter(|(name, _)| !differs(name));
-            kept.map(|(name, value)| (name, comparable(value)))
+            let stable_fields = fields.into_iter().filter(|(name, _)| !differs(name));
+            stable_fields
+                .map(|(name, value)| (name, normalise(value)))
                 .collect()
         }
-        Value::Array(values) => values.into_iter().map(comparable).collect(),
+        Value::Array(values) => values.into_iter().map(normalise).collect(),
         Value::String(text) => text
             .replace("this is a bundle", "--passive is given")
             .into(),
@@ -91,12 +95,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_may_differ_in_ages_but_not_in_a_mac_or_in_advice_for_an_incident() {
-        let answer = |age: u8, mac: &str, advice: &str| {
-            comparable(json!({"open": [{"age_ms": age, "mac": mac, "advice": advice}]}))
+    fn comparison_ignores_age_but_not_mac_or_advice() {
+        let output = |age: u8, mac: &str, advice: &str| {
+            normalise(json!({"open": [{"age_ms": age, "mac": mac, "advice": advice}]}))
         };
-        assert_eq!(answer(1, "a", "x"), answer(2, "a", "x"));
-        assert_ne!(answer(1, "a", "x"), answer(1, "b", "x"));
-        assert_ne!(answer(1, "a", "x"), answer(1, "a", "y"));
+        assert_eq!(output(1, "a", "x"), output(2, "a", "x"));
+        assert_ne!(output(1, "a", "x"), output(1, "b", "x"));
+        assert_ne!(output(1, "a", "x"), output(1, "a", "y"));
     }
 }

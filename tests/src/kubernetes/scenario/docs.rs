@@ -1,4 +1,5 @@
-//! The commands of the docs, word for word. A test fails if a page no longer has one.
+//! Commands copied verbatim from the documentation for the cluster test to run. A unit test checks
+//! that they still appear in the docs.
 
 pub(super) const INSTALL: &str =
     "helm install neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes";
@@ -29,12 +30,12 @@ pub(super) const GRANT_VIEWER: [&str; 2] = [
     "kubectl -n ovn-kubernetes create rolebinding neighsteer-viewer --role neighsteer-viewer --user VIEWER",
     "kubectl create clusterrolebinding neighsteer-viewer --clusterrole neighsteer-viewer --user VIEWER",
 ];
-/// What `…` stands for.
+/// Expansion of the `…` placeholder.
 const RELEASE: &str = "neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes --reuse-values";
 
 /// Fills in the placeholders of a documented command.
-pub(super) fn typed(command: &str) -> String {
-    // `rollout status` would wait for ever.
+pub(super) fn expand(command: &str) -> String {
+    // Without a timeout, `rollout status` can block forever.
     let timeout = if command == WAIT { " --timeout 6m" } else { "" };
     command
         .replace('…', RELEASE)
@@ -47,25 +48,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_docs_give_every_command_that_the_test_runs() {
-        let has_all = |name: &str, page: &str, commands: &[&str]| {
+    fn all_commands_appear_in_docs() {
+        let assert_documented = |name: &str, page: &str, commands: &[&str]| {
             for command in commands {
                 let command = command.replace('…', RELEASE);
                 assert!(page.contains(&command), "{name} lacks {command}");
             }
         };
         let install = include_str!("../../../../docs/install.md");
-        has_all("Install", install, &[INSTALL, WAIT]);
+        assert_documented("Install", install, &[INSTALL, WAIT]);
         let rollout = include_str!("../../../../docs/rollout.md");
         let steps = [STEER_ONE, STEER_ALL, OBSERVE, UPGRADE, ROLL_BACK];
-        has_all("Roll out", rollout, &[&steps[..], &REMOVE].concat());
+        assert_documented("Roll out", rollout, &[&steps[..], &REMOVE].concat());
         let upgrades = include_str!("../../../../docs/reference/upgrades.md");
-        has_all("Upgrades", upgrades, &[MAKE_ROOM]);
+        assert_documented("Upgrades", upgrades, &[MAKE_ROOM]);
         let chart = include_str!("../../../../deploy/helm/neighsteer/README.md");
         let steps = [&[INSTALL, UPGRADE, ROLL_BACK][..], &REMOVE].concat();
-        has_all("the chart's README", chart, &steps);
+        assert_documented("the chart's README", chart, &steps);
         let plugin = include_str!("../../../../docs/reference/plugin.md");
         let grants = [&GRANT[..], &GRANT_VIEWER].concat();
-        has_all("the plugin's page", plugin, &grants);
+        assert_documented("the plugin's page", plugin, &grants);
     }
 }

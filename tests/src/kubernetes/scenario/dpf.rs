@@ -1,6 +1,8 @@
-//! The files of deploy/dpf, with the values and the Secret that DPF makes of them.
+//! Tests the manifests in deploy/dpf by installing the chart with the values and Secret that DPF
+//! would generate from them.
 //!
-//! One cluster serves as both the host cluster and the DPU cluster. The pod's own account gets no rights, so only the Secret's token can read the Nodes.
+//! A single cluster acts as both the host cluster and the DPU cluster. The pod's service account
+//! has no permissions, so the agent must use the token from the Secret to read Nodes.
 
 use std::fs;
 
@@ -18,7 +20,8 @@ use crate::{
 
 const SERVICE: &str = include_str!("../../../../deploy/dpf/service.yaml");
 const ROLES: &str = "--filename deploy/dpf/hosts-rbac.yaml";
-/// A veth that stands for the host's representor. sysfs does not describe it, so a setting names it.
+/// A veth standing in for the host representor. It can't be discovered through sysfs, so it is
+/// configured explicitly.
 const REPRESENTOR: &str = "pf0hpf";
 const DPF: &str = "kubectl --namespace dpf-operator-system";
 
@@ -49,7 +52,7 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
     let veth = format!("link add {REPRESENTOR} up type veth\n");
     node.lab.node_netns().ip(&veth)?;
     node.lab.vsctl(["add-port", BRIDGE, REPRESENTOR])?;
-    // The chassis identifies no Node, so the agent needs the name.
+    // Make sure that no Node matches the chassis ID, forcing the agent to use the host's node name.
     let host = &scene.cluster.last()?.name;
     user.run(&format!(
         "kubectl annotate node {} --overwrite k8s.ovn.org/node-chassis-id=other",
@@ -62,9 +65,10 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
     scene.follow_docs(docs::WAIT)?;
     until("the agent to read the hosts' Nodes", || {
         let status = scene.on_node(node, "status --output json")?.json()?;
-        let knows_all = status["nodes"]["source"]["nodes"]["known"] == scene.cluster.nodes.len();
+        let has_all_nodes =
+            status["nodes"]["source"]["nodes"]["known"] == scene.cluster.nodes.len();
         ensure!(
-            status["mode"] == "dpu" && status["node"] == **host && knows_all,
+            status["mode"] == "dpu" && status["node"] == **host && has_all_nodes,
             "{status}"
         );
         Ok(())

@@ -1,32 +1,36 @@
-//! A false alarm that earlier releases raise on a healthy cluster. The upgrade tests must tolerate it.
+//! Recognises a false alarm that older releases raise on a healthy cluster, so that the upgrade
+//! tests can tolerate it.
 //!
-//! OVN probes a neighbour from a router's masquerade address, which the routers of all nodes share. An earlier agent takes
-//! another node's probe for a change of that address's MAC. The current agent must raise no alarm at all.
+//! OVN sends neighbour probes from a router's masquerade address, which is the same on every node.
+//! Older agents mistake a probe from another node for a MAC change on that address. The current
+//! agent must not raise any alarm.
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-/// The version that all earlier releases print.
+/// The version string reported by all affected releases.
 pub(super) const EARLIER_VERSION: &str = "0.1.0";
-/// The start of each masquerade address of a lab.
+/// Prefixes of the lab's masquerade addresses.
 const MASQUERADE: [&str; 2] = ["169.254.0.", "fd69::"];
 
-fn names_masquerade_address(text: &str) -> bool {
+fn mentions_masquerade_address(text: &str) -> bool {
     MASQUERADE.iter().any(|prefix| text.contains(prefix))
 }
 
-/// Fails unless the text of an agent's `status` has problems, and all of them are the false alarm.
+/// Checks that the agent's `status` output reports the false alarm and no other problems.
 pub(super) fn ensure_only_problem(status: &str) -> Result<()> {
     let problems: Vec<_> = status
         .lines()
         .filter(|line| line.starts_with("problem:"))
         .collect();
-    let is_known = !problems.is_empty() && problems.into_iter().all(names_masquerade_address);
-    ensure!(is_known, "the agent has a problem:\n{status}");
+    let is_false_alarm =
+        !problems.is_empty() && problems.into_iter().all(mentions_masquerade_address);
+    ensure!(is_false_alarm, "the agent has a problem:\n{status}");
     Ok(())
 }
 
-/// Fails if the JSON of the plugin's `status` and `incidents` has any finding but the false alarm of earlier agents.
+/// Checks that the only finding in the plugin's `status` and `incidents` JSON is the false alarm
+/// from older agents.
 pub(super) fn ensure_only_finding(status: &Value, incidents: &Value) -> Result<()> {
     let is_empty = |list: &Value| list.as_array().is_some_and(Vec::is_empty);
     let is_earlier =
@@ -34,17 +38,17 @@ pub(super) fn ensure_only_finding(status: &Value, incidents: &Value) -> Result<(
     let are_healthy = status["nodes"]
         .as_object()
         .is_some_and(|nodes| nodes.values().all(is_earlier));
-    let all_answer =
+    let all_responded =
         status["unanswered"] == serde_json::json!({}) && is_empty(&status["without_agent"]);
-    ensure!(are_healthy && all_answer, "{status}");
-    let is_known = |incident: &Value| {
+    ensure!(are_healthy && all_responded, "{status}");
+    let is_false_alarm = |incident: &Value| {
         incident["subject"]
             .as_str()
-            .is_some_and(names_masquerade_address)
+            .is_some_and(mentions_masquerade_address)
     };
     let open = incidents["open"].as_array();
     ensure!(
-        open.is_some_and(|open| !open.is_empty() && open.iter().all(is_known)),
+        open.is_some_and(|open| !open.is_empty() && open.iter().all(is_false_alarm)),
         "{incidents}"
     );
     Ok(())
@@ -57,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_earlier_agent_may_raise_the_alarm_and_only_for_a_masquerade_address() {
+    fn only_masquerade_alarms_from_old_agents_are_tolerated() {
         let passes = |version: &str, subject: &str| {
             let node = json!({"version": version, "problems": []});
             let status = json!({"nodes": {"a": node}, "unanswered": {}, "without_agent": []});

@@ -1,4 +1,5 @@
-//! Faults of the segment and of one node, and how the plugin reports them.
+//! Injects network faults (a duplicate address, a cut uplink and an unreachable node) and checks
+//! how the kubectl plugin reports them.
 
 use std::{net::Ipv4Addr, time::Duration};
 
@@ -6,11 +7,11 @@ use anyhow::{Result, bail, ensure};
 use neighsteer::ids::Mac;
 use serde_json::{Value, json};
 
-use super::scene::{Scene, first_pings_arrive};
+use super::scene::{Scene, check_first_pings};
 use crate::{
     frames::arp_announcement,
     kubernetes::{
-        network::{HOST_INTERFACE, without_cable},
+        network::{HOST_INTERFACE, with_port_down},
         shape::{POD, TENANT},
         user::CommandOutput,
         wait::until,
@@ -18,7 +19,7 @@ use crate::{
     lab::{GATEWAY_IPV4, GATEWAY_MAC},
 };
 
-/// The address that two hosts have.
+/// The address claimed by both hosts.
 pub(super) const DUPLICATE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 const HOSTS: [(&str, Mac); 2] = [
     ("host1", Mac([0x52, 0x54, 0, 0, 0, 0x0a])),
@@ -29,9 +30,9 @@ pub(super) fn why(scene: &Scene) -> Result<()> {
     let first = scene.cluster.first()?;
     let last = scene.cluster.last()?;
     let from = format!("{}/{} on {}, network tenant-1", POD.0, POD.1, last.name);
-    let texts = [&from, &GATEWAY_MAC.to_string(), &first.name];
-    let why = why_gateway(scene)?.ending_with(0)?;
-    why.printing(&texts.map(String::as_str)).map(drop)
+    let expected = [&from, &GATEWAY_MAC.to_string(), &first.name];
+    let why = why_gateway(scene)?.expect_exit(0)?;
+    why.expect_output(&expected.map(String::as_str)).map(drop)
 }
 
 pub(super) fn duplicate_address(scene: &Scene) -> Result<()> {
@@ -41,28 +42,28 @@ pub(super) fn duplicate_address(scene: &Scene) -> Result<()> {
         until("one incident on all nodes", || {
             announce()?;
             let incident = only_incident(scene)?;
-            let is_right = incident["cause"] == "address-disputed"
+            let is_expected = incident["cause"] == "address-disputed"
                 && incident["subject"] == DUPLICATE.to_string()
                 && incident["nodes"] == names;
-            ensure!(is_right, "{incident}");
+            ensure!(is_expected, "{incident}");
             let all = format!("on {0} of {0} nodes", nodes.len());
-            scene.plugin("incidents")?.printing(&[&all])?;
+            scene.plugin("incidents")?.expect_output(&[&all])?;
             let neighbors = scene.plugin(&format!("neighbors {DUPLICATE}"))?;
             let macs = HOSTS.map(|(_, mac)| mac.to_string());
             neighbors
-                .ending_with(1)?
-                .printing(&[&macs[0], &macs[1]])
+                .expect_exit(1)?
+                .expect_output(&[&macs[0], &macs[1]])
                 .map(drop)
         })
     })
 }
 
-/// Runs `meanwhile` with two hosts that have one address, and a function that makes them announce it in turn. Then waits until
-/// no incident is open.
+/// Creates two hosts with the same address and runs `action`, passing it a callback that makes them
+/// announce the address in turn. Then removes the hosts and waits for all incidents to close.
 pub(super) fn with_duplicate(
     scene: &Scene,
     prefix: &str,
-    meanwhile: impl FnOnce(&dyn Fn() -> Result<()>) -> Result<()>,
+    action: impl FnOnce(&dyn Fn() -> Result<()>) -> Result<()>,
 ) -> Result<()> {
     let lab = &scene.cluster.first()?.lab;
     let switches = &scene.cluster.switches;
@@ -71,7 +72,7 @@ pub(super) fn with_duplicate(
         let host = switches.add_host(lab, &format!("{prefix}-{name}"), mac, DUPLICATE)?;
         hosts.push((host, [arp_announcement(mac, DUPLICATE)]));
     }
-    let result = meanwhile(&|| {
+    let result = action(&|| {
         for (host, frames) in hosts.iter().chain(&hosts) {
             lab.send(host, HOST_INTERFACE, frames, Duration::ZERO)?;
         }
@@ -80,7 +81,7 @@ pub(super) fn with_duplicate(
     for (host, _) in hosts {
         host.ip(&format!("link del {HOST_INTERFACE}\n"))?;
     }
-    // The probe shows each agent the repair.
+    // Trigger a probe so that each agent sees that the conflict is resolved.
     for node in &scene.cluster.nodes {
         scene.on_node(node, &format!("why default {DUPLICATE}"))?;
     }
@@ -90,10 +91,10 @@ pub(super) fn with_duplicate(
 pub(super) fn cut_uplink(scene: &Scene) -> Result<()> {
     let node = scene.cluster.last()?;
     let others = scene.cluster.nodes.len() - 1;
-    first_pings_arrive(node)?;
-    without_cable(&scene.cluster.switches.segment, &node.name, || {
-        // The routers still have their rows, so only the unanswered pings show it.
-        until("an incident of that node alone", || {
+    check_first_pings(node)?;
+    with_port_down(&scene.cluster.switches.segment, &node.name, || {
+        // The routers keep their bindings, so the fault only shows up through unanswered pings.
+        until("an incident on that node only", || {
             for sender in scene.cluster.nodes.iter().chain([node; 3]) {
                 sender
                     .lab
@@ -102,31 +103,34 @@ pub(super) fn cut_uplink(scene: &Scene) -> Result<()> {
             let open = open_incidents(scene)?;
             let is_only_on_node = |incident: &Value| incident["nodes"] == json!([node.name]);
             ensure!(open.iter().all(is_only_on_node), "{open:?}");
-            let texts = ["reported by only 1 of", &format!("on {}:", node.name)];
-            scene.plugin("incidents")?.printing(&texts).map(drop)
+            let expected = ["reported by only 1 of", &format!("on {}:", node.name)];
+            scene
+                .plugin("incidents")?
+                .expect_output(&expected)
+                .map(drop)
         })?;
         let passes = format!("passes on {others} of {others} other");
         let advice = format!("look at {}", node.name);
-        let why = why_gateway(scene)?.ending_with(1)?;
-        why.printing(&["has no carrier", &passes, &advice])
+        let why = why_gateway(scene)?.expect_exit(1)?;
+        why.expect_output(&["has no carrier", &passes, &advice])
             .map(drop)
     })?;
-    until("the gateway to answer again", || first_pings_arrive(node))?;
+    until("the gateway to answer again", || check_first_pings(node))?;
     until_healthy(scene)
 }
 
 pub(super) fn unreachable_node(scene: &Scene) -> Result<()> {
     let first = scene.cluster.first()?;
     let last = scene.cluster.last()?;
-    without_cable(&scene.cluster.switches.control, &first.name, || {
+    with_port_down(&scene.cluster.switches.control, &first.name, || {
         let status = scene
             .plugin("status --output json")?
-            .ending_with(1)?
+            .expect_exit(1)?
             .json()?;
         let unanswered = status["unanswered"].as_object().into_iter().flatten();
-        let is_right = unanswered.map(|(name, _)| name).eq([&first.name])
+        let is_expected = unanswered.map(|(name, _)| name).eq([&first.name])
             && status["nodes"][&last.name].is_object();
-        ensure!(is_right, "{status}");
+        ensure!(is_expected, "{status}");
         Ok(())
     })?;
     until_healthy(scene)
@@ -139,7 +143,7 @@ fn why_gateway(scene: &Scene) -> Result<CommandOutput> {
 fn open_incidents(scene: &Scene) -> Result<Vec<Value>> {
     let mut report = scene
         .plugin("incidents --output json")?
-        .ending_with(1)?
+        .expect_exit(1)?
         .json()?;
     Ok(serde_json::from_value(report["open"].take())?)
 }
@@ -147,13 +151,13 @@ fn open_incidents(scene: &Scene) -> Result<Vec<Value>> {
 fn only_incident(scene: &Scene) -> Result<Value> {
     match <[Value; 1]>::try_from(open_incidents(scene)?) {
         Ok([incident]) => Ok(incident),
-        Err(open) => bail!("not one incident: {open:?}"),
+        Err(open) => bail!("expected exactly one incident: {open:?}"),
     }
 }
 
 fn until_healthy(scene: &Scene) -> Result<()> {
     until("the cluster to be healthy again", || {
-        scene.plugin("incidents")?.ending_with(0)?;
-        scene.plugin("status")?.ending_with(0).map(drop)
+        scene.plugin("incidents")?.expect_exit(0)?;
+        scene.plugin("status")?.expect_exit(0).map(drop)
     })
 }

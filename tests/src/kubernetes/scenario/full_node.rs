@@ -1,4 +1,5 @@
-//! An upgrade while a tenant's pod has all of a node's CPU that the old agent leaves.
+//! Tests upgrading on a full node, where a tenant pod has requested all the CPU not reserved by the
+//! old agent.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -6,11 +7,12 @@ use serde_json::{Value, json};
 use super::{
     docs,
     rollout::IMAGE,
-    scene::{KUBECTL, Scene, first_pings_arrive},
+    scene::{KUBECTL, Scene, check_first_pings},
 };
 use crate::kubernetes::{node::Node, shape::POD, wait::until};
 
-/// The new pod must wait while the old agent steers, and start after the manual's command. The tenant's pod must stay.
+/// The new pod must stay pending while the old agent keeps steering, then start once the documented
+/// command frees up room. The tenant pod must not be evicted.
 pub(super) fn upgrade(scene: &Scene) -> Result<()> {
     let node = scene.cluster.last()?;
     let user = &scene.cluster.user;
@@ -18,33 +20,34 @@ pub(super) fn upgrade(scene: &Scene) -> Result<()> {
     let pod = filler(scene, node)?;
     user.run(&format!("echo '{pod}' | {tenant} create --filename -"))?;
     user.until(&format!("{tenant} wait --for condition=Ready pod/filler"))?;
-    let old = scene.pod_name(node)?;
+    let old_pod = scene.pod_name(node)?;
 
     scene.follow_docs(docs::UPGRADE)?;
     until("the scheduler to find no room for a new pod", || {
         let reasons = format!("{KUBECTL} get pods --output 'jsonpath={{..conditions[*].message}}'");
         user.attempt(&reasons)?
-            .printing(&["Insufficient cpu", "preemptionPolicy=Never"])
+            .expect_output(&["Insufficient cpu", "preemptionPolicy=Never"])
     })?;
-    ensure!(scene.pod_name(node)? == old, "the old pod was replaced");
-    first_pings_arrive(node)?;
+    ensure!(scene.pod_name(node)? == old_pod, "the old pod was replaced");
+    check_first_pings(node)?;
     scene.follow_docs(&docs::MAKE_ROOM.replace("NODE", &node.name))?;
     scene.expect_agents(true, IMAGE)?;
 
     let pod = user
         .attempt(&format!("{tenant} get pod filler --output json"))?
         .json()?;
-    let runs =
+    let is_running =
         pod["status"]["phase"] == "Running" && pod["metadata"]["deletionTimestamp"].is_null();
-    ensure!(runs, "the tenant's pod was evicted: {pod}");
+    ensure!(is_running, "the tenant's pod was evicted: {pod}");
     user.run(&format!("{tenant} delete pod filler")).map(drop)
 }
 
 fn filler(scene: &Scene, node: &Node) -> Result<Value> {
     let line = format!("kubectl get node {} --output json", node.name);
-    let all = millicores(&scene.cluster.user.attempt(&line)?.json()?["status"]["allocatable"])?;
+    let allocatable =
+        millicores(&scene.cluster.user.attempt(&line)?.json()?["status"]["allocatable"])?;
     let agent = millicores(&scene.pod(node)?["spec"]["containers"][0]["resources"]["requests"])?;
-    let requests = json!({ "cpu": format!("{}m", all - agent) });
+    let requests = json!({ "cpu": format!("{}m", allocatable - agent) });
     Ok(json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "filler" },
         "spec": {
@@ -55,7 +58,7 @@ fn filler(scene: &Scene, node: &Node) -> Result<Value> {
 }
 
 fn millicores(resources: &Value) -> Result<u64> {
-    let cpu = resources["cpu"].as_str().context("no quantity of CPU")?;
+    let cpu = resources["cpu"].as_str().context("missing CPU quantity")?;
     Ok(match cpu.strip_suffix('m') {
         Some(millicores) => millicores.parse()?,
         None => cpu.parse::<u64>()? * 1000,

@@ -1,4 +1,5 @@
-//! `cluster test`: what an administrator does with neighsteer, from its installation to its removal.
+//! The `cluster test` scenario. Walks through an administrator's workflow on a real cluster, from
+//! installing neighsteer to removing it.
 
 mod bundle;
 mod docs;
@@ -20,7 +21,7 @@ use self::scene::Scene;
 use super::{cluster::Cluster, node::Node, user::TRANSCRIPT};
 use crate::{demo::Progress, lab::check_interrupted};
 
-/// What a step's failure means for the next ones.
+/// Whether to run the remaining steps after a step fails.
 #[derive(Clone, Copy, PartialEq)]
 enum OnFailure {
     Stop,
@@ -85,7 +86,7 @@ const STEPS: [Step; 28] = [
     ),
     (
         "they come back if a new agent ends after it has taken over",
-        upgrades::to_an_agent_that_ends_after_taking_over,
+        upgrades::to_agent_killed_after_takeover,
         OnFailure::Stop,
     ),
     (
@@ -148,7 +149,7 @@ const STEPS: [Step; 28] = [
     ),
 ];
 
-/// The numbers of the steps to run: those given, or all. The first has the number 1.
+/// Validates and returns the 1-based step numbers to run. An empty list selects every step.
 pub(super) fn steps(numbers: &[usize]) -> Result<Vec<usize>> {
     let last = STEPS.len();
     let all_exist = numbers.iter().all(|number| (1..=last).contains(number));
@@ -181,15 +182,15 @@ pub(super) fn play(
     for &(_, (name, step, on_failure)) in &steps {
         progress.step(name);
         let result = step(&scene);
-        let stops = result.is_err() && (stop_at_first || on_failure == OnFailure::Stop);
+        let should_stop = result.is_err() && (stop_at_first || on_failure == OnFailure::Stop);
         results.push(result);
-        if stops || check_interrupted().is_err() {
+        if should_stop || check_interrupted().is_err() {
             break;
         }
     }
     progress.end();
-    for (nth, (number, (name, ..))) in steps.iter().enumerate() {
-        match results.get(nth) {
+    for (index, (number, (name, ..))) in steps.iter().enumerate() {
+        match results.get(index) {
             Some(Ok(())) => println!("ok      {number:2} {name}"),
             Some(Err(error)) => println!("FAILED  {number:2} {name}: {error:#}"),
             None => println!("not run {number:2} {name}"),

@@ -1,11 +1,11 @@
-//! The manual's command that runs `audit` on a node without an agent.
+//! Tests the documented command for running a one-off `audit` on a node with no agent installed.
 
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    rollout::{IMAGE, ensure_as_before},
+    rollout::{IMAGE, ensure_unchanged},
     scene::{KUBECTL, Scene},
 };
 
@@ -22,11 +22,11 @@ pub(super) fn audit(scene: &Scene) -> Result<()> {
         .with_context(|| format!("{PAGE} has no command that runs neighsteer-audit"))?;
     let node = &scene.cluster.first()?.name;
     let user = &scene.cluster.user;
-    let ran = user.attempt(&format!(
+    let output = user.attempt(&format!(
         "{variables}\nNODE={node} IMAGE={IMAGE}\n{command}"
     ))?;
-    ran.printing(&["verdict: br-ex does not need steering"])?;
+    output.expect_output(&["verdict: br-ex does not need steering"])?;
     let pods = user.run(&format!("{KUBECTL} get pods --output name"))?;
-    ensure!(pods.is_empty(), "the command has left {pods}");
-    ensure_as_before(scene, |_| true)
+    ensure!(pods.is_empty(), "leftover pods: {pods}");
+    ensure_unchanged(scene, |_| true)
 }

@@ -1,4 +1,5 @@
-//! The rights of docs/reference/plugin.md, under the API server's own RBAC.
+//! Checks against a real API server that the RBAC roles in docs/reference/plugin.md are both
+//! necessary and sufficient.
 
 use anyhow::{Result, ensure};
 
@@ -13,29 +14,29 @@ use crate::{
 
 pub(super) fn least_roles(scene: &Scene) -> Result<()> {
     let as_user = |arguments: &str| scene.plugin(&format!("--as USER {arguments}"));
-    let is_refused = |arguments: &str, right: &str| {
-        let refused = as_user(arguments)?
-            .ending_with(2)?
-            .printing(&[right])?
+    let expect_denied = |arguments: &str, permission: &str| {
+        let denial = as_user(arguments)?
+            .expect_exit(2)?
+            .expect_output(&[permission])?
             .stderr;
-        ensure!(refused.lines().count() == 1, "not one line:\n{refused}");
+        ensure!(denial.lines().count() == 1, "expected one line:\n{denial}");
         Ok(())
     };
-    // The API server takes a moment to apply a binding.
-    let works = |arguments: &str| until(arguments, || as_user(arguments)?.ending_with(0));
+    // Retry, since role bindings take a moment to apply.
+    let expect_allowed = |arguments: &str| until(arguments, || as_user(arguments)?.expect_exit(0));
     let [apply, bind_role, bind_cluster_role] = docs::GRANT;
     let why = format!("why {}/{} {GATEWAY_IPV4}", POD.0, POD.1);
 
-    is_refused("status", "list pods")?;
+    expect_denied("status", "list pods")?;
     scene.follow_docs(apply)?;
     scene.follow_docs(bind_role)?;
-    works("status")?;
-    is_refused(&why, "get pods")?;
+    expect_allowed("status")?;
+    expect_denied(&why, "get pods")?;
     scene.follow_docs(bind_cluster_role)?;
-    works(&why)?;
+    expect_allowed(&why)?;
     let node = scene.cluster.last()?;
     let owner = format!("belongs to: Node {}", node.name);
-    works(&format!("neighbors {}", node.addresses.ipv4))?.printing(&[&owner])?;
+    expect_allowed(&format!("neighbors {}", node.addresses.ipv4))?.expect_output(&[&owner])?;
 
     let delete = "kubectl delete --filename deploy/krew/rbac.yaml
         kubectl -n ovn-kubernetes delete rolebinding,clusterrolebinding neighsteer-user";
@@ -55,17 +56,17 @@ fn viewer(scene: &Scene, why: &str) -> Result<()> {
         &neighbors,
         &format!("{why} --passive"),
     ] {
-        until(arguments, || as_viewer(arguments)?.ending_with(0))?;
+        until(arguments, || as_viewer(arguments)?.expect_exit(0))?;
     }
     for arguments in ["pause --all-nodes", why] {
         as_viewer(arguments)?
-            .ending_with(2)?
-            .printing(&["pods/exec"])?;
+            .expect_exit(2)?
+            .expect_output(&["pods/exec"])?;
     }
     let pod = scene.pod_name(scene.cluster.first()?)?;
     let exec = format!("{KUBECTL} --as VIEWER exec {pod} -- neighsteer status");
-    let refused = scene.cluster.user.attempt(&exec)?.ending_with(1)?;
-    refused.printing(&["pods/exec"])?;
+    let denial = scene.cluster.user.attempt(&exec)?.expect_exit(1)?;
+    denial.expect_output(&["pods/exec"])?;
     let delete =
         "kubectl -n ovn-kubernetes delete rolebinding,clusterrolebinding neighsteer-viewer";
     scene.cluster.user.run(delete).map(drop)

@@ -1,4 +1,5 @@
-//! The steps of docs/rollout.md.
+//! Tests the procedures in docs/rollout.md: installing, enabling steering, upgrading, rolling back
+//! and uninstalling.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{
     docs, false_alarm,
-    scene::{KUBECTL, Scene, first_pings_arrive},
+    scene::{KUBECTL, Scene, check_first_pings},
 };
 use crate::{
     kubernetes::{
@@ -22,14 +23,17 @@ const FORMER_IMAGE: &str = "neighsteer:0.1.0-a98ed01";
 pub(super) fn install(scene: &Scene) -> Result<()> {
     scene.follow_docs(docs::INSTALL)?;
     scene.expect_agents(false, IMAGE)?;
-    ensure_bridges_are_as_before(scene)
+    ensure_bridges_unchanged(scene)
 }
 
 pub(super) fn check(scene: &Scene) -> Result<()> {
     expect_fleet(scene, 0)?;
     let names: Vec<_> = scene.cluster.nodes.iter().map(|node| &*node.name).collect();
-    scene.plugin("check")?.ending_with(0)?.printing(&names)?;
-    ensure_bridges_are_as_before(scene)
+    scene
+        .plugin("check")?
+        .expect_exit(0)?
+        .expect_output(&names)?;
+    ensure_bridges_unchanged(scene)
 }
 
 pub(super) fn steer_one(scene: &Scene) -> Result<()> {
@@ -45,7 +49,7 @@ pub(super) fn steer_one(scene: &Scene) -> Result<()> {
     }
     for command in ["audit", "bindings"] {
         until(&format!("`{command}` to find nothing"), || {
-            scene.on_node(first, command)?.ending_with(0)
+            scene.on_node(first, command)?.expect_exit(0)
         })?;
     }
     expect_fleet(scene, 1)
@@ -60,7 +64,7 @@ pub(super) fn steer_all(scene: &Scene) -> Result<()> {
 pub(super) fn go_back(scene: &Scene) -> Result<()> {
     scene.follow_docs(docs::OBSERVE)?;
     scene.expect_agents(false, IMAGE)?;
-    ensure_bridges_are_as_before(scene)
+    ensure_bridges_unchanged(scene)
 }
 
 pub(super) fn remove(scene: &Scene) -> Result<()> {
@@ -74,18 +78,18 @@ pub(super) fn remove(scene: &Scene) -> Result<()> {
         let names = scene.cluster.user.run(&format!(
             "kubectl get {kinds} --all-namespaces --output name"
         ))?;
-        let left: Vec<_> = names
+        let leftovers: Vec<_> = names
             .lines()
             .filter(|name| name.contains("neighsteer"))
             .collect();
-        ensure!(left.is_empty(), "{}", left.join(", "));
+        ensure!(leftovers.is_empty(), "{}", leftovers.join(", "));
         Ok(())
     })?;
-    ensure_as_before(scene, |_| true)?;
-    scene.cluster.nodes.iter().try_for_each(first_pings_arrive)
+    ensure_unchanged(scene, |_| true)?;
+    scene.cluster.nodes.iter().try_for_each(check_first_pings)
 }
 
-/// `helm uninstall` of steering agents, without the pods that clean up.
+/// Runs a plain `helm uninstall` while the agents are steering, skipping the cleanup pods.
 pub(super) fn uninstall(scene: &Scene) -> Result<()> {
     scene.follow_docs(&format!("{} --set steer=true", docs::INSTALL))?;
     scene.expect_agents(true, IMAGE)?;
@@ -94,16 +98,16 @@ pub(super) fn uninstall(scene: &Scene) -> Result<()> {
         Duration::from_mins(1),
         "our flows and flags to be removed",
         || {
-            ensure_as_before(scene, |line| {
+            ensure_unchanged(scene, |line| {
                 line.contains("actions=") || line.starts_with("no-flood ")
             })
         },
     )?;
     for node in &scene.cluster.nodes {
-        first_pings_arrive(node)?;
+        check_first_pings(node)?;
     }
 
-    // The next step needs nodes without our programs and meters.
+    // Remove the leftover eBPF programs and meters before the next step.
     scene.follow_docs(&format!(
         "{} --set global.neighsteer.remove=true",
         docs::INSTALL
@@ -111,7 +115,8 @@ pub(super) fn uninstall(scene: &Scene) -> Result<()> {
     remove(scene)
 }
 
-/// Installs the chart of an earlier release, steering. The image's tag is the name of the release's folder.
+/// Installs an older release's chart with steering enabled. The release directory is named after
+/// the image tag.
 pub(super) fn install_release(scene: &Scene, image: &str, options: &str) -> Result<()> {
     let name = image.trim_start_matches("neighsteer:");
     let mut helm = scene.cluster.user.command("sh");
@@ -131,20 +136,20 @@ pub(super) fn install_former(scene: &Scene) -> Result<()> {
     scene.expect_agents(true, FORMER_IMAGE)?;
     scene
         .plugin("check")?
-        .ending_with(0)?
-        .printing(&["steered"])?;
+        .expect_exit(0)?
+        .expect_output(&["steered"])?;
     let gateway = scene.plugin(&format!("neighbors {GATEWAY_IPV4}"))?;
     gateway
-        .ending_with(0)?
-        .printing(&[&GATEWAY_MAC.to_string()])?;
-    // That chart grants no NET_RAW for a probe.
+        .expect_exit(0)?
+        .expect_output(&[&GATEWAY_MAC.to_string()])?;
+    // Use `--passive` because the old chart doesn't grant NET_RAW, which probes require.
     let why = format!("why {}/{} {GATEWAY_IPV4} --passive", POD.0, POD.1);
     scene
         .plugin(&why)?
-        .ending_with(0)?
-        .printing(&[&TENANT.gateway_router()])?;
+        .expect_exit(0)?
+        .expect_output(&[&TENANT.gateway_router()])?;
     let bundle = scene.plugin("bundle ~/former-case")?;
-    bundle.ending_with(0)?.printing(&["too old"])?;
+    bundle.expect_exit(0)?.expect_output(&["too old"])?;
     expect_fleet(scene, scene.cluster.nodes.len())
 }
 
@@ -164,13 +169,14 @@ pub(super) fn upgrade_and_remove(scene: &Scene) -> Result<()> {
     remove(scene)
 }
 
-/// Waits until the plugin lists every node, finds no problem, and shows `steering` nodes as steering.
+/// Waits until the plugin reports every node as healthy, with the first `steering` nodes in
+/// steering mode.
 fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
     until("the plugin to report a healthy cluster", || {
-        let ran = scene.plugin("status")?;
-        let status = &ran.stdout;
-        for (nth, node) in scene.cluster.nodes.iter().enumerate() {
-            let mode = if nth < steering {
+        let output = scene.plugin("status")?;
+        let status = &output.stdout;
+        for (index, node) in scene.cluster.nodes.iter().enumerate() {
+            let mode = if index < steering {
                 "steering"
             } else {
                 "observing"
@@ -179,25 +185,26 @@ fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
             let has_line = lines.any(|line| line.starts_with(&node.name) && line.contains(mode));
             ensure!(has_line, "no line has {} as {mode}:\n{status}", node.name);
         }
-        if ran.code == Some(1) {
+        if output.code == Some(1) {
             let json = |command| scene.plugin(&format!("{command} --output json"))?.json();
             return false_alarm::ensure_only_finding(&json("status")?, &json("incidents")?);
         }
-        ran.ending_with(0)?;
-        scene.plugin("incidents")?.ending_with(0).map(drop)
+        output.expect_exit(0)?;
+        scene.plugin("incidents")?.expect_exit(0).map(drop)
     })
 }
 
-/// Fails if a node has changed by more than an observer's program and state file.
-fn ensure_bridges_are_as_before(scene: &Scene) -> Result<()> {
-    ensure_as_before(scene, |line| {
+/// Checks that the nodes are unchanged, ignoring the eBPF program and state file that an observer
+/// adds.
+fn ensure_bridges_unchanged(scene: &Scene) -> Result<()> {
+    ensure_unchanged(scene, |line| {
         !["pin ", "state ", "filter "]
             .iter()
             .any(|kind| line.starts_with(kind))
     })
 }
 
-pub(super) fn ensure_as_before(scene: &Scene, is_relevant: impl Fn(&str) -> bool) -> Result<()> {
+pub(super) fn ensure_unchanged(scene: &Scene, is_relevant: impl Fn(&str) -> bool) -> Result<()> {
     for (node, before) in scene.cluster.nodes.iter().zip(&scene.before) {
         let now = node.inventory()?;
         let added = now.difference(before).filter(|line| is_relevant(line));

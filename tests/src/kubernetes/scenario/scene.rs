@@ -1,4 +1,5 @@
-//! What the agents do, found out without the plugin: by `kubectl exec`, and on the nodes' bridges.
+//! Shared context and assertions for the scenario steps. Agent state is verified independently of
+//! the plugin, using `kubectl exec` and by inspecting each node's bridge.
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
@@ -23,9 +24,9 @@ pub(super) struct Scene<'a> {
 }
 
 impl Scene<'_> {
-    /// Runs a command of the docs.
+    /// Runs a command from the documentation.
     pub(super) fn follow_docs(&self, command: &str) -> Result<()> {
-        self.cluster.user.run(&docs::typed(command)).map(drop)
+        self.cluster.user.run(&docs::expand(command)).map(drop)
     }
 
     /// Runs `kubectl neighsteer`.
@@ -35,12 +36,12 @@ impl Scene<'_> {
             .attempt(&format!("kubectl neighsteer {arguments}"))
     }
 
-    /// The Pod object of a node's agent.
+    /// Fetches the agent's Pod object for `node`.
     pub(super) fn pod(&self, node: &Node) -> Result<Value> {
         let name = &node.name;
         let line =
             format!("{KUBECTL} get pods --field-selector spec.nodeName={name} --output json");
-        let mut pods = self.cluster.user.attempt(&line)?.ending_with(0)?.json()?;
+        let mut pods = self.cluster.user.attempt(&line)?.expect_exit(0)?.json()?;
         match pods["items"].as_array_mut().map(Vec::as_mut_slice) {
             Some([pod]) => Ok(pod.take()),
             _ => anyhow::bail!("{name} does not have exactly one agent"),
@@ -53,7 +54,7 @@ impl Scene<'_> {
         name.map(str::to_owned).context("a pod has no name")
     }
 
-    /// Runs `neighsteer` in the pod of a node's agent.
+    /// Runs `neighsteer` in the agent pod on `node`.
     pub(super) fn on_node(&self, node: &Node, arguments: &str) -> Result<CommandOutput> {
         let pod = self.pod_name(node)?;
         self.cluster
@@ -61,24 +62,24 @@ impl Scene<'_> {
             .attempt(&format!("{KUBECTL} exec {pod} -- neighsteer {arguments}"))
     }
 
-    /// Waits until a node's agent is healthy, knows all nodes, and steers or not. The agent may not have been restarted, and the pods
-    /// must reach the gateway.
+    /// Waits until the agent on `node` is healthy, has discovered all nodes and is in the expected
+    /// mode. Then checks that it has never restarted and that pods can reach the gateway.
     pub(super) fn expect_agent(&self, node: &Node, steers: bool) -> Result<()> {
         let name = &node.name;
         let mode = if steers { "steer" } else { "observe" };
-        until(&format!("the agent of {name} to {mode}"), || {
-            let ran = self.on_node(node, "status --output json")?;
-            let status = ran.json()?;
-            if ran.code == Some(1) && status["version"] == false_alarm::EARLIER_VERSION {
+        until(&format!("the agent on {name} to {mode}"), || {
+            let output = self.on_node(node, "status --output json")?;
+            let status = output.json()?;
+            if output.code == Some(1) && status["version"] == false_alarm::EARLIER_VERSION {
                 false_alarm::ensure_only_problem(&self.on_node(node, "status")?.stdout)?;
             } else {
-                ran.ending_with(0)?;
+                output.expect_exit(0)?;
             }
-            let is_right = status["steering_gate"] == steers
+            let is_ready = status["steering_gate"] == steers
                 && status["steering"][0]["converged"] == true
                 && status["datapath"][0]["mode"].is_string()
                 && status["nodes"]["source"]["nodes"]["known"] == self.cluster.nodes.len();
-            ensure!(is_right, "{status}");
+            ensure!(is_ready, "{status}");
             let our_cookie = format!("cookie={COOKIE}");
             let has_flows = node
                 .lab
@@ -87,7 +88,7 @@ impl Scene<'_> {
                 .any(|flow| flow.contains(&our_cookie));
             ensure!(
                 has_flows == steers,
-                "the flows of {BRIDGE} do not fit its status"
+                "the flows on {BRIDGE} do not match the reported status"
             );
             Ok(())
         })?;
@@ -95,12 +96,13 @@ impl Scene<'_> {
         let restarts = &pod["status"]["containerStatuses"][0]["restartCount"];
         ensure!(
             restarts == 0,
-            "the restart count of the agent of {name} is {restarts}"
+            "the agent on {name} restarted {restarts} times"
         );
-        first_pings_arrive(node)
+        check_first_pings(node)
     }
 
-    /// Waits for the rollout. Then each node must pass [`Self::expect_agent`], and run this image.
+    /// Waits for the rollout to finish, then checks that every node runs `image` and passes
+    /// [`Self::expect_agent`].
     pub(super) fn expect_agents(&self, steer: bool, image: &str) -> Result<()> {
         self.follow_docs(docs::WAIT)?;
         for node in &self.cluster.nodes {
@@ -116,8 +118,8 @@ impl Scene<'_> {
     }
 }
 
-/// Deletes a node's MAC bindings. The first echo request of each pod must then get its reply.
-pub(super) fn first_pings_arrive(node: &Node) -> Result<()> {
+/// Clears the node's MAC bindings and checks that each pod's first ping to the gateway succeeds.
+pub(super) fn check_first_pings(node: &Node) -> Result<()> {
     node.lab.clear_mac_bindings()?;
     node.lab.sync_datapath()?;
     for network in [TENANT, Network::DEFAULT] {

@@ -1,4 +1,5 @@
-//! Upgrades in which the new pod starts beside the old one.
+//! Tests upgrades where the new pod starts alongside the old one, including failed upgrades and
+//! rollbacks to older releases.
 
 use std::{net::Ipv4Addr, sync::mpsc, thread};
 
@@ -8,7 +9,7 @@ use serde_json::Value;
 
 use super::{
     docs, full_node, rollout,
-    scene::{KUBECTL, Scene, first_pings_arrive},
+    scene::{KUBECTL, Scene, check_first_pings},
 };
 use crate::{
     kubernetes::{network::HOST_INTERFACE, shape::TENANT, wait::until},
@@ -16,7 +17,7 @@ use crate::{
     new_neighbours::NewNeighbours,
 };
 
-/// The MAC of the host that gets one new address after another.
+/// MAC of the host that simulates new neighbours by repeatedly adding addresses.
 const HOST_MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 0x0c]);
 const HOST_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 60);
 
@@ -25,28 +26,28 @@ pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
     let switches = &scene.cluster.switches;
     let host = switches.add_host(lab, "neighbours", HOST_MAC, HOST_IPV4)?;
     let neighbours = NewNeighbours::prepare(lab, TENANT)?.on_host(&host, HOST_INTERFACE);
-    let late = thread::scope(|scope| {
-        let (stop, stopped) = mpsc::channel();
+    let retries = thread::scope(|scope| {
+        let (stop, stop_rx) = mpsc::channel();
         let neighbours = &neighbours;
-        let connecting = scope.spawn(move || neighbours.connect_until(&stopped));
+        let client_thread = scope.spawn(move || neighbours.connect_until(&stop_rx));
         scene.follow_docs(&docs::UPGRADE.replace("TAG", "next"))?;
         scene.follow_docs(docs::WAIT)?;
-        // The rollout is over while the last old pod still ends.
+        // The rollout is reported as complete while the last old pod is still terminating.
         for node in &scene.cluster.nodes {
             until("a node's new agent to run alone", || {
-                scene.on_node(node, "status")?.ending_with(0)
+                scene.on_node(node, "status")?.expect_exit(0)
             })?;
         }
         drop(stop);
-        let late = connecting
+        let retries = client_thread
             .join()
             .map_err(|_| anyhow!("the pod's thread has panicked"))?;
-        anyhow::Ok(late?)
+        anyhow::Ok(retries?)
     })?;
-    let all = neighbours.connections();
+    let total = neighbours.connections();
     ensure!(
-        all > 0 && late.is_empty(),
-        "of {all} connections, these waited for a retry: {late:?}"
+        total > 0 && retries.is_empty(),
+        "of {total} connections, these waited for a retry: {retries:?}"
     );
     scene.expect_agents(true, "neighsteer:next")
 }
@@ -54,35 +55,36 @@ pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
 pub(super) fn to_a_missing_tag(scene: &Scene) -> Result<()> {
     // Keep the kubelets from pulling the image.
     let upgrade = docs::UPGRADE.replace("TAG", "missing") + " --set image.pullPolicy=Never";
-    old_agents_stay(scene, &upgrade, &pod_in(scene, "ErrImageNeverPull"))
+    ensure_old_agents_survive(scene, &upgrade, &pod_in(scene, "ErrImageNeverPull"))
 }
 
 pub(super) fn to_a_failing_agent(scene: &Scene) -> Result<()> {
     let upgrade = "helm upgrade … --set global.neighsteer.settings.ovn-nb=unix:/nowhere";
-    old_agents_stay(scene, upgrade, &pod_in(scene, "CrashLoopBackOff"))
+    ensure_old_agents_survive(scene, upgrade, &pod_in(scene, "CrashLoopBackOff"))
 }
 
-pub(super) fn to_an_agent_that_ends_after_taking_over(scene: &Scene) -> Result<()> {
-    // The kubelet kills each new agent 15 to 20 s after its start.
+pub(super) fn to_agent_killed_after_takeover(scene: &Scene) -> Result<()> {
+    // The failing liveness probe makes the kubelet kill each new agent after 15 to 20 s.
     let upgrade = "helm upgrade … --set livenessProbe.httpGet.path=/nowhere \
         --set livenessProbe.failureThreshold=4";
-    old_agents_stay(scene, upgrade, &|| {
+    ensure_old_agents_survive(scene, upgrade, &|| {
         let logs = format!("{KUBECTL} logs --selector k8s-app=neighsteer --tail -1");
         let logs = scene.cluster.user.attempt(&logs)?;
-        logs.printing(&["taking the node back"]).map(drop)
+        logs.expect_output(&["taking the node back"]).map(drop)
     })
 }
 
-/// A check that passes once `kubectl get pods` shows this status.
+/// Returns a check that passes once `kubectl get pods` shows `status`.
 fn pod_in(scene: &Scene, status: &str) -> impl Fn() -> Result<()> {
     move || {
-        let listed = scene.cluster.user.attempt(&format!("{KUBECTL} get pods"))?;
-        listed.ending_with(0)?.printing(&[status]).map(drop)
+        let output = scene.cluster.user.attempt(&format!("{KUBECTL} get pods"))?;
+        output.expect_exit(0)?.expect_output(&[status]).map(drop)
     }
 }
 
-/// Upgrades, waits until `has_failed` passes, and rolls back. The old pods must have run all the time.
-fn old_agents_stay(
+/// Starts an upgrade, waits for `has_failed` to pass, then rolls back. The old pods must keep
+/// running throughout.
+fn ensure_old_agents_survive(
     scene: &Scene,
     upgrade: &str,
     has_failed: &dyn Fn() -> Result<()>,
@@ -95,9 +97,10 @@ fn old_agents_stay(
     let before = pods()?;
     scene.follow_docs(upgrade)?;
     until("a new pod to fail", has_failed)?;
-    // Longer than the readiness probe's delay, after which a pod that seemed ready would have replaced the old one.
+    // Wait longer than the readiness probe delay, so that a pod wrongly reported as ready would
+    // have replaced the old one.
     let rollout = format!("{KUBECTL} rollout status daemonset neighsteer --timeout 60s");
-    scene.cluster.user.attempt(&rollout)?.ending_with(1)?;
+    scene.cluster.user.attempt(&rollout)?.expect_exit(1)?;
     scene.follow_docs(docs::ROLL_BACK)?;
     let after = until("the new pod to be removed", pods)?;
     ensure!(after == before, "an old pod was replaced");
@@ -111,24 +114,26 @@ fn old_agents_stay(
 pub(super) fn from_0_1_0_and_back(scene: &Scene) -> Result<()> {
     let image = "neighsteer:0.1.0-5ecc4e67";
     let user = &scene.cluster.user;
-    let ignored = "--set fullnameOverride=other,namespaceOverride=shop,rbac.create=false,\
+    let ignored_values = "--set fullnameOverride=other,namespaceOverride=shop,rbac.create=false,\
         commonLabels.team=net,monitorng=1";
-    rollout::install_release(scene, image, ignored)?;
+    rollout::install_release(scene, image, ignored_values)?;
     scene.expect_agents(true, image)?;
-    // The current chart with the old image, whose agent cannot wait for another.
-    let named = [
+    // Use the current chart with the old image, whose agent cannot wait for another agent to hand
+    // over.
+    let expected_mentions = [
         "fullnameOverride",
         "namespaceOverride",
         "rbac.create",
         "monitorng",
         "maxSurge",
     ];
-    user.attempt(&docs::typed("helm upgrade …"))?
-        .ending_with(0)?
-        .printing(&named)?;
+    user.attempt(&docs::expand("helm upgrade …"))?
+        .expect_exit(0)?
+        .expect_output(&expected_mentions)?;
     scene.expect_agents(true, image)?;
-    let labelled = format!("{KUBECTL} get daemonsets --selector team=net --output name");
-    user.attempt(&labelled)?.printing(&["/neighsteer"])?;
+    let list_by_label = format!("{KUBECTL} get daemonsets --selector team=net --output name");
+    user.attempt(&list_by_label)?
+        .expect_output(&["/neighsteer"])?;
     rollout::upgrade(scene)?;
     scene.follow_docs(&format!("{} 1", docs::ROLL_BACK))?;
     scene.expect_agents(true, image)?;
@@ -139,16 +144,17 @@ pub(super) fn from_0_2_0_and_back(scene: &Scene) -> Result<()> {
     let image = "neighsteer:0.2.0-15b93395";
     rollout::install_release(scene, image, "")?;
     scene.expect_agents(true, image)?;
-    // `--reuse-values` brings that chart's priority class, which preempts.
+    // `--reuse-values` carries over the old chart's priority class, which allows preemption.
     full_node::upgrade(scene)?;
     scene.follow_docs(docs::ROLL_BACK)?;
     scene.expect_agents(true, image)?;
     for node in &scene.cluster.nodes {
-        // That release's `audit` reports the fallback flows, and must find nothing else.
+        // `audit` in 0.2.0 flags the fallback flows, so delete them before checking that it is
+        // otherwise clean.
         node.lab
             .ofctl_on(BRIDGE, &["del-flows"], &["cookie=0x6e65696766616c6c/-1"])?;
         until("`audit` to find nothing", || {
-            scene.on_node(node, "audit")?.ending_with(0)
+            scene.on_node(node, "audit")?.expect_exit(0)
         })?;
     }
     rollout::upgrade_and_remove(scene)
@@ -162,7 +168,7 @@ pub(super) fn from_0_3_0_and_back(scene: &Scene) -> Result<()> {
     expect_shared_lookup(scene, true)?;
     scene.follow_docs(docs::ROLL_BACK)?;
     scene.expect_agents(true, image)?;
-    // That release does not know our flows in br-int, so they must expire.
+    // 0.3.0 is unaware of our flows in br-int, so they have to expire on their own.
     expect_shared_lookup(scene, false)?;
     expect_healthy_nodes(scene)?;
     rollout::upgrade_and_remove(scene)
@@ -173,7 +179,7 @@ pub(super) fn from_0_4_0_and_back(scene: &Scene) -> Result<()> {
     rollout::install_release(scene, image, "")?;
     scene.expect_agents(true, image)?;
     rollout::upgrade(scene)?;
-    // The reused values do not mention healing, so it comes with steering.
+    // The reused values don't configure healing, so it is enabled along with steering by default.
     until("every agent to heal", || {
         for node in &scene.cluster.nodes {
             let pod = scene.pod(node)?;
@@ -182,7 +188,7 @@ pub(super) fn from_0_4_0_and_back(scene: &Scene) -> Result<()> {
                 .cluster
                 .user
                 .attempt(&format!("{KUBECTL} logs {name}"))?;
-            log.printing(&["healing is active"])?;
+            log.expect_output(&["healing is active"])?;
         }
         Ok(())
     })?;
@@ -198,20 +204,20 @@ pub(super) fn from_0_4_0_and_back(scene: &Scene) -> Result<()> {
 fn expect_healthy_nodes(scene: &Scene) -> Result<()> {
     for node in &scene.cluster.nodes {
         until("`audit` to find nothing", || {
-            scene.on_node(node, "audit")?.ending_with(0)
+            scene.on_node(node, "audit")?.expect_exit(0)
         })?;
-        first_pings_arrive(node)?;
+        check_first_pings(node)?;
     }
     Ok(())
 }
 
-/// Waits until the shared lookup's flows are on every node, or on none.
-fn expect_shared_lookup(scene: &Scene, is_wanted: bool) -> Result<()> {
+/// Waits until the shared lookup flows are present on, or absent from, every node.
+fn expect_shared_lookup(scene: &Scene, expect_present: bool) -> Result<()> {
     scene.cluster.nodes.iter().try_for_each(|node| {
         until("the shared lookup's flows to be added or removed", || {
             let cookie = ["cookie=0x6e6569676c6f6f6b/-1"];
             let flows = node.lab.ofctl_on("br-int", &["dump-flows"], &cookie)?;
-            ensure!(flows.contains("actions=") == is_wanted, "{flows}");
+            ensure!(flows.contains("actions=") == expect_present, "{flows}");
             Ok(())
         })
     })

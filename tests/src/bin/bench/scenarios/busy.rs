@@ -1,4 +1,5 @@
-//! What an agent adds to the work of ovs-vswitchd on a node that carries traffic.
+//! Measures the extra revalidations and CPU time that the agent causes in ovs-vswitchd on a node
+//! carrying traffic.
 
 use std::thread;
 
@@ -12,12 +13,12 @@ use neighsteer_tests::{
 use crate::{node, plan::Plan};
 
 const LIVE_FLOWS: u32 = 2_000;
-/// The length of a phase: three of the manager's syncs.
-const SECONDS: u32 = 45;
+/// Duration of each phase, covering three manager syncs.
+const PHASE_SECONDS: u32 = 45;
 
 pub(crate) fn lab(plan: &Plan) -> anyhow::Result<Lab> {
     let builder = Lab::builder().version(plan.ovn).release(plan.ovnkube);
-    // With this age, OVN's probes add no revalidation.
+    // Use a high age threshold so that OVN's probes don't trigger extra revalidations.
     Ok(builder
         .udns(5)
         .pods(PODS)
@@ -26,22 +27,23 @@ pub(crate) fn lab(plan: &Plan) -> anyhow::Result<Lab> {
 }
 
 pub(crate) fn measure(lab: &Lab, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    // New routers announce their addresses on OVN's timer, which must not count for the baseline.
+    // Wait for the new routers to finish their periodic announcements, which would skew the
+    // baseline.
     thread::sleep(node::ANNOUNCEMENTS);
     report_activity(variant::LEGACY);
-    let phases = BusyNode::new(lab, LIVE_FLOWS, true)?.measure(SECONDS)?;
+    let phases = BusyNode::new(lab, LIVE_FLOWS, true)?.measure(PHASE_SECONDS)?;
     add_figures(variant::LEGACY, phases, figures);
 
     report_activity(variant::DEFAULT);
     let busy = BusyNode::new(lab, LIVE_FLOWS, false)?;
     let _agent = node::agent(lab, &[])?;
     node::wait_for_shared_lookup(lab)?;
-    add_figures(variant::DEFAULT, busy.measure(SECONDS)?, figures);
+    add_figures(variant::DEFAULT, busy.measure(PHASE_SECONDS)?, figures);
     Ok(())
 }
 
 fn add_figures(variant: &str, phases: Phases, figures: &mut Vec<Figure>) {
-    for (phase, spent) in [
+    for (phase, cost) in [
         ("steady", phases.steady),
         ("first contacts", phases.contacts),
     ] {
@@ -51,14 +53,14 @@ fn add_figures(variant: &str, phases: Phases, figures: &mut Vec<Figure>) {
                 variant,
                 phase,
                 "",
-                vec![spent.revalidations.into()],
+                vec![cost.revalidations.into()],
             ),
             Figure::new(
                 "busy-vswitchd",
                 variant,
                 phase,
                 "s",
-                vec![spent.cpu.as_secs_f64()],
+                vec![cost.cpu.as_secs_f64()],
             ),
         ]);
     }

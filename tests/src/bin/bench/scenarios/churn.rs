@@ -1,4 +1,5 @@
-//! A pod's first ping while the bridge's manager keeps replacing the flows.
+//! Measures the latency of a pod's first ping while the manager repeatedly replaces the flows on
+//! the bridge.
 
 use std::time::{Duration, Instant};
 
@@ -14,9 +15,10 @@ use crate::{
     plan::Plan,
 };
 
-/// Replacements a second, if the machine is fast enough.
+/// Target number of flow replacements per second. A slow machine may achieve fewer.
 const RATE: u32 = 10;
-/// The pings for each mirror and round. A ping during a replacement takes much longer, so a median needs many.
+/// Pings per mirror and round. Pings that overlap a replacement are much slower, so a stable median
+/// needs many samples.
 const PINGS: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -29,7 +31,7 @@ struct Samples {
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let mut variants = [Kind::Reference, Kind::Default].map(|kind| (kind, Samples::default()));
-    // The mirrors take turns, because a machine's speed drifts.
+    // Interleave the mirrors to cancel out drift in machine speed.
     for number in 1..=plan.rounds {
         for (kind, samples) in &mut variants {
             report_activity(format_args!("{}, round {number}", kind.name()));
@@ -55,13 +57,13 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
 fn round(lab: &Lab, kind: Kind, samples: &mut Samples) -> anyhow::Result<()> {
     let mut mirror = Mirror::start(lab, kind, AGE_S)?;
     let pod = Network(lab.state().udns);
-    // A pod's first packet also resolves its own gateway, which is not what is measured.
+    // Warm up first so that the measurement excludes the pod resolving its own gateway.
     lab.ping(pod, GATEWAY_IPV4.into(), TIMEOUT)?;
     mirror.settle()?;
     let churn = lab.churn(RATE)?;
     let start = Instant::now();
     for _ in 0..PINGS {
-        // No ping waits behind the rows of the previous one.
+        // Let OVN process the previous ping's rows so that they don't delay this one.
         lab.sync()?;
         let first = lab.first_connections(&[pod], Family::Ipv4, 1)?;
         samples

@@ -1,4 +1,5 @@
-//! How long it takes to read the file of a southbound database, as `check --from` does and with `ovsdb-tool`.
+//! Measures how long it takes to read a southbound database file, comparing the reader behind
+//! `check --from` with `ovsdb-tool`.
 
 use std::{fs, time::Instant};
 

@@ -1,4 +1,5 @@
-//! What an ARP reply and a request for a service address cost, and which routers learn from the reply, with the fan-out flows and with steering.
+//! Compares per-frame costs under fan-out and steering. Measures an ARP reply and an ARP request
+//! for a service address, and counts the routers that learn from the reply.
 
 use std::{net::Ipv4Addr, time::Duration};
 
@@ -20,7 +21,8 @@ const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    // Each measurement ends when the daemons are idle, which they are not while rows are renewed.
+    // Each measurement waits for the daemons to go idle, so prevent row refreshes from keeping them
+    // busy.
     node::set_age_threshold(lab, LONG_AGE_S)?;
     for kind in [Kind::Legacy, Kind::Default] {
         let _mirror = Mirror::start(lab, kind, LONG_AGE_S)?;
@@ -30,7 +32,8 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     node::set_age_threshold(lab, AGE_S)
 }
 
-/// One round is enough: resubmits do not vary, and CPU time is a sum over 50 frames.
+/// Measures one variant. A single round is enough because resubmit counts are deterministic and CPU
+/// time is summed over 50 frames.
 fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let variant = kind.name();
     report_activity(variant);
@@ -55,7 +58,8 @@ fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Traces an ARP request for a UDN's service. It costs more than one for the default network's, because the source gets it too.
+/// Traces an ARP request for a UDN service. This costs more than a default network service because
+/// the request is also delivered to the source.
 fn service_request(lab: &Lab, is_steered: bool) -> anyhow::Result<Trace> {
     let flow = lab.service_flow(Network(1), SERVICE.into(), None)?;
     lab.ofctl_on(BRIDGE, &["add-flow"], &[flow.trim_end()])?;
@@ -65,7 +69,7 @@ fn service_request(lab: &Lab, is_steered: bool) -> anyhow::Result<Trace> {
             Ok(trace) if is_steered && trace.entered > 1 => {
                 Err(format!("{} routers get the request", trace.entered))
             }
-            traced => Ok(traced),
+            result => Ok(result),
         }
     })??;
     lab.ofctl_on(BRIDGE, &["del-flows"], &[&format!("arp,arp_tpa={SERVICE}")])?;

@@ -1,4 +1,5 @@
-//! For how long a pod's packets go to a gateway's old MAC after its gratuitous ARP with a new one.
+//! Measures gateway failover time: how long a pod's packets are still sent to the old MAC after the
+//! gateway announces a new one with a gratuitous ARP.
 
 use std::{
     net::{Ipv4Addr, UdpSocket},
@@ -33,17 +34,19 @@ use crate::{
 
 /// An address behind the gateway.
 const DESTINATION: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
-/// The time between two datagrams of the pod, which is the resolution of the measurement.
+/// Interval between the pod's datagrams. This sets the resolution of the measurement.
 const SEND_INTERVAL: Duration = Duration::from_millis(1);
-/// For how long the pod's packets flow before an announcement.
+/// How long traffic must flow before the new MAC is announced.
 const WARM_UP: Duration = Duration::from_millis(300);
-/// A pod whose packets do not have the new MAC by then counts as cut off.
+/// The failover is considered to have failed if traffic has not switched to the new MAC within this
+/// time.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the pod's first packet, and for all routers to have a row.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// An agent delays a neighbour's fourth move within a minute, so each round starts a new one.
+/// The agent delays a neighbour's fourth move within a minute, so each round uses a fresh agent and
+/// stops at three.
 const MOVES_PER_ROUND: usize = 3;
-/// Selects the flows of redirects.
+/// Cookie match for the agent's redirect flows.
 const REDIRECTS: &str = "cookie=0x6e65696772646972/-1";
 const KINDS: [Kind; 4] = [
     Kind::Legacy,
@@ -52,7 +55,7 @@ const KINDS: [Kind; 4] = [
     Kind::RowsAlone,
 ];
 
-/// The time of each move; [`None`] if the pod did not follow.
+/// The duration of each failover, or [`None`] if traffic never switched to the new MAC.
 type Samples = Vec<Option<Duration>>;
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
@@ -65,7 +68,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     Ok(lab.clear_mac_bindings()?)
 }
 
-/// Builds a variant's figure. It has no median if the pod did not follow most failovers.
+/// Builds the figure for one variant. The median is omitted if most failovers timed out.
 fn figure(variant: &str, udns: u16, samples: &Samples) -> Figure {
     let mut times: Vec<_> = samples
         .iter()
@@ -73,24 +76,24 @@ fn figure(variant: &str, udns: u16, samples: &Samples) -> Figure {
         .map(|time| time.as_secs_f64() * 1e3)
         .collect();
     let rounds = samples.len();
-    let late = samples.len() - times.len();
-    if late > times.len() {
+    let timeouts = samples.len() - times.len();
+    if timeouts > times.len() {
         times.clear();
     }
 
     let mut figure = Figure::new("failover", variant, udns, "ms", times);
     figure.rounds = rounds;
-    if late > 0 {
+    if timeouts > 0 {
         let seconds = TIMEOUT.as_secs();
         figure.note = Some(format!(
-            "no packet had the new MAC after {seconds} s in {late} of {rounds} failovers"
+            "no packet had the new MAC after {seconds} s in {timeouts} of {rounds} failovers"
         ));
     }
     figure
 }
 
 fn round(lab: &Lab, kind: Kind) -> anyhow::Result<Samples> {
-    // No other address has ever had this MAC.
+    // Start with a MAC that has never been used for another address.
     let mut mac = random_mac();
     set_gateway_mac(lab, mac)?;
     let mut mirror = Mirror::start(lab, kind, AGE_S)?;
@@ -123,7 +126,7 @@ fn random_mac() -> Mac {
     Mac([0x02, 0xee, a, b, c, d])
 }
 
-/// Sets the MAC with which the gateway answers OVN's probes. No gratuitous ARP is sent.
+/// Changes the MAC that the gateway uses to answer OVN's probes, without sending a gratuitous ARP.
 fn set_gateway_mac(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
     let mut ip = lab.external_netns().command("ip");
     ip.args([
@@ -158,9 +161,10 @@ fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> 
     let steady = steady_since(&wire, old, WARM_UP, SETUP_TIMEOUT)?;
     steady.context("the pod's packets do not reach the gateway")?;
     set_gateway_mac(lab, new)?;
-    // Packets that have queued up meanwhile would delay the reading of later ones.
+    // Drain the socket so that the backlog doesn't delay reading new packets.
     while recv(wire.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT).is_ok() {}
-    // Longer than the rows take, so that a redirect that ends too early shows.
+    // Keep watching for longer than the row updates take, to catch a redirect that is removed too
+    // early.
     let hold = WARM_UP + Duration::from_millis(3) * u32::from(lab.state().udns);
     let announcement = arp_announcement(new, GATEWAY_IPV4);
     let start = Instant::now();
@@ -168,7 +172,8 @@ fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> 
     Ok(steady_since(&wire, new, hold, TIMEOUT)?.map(|since| since - start))
 }
 
-/// Waits until the pod's packets have gone to `mac` for `hold`, and returns when they began to.
+/// Waits until the pod's packets have been addressed to `mac` continuously for `hold`. Returns the
+/// start of that period, or `None` on timeout.
 fn steady_since(
     wire: &OwnedFd,
     mac: Mac,
@@ -177,7 +182,8 @@ fn steady_since(
 ) -> anyhow::Result<Option<Instant>> {
     let start = Instant::now();
     let mut since = None::<Instant>;
-    // Up to the end of the IPv4 header.
+    // Room for the Ethernet and IPv4 headers. The destination MAC is at offset 0, the `EtherType`
+    // at 12 and the destination IP at 30.
     let mut frame = [0; 34];
     loop {
         match recv(wire.as_raw_fd(), &mut frame, MsgFlags::empty()) {
@@ -195,14 +201,14 @@ fn steady_since(
     }
 }
 
-/// Gives every router the gateway's row, as on a node whose networks all have traffic. The source is last: a mirror
-/// would race with the other inserts.
+/// Inserts a gateway binding for every router, as if all networks had traffic. The source's row is
+/// inserted last so that the mirror doesn't race with the other inserts.
 fn insert_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
     let gateway = GATEWAY_IPV4.to_string();
     let mac = mac.to_string();
     for network in lab.networks().rev() {
         match lab.insert_mac_binding(network, &gateway, &mac, u64::try_from(now())?) {
-            // The router has resolved the gateway itself.
+            // A transaction error means that the router has already resolved the gateway.
             Ok(()) | Err(LabError::Transaction { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -220,8 +226,8 @@ fn wait_for_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
             let rows = lab.mac_bindings(GATEWAY_IPV4.into());
             let rows = rows.map_err(|error| error.to_string())?;
             match rows.iter().filter(|row| row.mac == mac).count() {
-                right if right >= routers => Ok(()),
-                right => Err(format!("{right} of {routers}")),
+                matches_found if matches_found >= routers => Ok(()),
+                matches_found => Err(format!("{matches_found} of {routers}")),
             }
         },
     )?;

@@ -1,4 +1,4 @@
-//! How long new connections fail after their host has silently got another MAC.
+//! Measures how long new connections to a host fail after it changes its MAC without announcing it.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use neighsteer_tests::{
 
 use crate::{node, plan::Plan};
 
-/// Linux needs up to 53 s. OVN alone needs minutes, which the bench does not wait for.
+/// Longest outage to wait for. Linux recovers within 53 s, whereas OVN without the agent takes
+/// minutes and is left to time out.
 const LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
@@ -26,11 +27,11 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
             let outage = new_connection_outage(lab, host, client, LIMIT)?;
             seconds.extend(outage.map(|time| time.as_secs_f64()));
         }
-        let late = rounds - seconds.len();
+        let timeouts = rounds - seconds.len();
         let mut figure = Figure::new("stale-mac", variant, udns, "s", seconds);
-        if late > 0 {
+        if timeouts > 0 {
             figure.note = Some(format!(
-                "still cut off after {} s in {late} of {rounds} rounds",
+                "still cut off after {} s in {timeouts} of {rounds} rounds",
                 LIMIT.as_secs()
             ));
         }
@@ -49,7 +50,7 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
     measure_outages(variant::HEALING_ALONE, &default_pod, 3)?;
     agent.terminate(TIMEOUT)?;
 
-    // On a large node, the host gets replies only with steering.
+    // On a large node, replies only reach the host when steering is enabled.
     let mut agent = node::agent(lab, &["--heal=false"])?;
     measure_outages(variant::LINUX, lab.node_netns(), 1)?;
     agent.terminate(TIMEOUT)?;

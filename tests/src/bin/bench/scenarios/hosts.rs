@@ -1,4 +1,5 @@
-//! A node that knows many hosts: what pods notice at their first use, and what OVN's daemons use.
+//! Benchmarks a node that has learnt many external hosts. Measures the latency of a pod's first
+//! contact with a host, and the CPU and memory usage of the OVN daemons.
 
 use std::{
     collections::BTreeSet,
@@ -21,18 +22,20 @@ use crate::{
     plan::Plan,
 };
 
-/// The UDNs whose pods open pools.
+/// Number of pods (one per UDN) that open connection pools.
 const PODS: usize = 5;
-/// The connections of a pool.
-const POOL: usize = 20;
-/// The hosts that get a pool, and those that get a first ping.
+/// Number of connections per pool.
+const POOL_SIZE: usize = 20;
+/// Number of hosts targeted by a connection pool. Another `PINGS` hosts are used for first pings.
 const POOLS: u16 = 20;
 const PINGS: u16 = 10;
-/// The time between the starts of two pools. It has room for a retry, so each variant takes equally long.
+/// Interval between opening pools. It leaves time for a retry so that every variant runs for the
+/// same duration.
 const POOL_INTERVAL: Duration = Duration::from_millis(1_200);
-/// The time between the first frames of two hosts. That is below the rate of OVN's meter.
+/// Interval between new hosts appearing, chosen to stay below OVN's meter rate.
 const ARRIVAL_INTERVAL: Duration = Duration::from_millis(50);
-/// For how long all pairs stay in use at the end: long enough for the mirror to copy their rows.
+/// How long to keep every pod/host pair active at the end, so that the mirror has time to copy
+/// their rows.
 const USE_SECONDS: u8 = 8;
 const TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -43,14 +46,14 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
         lab.add_external_host(*host)?;
     }
     let pods: Vec<_> = lab.udns().take(PODS).collect();
-    // The hosts that are used are spread over all, and the families still alternate.
+    // Pick targets evenly from the whole list, two at a time so that IPv4 and IPv6 still alternate.
     let step = hosts.len() / usize::from(POOLS + PINGS);
-    let used = hosts.chunks(2).step_by(step).flatten().copied();
-    let mut pairs = pods.iter().copied().cycle().zip(used);
-    let pooled: Vec<_> = pairs.by_ref().take(POOLS.into()).collect();
-    let pinged: Vec<_> = pairs.take(PINGS.into()).collect();
+    let targets = hosts.chunks(2).step_by(step).flatten().copied();
+    let mut pairs = pods.iter().copied().cycle().zip(targets);
+    let pool_pairs: Vec<_> = pairs.by_ref().take(POOLS.into()).collect();
+    let ping_pairs: Vec<_> = pairs.take(PINGS.into()).collect();
 
-    // Daemons do not give memory back, so the mirror that needs least is first.
+    // The daemons never release memory, so start with the mirror that needs the least.
     for kind in [Kind::Asked, Kind::Default, Kind::Reference] {
         report_activity(kind.name());
         let mirror = Mirror::start(lab, kind, AGE_S)?;
@@ -63,13 +66,14 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
         round.prepare(&pods)?;
         thread::sleep(quiet_at.saturating_duration_since(Instant::now()));
         if kind == Kind::Reference {
-            // With all hosts, this mirror would write 250,000 rows on the largest node.
-            learn(lab, pinged.iter().map(|(_, host)| *host).collect())?;
+            // Learn only the ping targets. Learning every host would make this mirror write 250,000
+            // rows on the largest node.
+            learn(lab, ping_pairs.iter().map(|(_, host)| *host).collect())?;
         } else {
-            round.learn_and_use_hosts(&hosts, &pooled)?;
+            round.learn_and_use_hosts(&hosts, &pool_pairs)?;
         }
         if kind != Kind::Asked {
-            round.first_pings(&pinged)?;
+            round.first_pings(&ping_pairs)?;
         }
     }
     for host in hosts {
@@ -78,7 +82,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     Ok(())
 }
 
-/// Even numbers are IPv4 hosts, and odd ones IPv6 hosts.
+/// Returns a host address: IPv4 for even numbers and IPv6 for odd ones.
 fn host(number: u16) -> IpAddr {
     let index = number / 2 + 1;
     if number.is_multiple_of(2) {
@@ -89,7 +93,7 @@ fn host(number: u16) -> IpAddr {
     }
 }
 
-/// Sends a reply of each host, until the source has all their rows.
+/// Sends a reply from each host, retrying until the source has learnt them all.
 fn learn(lab: &Lab, mut hosts: Vec<IpAddr>) -> anyhow::Result<()> {
     let source = Network::DEFAULT.external_port();
     for _ in 0..3 {
@@ -122,7 +126,7 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Lets each pod resolve its own router first, so that this is not measured.
+    /// Warms up each pod so that the measurements exclude resolving its own router.
     fn prepare(&mut self, pods: &[Network]) -> anyhow::Result<()> {
         for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
             self.lab.connect_together(pods, 1, gateway, TIMEOUT)?;
@@ -149,18 +153,18 @@ impl Round<'_> {
         self.mirror.settle()?;
         self.count_rows("pairs in use")?;
 
-        let mut all_seconds = 0.0;
-        let mut all_megabytes = 0.0;
+        let mut total_seconds = 0.0;
+        let mut total_megabytes = 0.0;
         for ((name, daemon), before) in DAEMONS.into_iter().zip(before) {
             let seconds = lab.cpu(daemon)?.saturating_sub(before?).as_secs_f64();
             let megabytes = node::resident_mb(lab.pid(daemon)?)?;
             self.record("hosts-cpu", name, "s", vec![seconds]);
             self.record("hosts-memory", name, "MB", vec![megabytes]);
-            all_seconds += seconds;
-            all_megabytes += megabytes;
+            total_seconds += seconds;
+            total_megabytes += megabytes;
         }
-        self.record("hosts-cpu", "sum", "s", vec![all_seconds]);
-        self.record("hosts-memory", "sum", "MB", vec![all_megabytes]);
+        self.record("hosts-cpu", "sum", "s", vec![total_seconds]);
+        self.record("hosts-memory", "sum", "MB", vec![total_megabytes]);
         Ok(())
     }
 
@@ -169,14 +173,17 @@ impl Round<'_> {
             let mut times = Vec::new();
             for &(pod, host) in pairs.iter().filter(|(_, host)| host.is_ipv4() == is_ipv4) {
                 let start = Instant::now();
-                times.extend(self.lab.connect_together(&[pod], POOL, host, TIMEOUT)?);
+                times.extend(
+                    self.lab
+                        .connect_together(&[pod], POOL_SIZE, host, TIMEOUT)?,
+                );
                 thread::sleep(POOL_INTERVAL.saturating_sub(start.elapsed()));
             }
-            let retried = times
+            let retries = times
                 .iter()
                 .filter(|time| time.is_none_or(|time| time >= TCP_RETRY));
-            let retried = u32::try_from(retried.count())?;
-            self.record("hosts-retries", family, "", vec![retried.into()]);
+            let retries = u32::try_from(retries.count())?;
+            self.record("hosts-retries", family, "", vec![retries.into()]);
             let times = times.iter().flatten().map(|time| time.as_secs_f64() * 1e3);
             self.record("hosts-connect", family, "ms", times.collect());
         }

@@ -1,4 +1,5 @@
-//! The scenarios. `neighsteer_tests::performance::SCENARIOS` has their descriptions and charts.
+//! Benchmark scenarios, one per module. See `neighsteer_tests::performance::SCENARIOS` for their
+//! descriptions and charts.
 
 pub(crate) mod busy;
 pub(crate) mod churn;

@@ -1,4 +1,5 @@
-//! Static bindings for the IPs of other nodes: how long the agent and OVN take, and the agent's memory.
+//! Benchmarks static MAC bindings for other nodes. Measures how long the agent takes to write them,
+//! how long OVN takes to apply them, and how much memory the agent uses.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -21,9 +22,9 @@ use crate::node::resident_mb;
 
 /// The timeout for the agent to write all rows, and for OVN to apply a change.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// The time between two status requests, each of which costs the agent time.
+/// Interval between status requests. Polling faster would slow the agent down.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// An address in the masquerade subnet, whose rows the agent leaves alone.
+/// An address in the masquerade subnet. The agent ignores rows in that subnet.
 const UNMANAGED_IP: &str = "169.254.0.99";
 
 /// Starts a separate lab, because static bindings would remain on a shared one.
@@ -47,7 +48,7 @@ pub(crate) fn measure(
     let manifests = lab.manifests()?;
     let directory = manifests.directory().display().to_string();
     let start_agent = || {
-        // Without the limit that protects an old northd.
+        // Lift the row limit that protects older northd versions.
         let flags = ["--nodes", &directory, "--node-static-rows=10000000"];
         lab.agent(
             STEERING
@@ -67,7 +68,7 @@ pub(crate) fn measure(
     manifests.write("others", &node_list(nodes))?;
     wait_for_static_rows(lab, &mut agent, rows)?;
     add("static-written", "s", start.elapsed().as_secs_f64());
-    // One `sync` has a shorter timeout than a large node needs.
+    // Retry, because a large node can take longer than a single `sync` timeout.
     while let Err(error) = lab.sync() {
         if !matches!(error, LabError::Deadline { .. }) || start.elapsed() > TIMEOUT {
             return Err(error.into());
@@ -87,7 +88,7 @@ pub(crate) fn measure(
     Ok(())
 }
 
-/// The MAC and the addresses of another node.
+/// Returns the MAC and IP addresses for the given remote node.
 fn node(number: u16) -> (Mac, Ipv4Addr, Ipv6Addr) {
     let [high, low] = number.to_be_bytes();
     (
@@ -97,7 +98,7 @@ fn node(number: u16) -> (Mac, Ipv4Addr, Ipv6Addr) {
     )
 }
 
-/// Other nodes, as `kubectl get nodes -o json` prints them.
+/// Builds a list of remote nodes in the format of `kubectl get nodes -o json`.
 fn node_list(nodes: u16) -> Value {
     let items = (0..nodes).map(|number| {
         let (mac, ipv4, ipv6) = node(number);
@@ -153,11 +154,11 @@ fn add_one_row(lab: &Lab) -> anyhow::Result<()> {
                 "mutations": [["nb_cfg", "+=", 1]]}),
         ])
     })?;
-    let wanted = sequence("nb_cfg")?;
+    let target = sequence("nb_cfg")?;
     wait_until(TIMEOUT, "OVN to apply one more row", || {
         match sequence("hv_cfg").map_err(|error| error.to_string())? {
-            reached if reached >= wanted => Ok(()),
-            reached => Err(format!("hv_cfg is {reached:?}, not {wanted:?}")),
+            current if current >= target => Ok(()),
+            current => Err(format!("hv_cfg is {current:?}, not {target:?}")),
         }
     })?;
     Ok(())

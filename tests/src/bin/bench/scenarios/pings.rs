@@ -1,4 +1,5 @@
-//! The round-trip time of a pod's first ping to a neighbour, with each mirror.
+//! Measures the round-trip time of a pod's first ping to a neighbour for each mirror, both on an
+//! idle node and under load.
 
 use std::{
     collections::BTreeMap,
@@ -26,19 +27,19 @@ use crate::{
     plan::Plan,
 };
 
-/// As long as OVN buffers a packet.
+/// Matches how long OVN buffers a packet.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many neighbours are refreshed, or appear in a burst.
+/// Number of neighbours used for the refresh and burst loads.
 const NEIGHBOURS: u8 = 50;
-/// An interval between replies that stays below the rate of OVN's meter.
+/// Interval between replies, chosen to stay below OVN's meter rate.
 const METERED_PACE: Duration = Duration::from_millis(50);
-/// Each burst leaves 50 neighbours, for which every router may get rows.
+/// Bursts are capped because each one adds 50 neighbours, potentially with a row on every router.
 const MAX_BURSTS_PER_ROUND: u16 = 3;
 const KINDS: [Kind; 3] = [Kind::None, Kind::Reference, Kind::Default];
-/// The chart of connections that start together.
+/// Chart name for the simultaneous connection measurements.
 const TOGETHER: &str = "together";
 
-/// What happens while the pod pings.
+/// Background load applied while the pod pings.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Load {
     Nothing,
@@ -59,9 +60,9 @@ impl Load {
 struct Pings<'a> {
     lab: &'a Lab,
     load: Load,
-    /// How many addresses were used: each ping goes to one that was never resolved.
+    /// Number of addresses allocated so far. Each ping targets a previously unresolved address.
     hosts: u16,
-    /// By chart and variant; [`None`] is a lost ping.
+    /// Round-trip times keyed by chart and variant. [`None`] marks a lost ping.
     samples: BTreeMap<(String, &'static str), Vec<Option<Duration>>>,
 }
 
@@ -89,7 +90,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
         } else {
             1
         };
-        // The mirrors take turns, because a machine's speed drifts.
+        // Interleave the mirrors to cancel out drift in machine speed.
         for round in 1..=rounds {
             for kind in KINDS {
                 let mirror = kind.name();
@@ -102,7 +103,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
                     "{}, {TOGETHER}, round {round}",
                     variant::OVN_ALONE
                 ));
-                // Without a mirror, only the fan-out brings a UDN's router its reply.
+                // Without a mirror, UDN routers depend on the fan-out flows to receive replies.
                 let fan_out = &mut Mirror::start(lab, Kind::Legacy, AGE_S)?;
                 pings.together(variant::OVN_ALONE, fan_out, count)?;
             }
@@ -114,7 +115,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
     Ok(())
 }
 
-/// Builds the figure of one chart and variant, with a note about lost and retried pings.
+/// Builds the figure for one chart and variant, noting any lost or retried pings.
 fn figure(chart: &str, variant: &str, udns: u16, samples: &[Option<Duration>]) -> Figure {
     let times: Vec<Duration> = samples.iter().flatten().copied().collect();
     let times_ms = times.iter().map(|time| time.as_secs_f64() * 1e3).collect();
@@ -144,7 +145,7 @@ impl Pings<'_> {
             Kind::None => Network::DEFAULT,
             _ => Network(lab.state().udns),
         };
-        // A pod's first packet also resolves its own gateway, which is not what is measured.
+        // Warm up first so that the measurement excludes the pod resolving its own gateway.
         for pod in [Network::DEFAULT, pod] {
             lab.ping(pod, GATEWAY_IPV4.into(), PING_TIMEOUT)?;
         }
@@ -164,7 +165,7 @@ impl Pings<'_> {
         Ok(())
     }
 
-    /// Connects the pods of several networks at once to a neighbour that no router knows.
+    /// Connects to an unresolved neighbour from pods on several networks simultaneously.
     fn together(
         &mut self,
         variant: &'static str,
@@ -212,7 +213,8 @@ impl Pings<'_> {
         Ok(())
     }
 
-    /// Pings a neighbour that no router knows. The mirror is stopped while the default network's pod pings.
+    /// Pings a neighbour that no router has resolved. The mirror is paused for pings from the
+    /// default network.
     fn ping_new(
         &mut self,
         pod: Network,
@@ -220,12 +222,12 @@ impl Pings<'_> {
     ) -> anyhow::Result<Option<Duration>> {
         let host = self.add_host()?;
         self.settle(mirror)?;
-        let stopped = if pod == Network::DEFAULT {
+        let pid_to_pause = if pod == Network::DEFAULT {
             mirror.pid().map(|pid| Pid::from_raw(pid.cast_signed()))
         } else {
             None
         };
-        let signal = |signal| stopped.map_or(Ok(()), |pid| kill(pid, signal));
+        let signal = |signal| pid_to_pause.map_or(Ok(()), |pid| kill(pid, signal));
         signal(Signal::SIGSTOP)?;
         let ping = || {
             if self.load == Load::Burst {
@@ -239,7 +241,8 @@ impl Pings<'_> {
                     },
                     Duration::ZERO,
                 )?;
-                // The burst exceeds OVN's meter, so the first packet may need a retry, also without an agent.
+                // The burst exceeds OVN's meter rate, so the first packet may need a retry even
+                // without an agent.
                 let times = self
                     .lab
                     .connect_together(&[pod], 1, host.into(), PING_TIMEOUT)?;
@@ -280,11 +283,11 @@ impl Pings<'_> {
         Ok(host)
     }
 
-    /// Waits until everything is written, and OVN has applied it.
+    /// Waits until the mirror has written all rows and OVN has applied them.
     fn settle(&self, mirror: &mut Mirror<'_>) -> anyhow::Result<()> {
         mirror.settle()?;
         match self.load {
-            // The daemons are never idle.
+            // The daemons never go idle under this load.
             Load::Refreshes => self.lab.sync()?,
             Load::Nothing => wait_until_idle(self.lab)?,
             Load::Burst => {
@@ -300,7 +303,7 @@ fn reply((mac, ip): (Mac, Ipv4Addr)) -> Vec<u8> {
     arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4)
 }
 
-/// Sends an ARP reply of each neighbour.
+/// Sends an ARP reply from each neighbour.
 fn send_replies(
     lab: &Lab,
     neighbour: impl Fn(u8) -> (Mac, Ipv4Addr),
@@ -315,16 +318,17 @@ fn refreshed_neighbour(number: u8) -> (Mac, Ipv4Addr) {
     (mac, Ipv4Addr::new(172, 18, 200, number))
 }
 
-/// Each neighbour sends a reply every second, and its row is refreshed as often as OVN would do it.
+/// Generates the refresh load: sends one reply per second from each neighbour and refreshes its row
+/// at the same rate as OVN.
 fn refresh(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
     let interval = Duration::from_secs(1) / u32::from(NEIGHBOURS);
-    for (turn, number) in (0_u64..).zip((1..=NEIGHBOURS).cycle()) {
+    for (tick, number) in (0_u64..).zip((1..=NEIGHBOURS).cycle()) {
         if stop.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
             break;
         }
         let (mac, ip) = refreshed_neighbour(number);
         lab.send_from_outside(&[reply((mac, ip))], Duration::ZERO)?;
-        if turn % REFRESH_INTERVAL.as_secs() == 0 {
+        if tick % REFRESH_INTERVAL.as_secs() == 0 {
             node::refresh_source(lab, ip)?;
         }
     }

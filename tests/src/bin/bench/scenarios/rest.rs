@@ -1,4 +1,5 @@
-//! What an agent costs while nothing happens.
+//! Measures the agent's overhead on an idle node: its own CPU and memory usage, and the load it
+//! adds to ovs-vswitchd.
 
 use std::{
     fs,
@@ -16,20 +17,22 @@ use neighsteer_tests::{
 
 use crate::{node, plan::Plan};
 
-/// The time between two samples of a thread's CPU time. The kernel updates that time at least this often.
+/// Sampling interval for thread CPU time. The kernel updates the counter at least this often.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
-/// The time for a new agent's first checks of the node.
+/// Time allowed for a new agent to finish its initial checks.
 const WARM_UP: Duration = Duration::from_secs(12);
-/// The time for a new lab to become idle. After about two minutes, ovs-vswitchd has one long stall, also without an agent.
-const SETTLING: Duration = Duration::from_secs(150);
+/// Time allowed for a new lab to become idle. Even without an agent, ovs-vswitchd has one long
+/// stall about two minutes after startup.
+const SETTLE_TIME: Duration = Duration::from_secs(150);
 
-/// A lab, and its name in figures.
+/// A lab and its label in the results.
 pub(crate) struct Case {
     name: String,
     pub(crate) lab: Lab,
 }
 
-/// Starts the labs. They run side by side: they are nearly idle, and only CPU time is measured.
+/// Starts all labs. They can run concurrently because they are nearly idle and only CPU time is
+/// measured.
 pub(crate) fn cases(plan: &Plan) -> anyhow::Result<Vec<Case>> {
     let mut cases = Vec::new();
     for &(udns, services) in &plan.rest {
@@ -62,15 +65,15 @@ pub(crate) fn measure(
         agents.collect::<anyhow::Result<Vec<_>>>()
     };
     let observers = start(node::spawn_observer)?;
-    thread::sleep(SETTLING);
-    figures.extend(window(
+    thread::sleep(SETTLE_TIME);
+    figures.extend(measure_window(
         cases,
         variant::OBSERVER,
         observers,
         plan.rest_window,
     )?);
-    // An observer leaves nothing on the bridge.
-    figures.extend(window(
+    // Observers don't modify the bridge, so the same labs can provide the baseline.
+    figures.extend(measure_window(
         cases,
         variant::LEGACY,
         Vec::new(),
@@ -78,12 +81,17 @@ pub(crate) fn measure(
     )?);
     let steering = start(|lab| node::agent(lab, &[]))?;
     thread::sleep(WARM_UP);
-    figures.extend(window(cases, variant::DEFAULT, steering, plan.rest_window)?);
+    figures.extend(measure_window(
+        cases,
+        variant::DEFAULT,
+        steering,
+        plan.rest_window,
+    )?);
     Ok(())
 }
 
-/// Measures all labs for this time, and then ends their agents.
-fn window(
+/// Measures all labs for `length`, then stops their agents.
+fn measure_window(
     cases: &[Case],
     variant: &str,
     mut agents: Vec<AgentProcess>,
@@ -105,7 +113,7 @@ fn window(
             main.sample()?;
         }
     }
-    let share = |before: Duration, after: Duration| {
+    let cpu_percent = |before: Duration, after: Duration| {
         after.saturating_sub(before).div_duration_f64(length) * 100.0
     };
     let figure = |case: &Case, chart, unit, value| {
@@ -113,14 +121,14 @@ fn window(
     };
     let mut figures = Vec::new();
     for (case, (main, before)) in cases.iter().zip(switches) {
-        let all = share(before, case.lab.cpu(Daemon::Vswitchd)?);
+        let total = cpu_percent(before, case.lab.cpu(Daemon::Vswitchd)?);
         figures.extend([
-            figure(case, "rest-vswitchd", "% of a core", all),
+            figure(case, "rest-vswitchd", "% of a core", total),
             figure(
                 case,
                 "rest-main",
                 "% of a core",
-                share(main.first, main.last),
+                cpu_percent(main.first, main.last),
             ),
             figure(case, "rest-stall", "ms", main.longest.as_secs_f64() * 1e3),
         ]);
@@ -136,7 +144,7 @@ fn window(
                 case,
                 "rest-agent-cpu",
                 "% of a core",
-                share(before?, agent.cpu()?),
+                cpu_percent(before?, agent.cpu()?),
             ),
             figure(
                 case,
@@ -149,14 +157,15 @@ fn window(
     Ok(figures)
 }
 
-/// The CPU time of ovs-vswitchd's main thread. A request that measured its delay would wake it.
+/// Tracks CPU time on the ovs-vswitchd main thread to detect stalls. Timing a request instead would
+/// wake the thread.
 struct MainThread {
     pid: u32,
     first: Duration,
     last: Duration,
-    /// The CPU time at the last sample before which the thread had not run.
+    /// CPU time when the thread was last seen idle, i.e. unchanged since the previous sample.
     idle: Duration,
-    /// The most CPU time between two such samples.
+    /// Longest busy stretch between two idle samples, in CPU time.
     longest: Duration,
 }
 

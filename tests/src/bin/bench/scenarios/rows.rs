@@ -1,4 +1,5 @@
-//! What a mirror writes and costs while a tenth of the UDNs send to all neighbours.
+//! Measures each mirror's write rate, CPU and memory usage while 10% of the UDNs send traffic to
+//! every neighbour.
 
 use std::{
     net::{Ipv4Addr, UdpSocket},
@@ -20,9 +21,9 @@ use crate::{
     plan::{Plan, active_udns},
 };
 
-/// The name of the mirror's own process in figures.
+/// Label for the mirror process in the results.
 const MIRROR: &str = "mirror";
-/// Short enough that no row of an active UDN is ever idle.
+/// Send often enough that rows on active UDNs never become idle.
 const SEND_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
@@ -33,7 +34,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             lab.add_external_host(neighbour(number).into())?;
         }
 
-        // Daemons do not give memory back, so the mirror that needs least is first.
+        // The daemons never release memory, so start with the mirror that needs the least.
         for kind in [Kind::Asked, Kind::Default, Kind::Reference] {
             report_activity(format_args!("{}, {neighbours} neighbours", kind.name()));
             let mut mirror = Mirror::start(lab, kind, age)?;
@@ -59,7 +60,7 @@ fn neighbour(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(172, 18, 18, number)
 }
 
-/// The chart, unit and value of everything that is measured in one window.
+/// Measures for one window and returns a `(chart, unit, value)` tuple for each metric.
 fn sample(
     lab: &Lab,
     plan: &Plan,
@@ -69,7 +70,7 @@ fn sample(
     for (name, daemon) in DAEMONS {
         processes.push((name, lab.pid(daemon)?));
     }
-    // One cooldown, so that the window has the steady rate of refreshes.
+    // Wait one cooldown period for the refresh rate to reach a steady state.
     thread::sleep(Duration::from_secs(u64::from(AGE_S) / 2) / plan.speedup);
     let cpu_before: Vec<_> = processes.iter().map(|(_, pid)| cpu_time(*pid)).collect();
     let written_before = mirror.written()?;
@@ -81,16 +82,20 @@ fn sample(
         "rows a minute",
         written / node_seconds * 60.0,
     )];
-    let mut daemons = 0.0;
+    let mut daemon_share = 0.0;
     for ((name, pid), before) in processes.into_iter().zip(cpu_before) {
         let share = cpu_time(pid)?.saturating_sub(before?).as_secs_f64() / node_seconds;
         if name != MIRROR {
-            daemons += share;
+            daemon_share += share;
         }
         values.push((format!("cpu-{name}"), "% of a core", share * 100.0));
         values.push((format!("memory-{name}"), "MB", node::resident_mb(pid)?));
     }
-    values.push(("cpu-daemons".to_owned(), "% of a core", daemons * 100.0));
+    values.push((
+        "cpu-daemons".to_owned(),
+        "% of a core",
+        daemon_share * 100.0,
+    ));
     let rows = u32::try_from(lab.all_mac_bindings()?.len())?;
     values.push(("rows".to_owned(), "rows", rows.into()));
     Ok(values)
@@ -100,7 +105,7 @@ fn sample(
 fn load(lab: &Lab, plan: &Plan, neighbours: u8, stop: &Receiver<()>) -> anyhow::Result<()> {
     let refresh_interval = REFRESH_INTERVAL / plan.speedup / u32::from(neighbours);
     let active = active_udns(lab.state().udns);
-    // The networks send in turn: of requests that come at once, OVN's meter lets only 25 pass.
+    // Stagger the networks, because OVN's meter only lets 25 simultaneous requests through.
     let send_interval = SEND_INTERVAL / (u32::from(active) + 1);
     let mut refresh_at = Instant::now();
     let mut number = 0;

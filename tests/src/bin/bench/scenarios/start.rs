@@ -1,4 +1,4 @@
-//! How long a starting agent takes until it counts frames, steers, and has converged.
+//! Measures agent startup: the time until it counts its first frame, starts steering and converges.
 
 use std::{
     net::Ipv4Addr,
@@ -27,7 +27,7 @@ use crate::{
 /// The size of a large `MAC_Binding` table.
 const ROWS: u16 = 25_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The time between two frames of the gateway.
+/// Interval between frames sent by the gateway.
 const FRAME_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
@@ -48,7 +48,7 @@ fn measure_without_and_with_rows(
     let neighbours = (ROWS / routers).clamp(1, 1_000);
     report_activity("writing rows");
     insert_source_rows(lab, neighbours)?;
-    // The agent copies only rows that pods use.
+    // Fill the table using the reference mirror, since the agent only copies rows that pods use.
     Reference::start(lab, LONG_AGE_S)?.settle()?;
     let rows = usize::from(neighbours) * usize::from(routers);
     figures.extend(measure_starts(lab, plan, pins, rows)?);
@@ -98,7 +98,8 @@ fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::R
         .collect())
 }
 
-/// The time from the start of the process to each phase, while the gateway sends frames.
+/// Starts an agent while the gateway sends frames. Returns the time until the first counted frame,
+/// steering and convergence, in that order.
 fn start(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
     let frame = [arp_announcement(GATEWAY_MAC, GATEWAY_IPV4)];
     node::under_load(
@@ -125,9 +126,9 @@ fn time_phases(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration;
             Err("none".to_owned())
         }
     })?;
-    let counted = start.elapsed();
+    let time_to_count = start.elapsed();
     wait_until_steered(lab, &mut agent)?;
-    let steered = start.elapsed();
+    let time_to_steer = start.elapsed();
     node::settled(lab, |mirror| mirror.rows >= rows)?;
-    Ok([counted, steered, start.elapsed()])
+    Ok([time_to_count, time_to_steer, start.elapsed()])
 }

@@ -1,4 +1,5 @@
-//! The agent's CPU time for a new pod, on a plain lab and with the transit switches of a large cluster.
+//! Measures how much CPU time the agent spends per new pod, first on a plain lab and then with
+//! enough transit switches to simulate a large cluster.
 
 use std::{thread, time::Duration};
 
@@ -12,20 +13,20 @@ use serde_json::{Value, json};
 
 use crate::{node, plan::Plan};
 
-/// The pods per measurement. Many are needed, because CPU time has a resolution of 10 ms.
+/// Pods created per measurement. This must be large because CPU time has a resolution of 10 ms.
 const PODS: u16 = 100;
-/// The time between two pods, so that the agent handles each alone.
+/// Delay between pods, so that the agent handles them one at a time.
 const PACE: Duration = Duration::from_millis(100);
-/// The agent is idle if it uses at most a twentieth of this time.
+/// The agent is considered idle if it uses at most 5% CPU over this window.
 const IDLE_WINDOW: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let agent = node::agent(&lab, &[])?;
-    // Only the agent is measured, and ovn-northd would compete with it for the processors.
+    // Stop ovn-northd so that it doesn't compete with the agent for CPU.
     lab.stop_daemon(Daemon::Northd)?;
-    let large = format!("{0} networks on {0} nodes", plan.zone);
-    for (variant, size) in [(variant::PLAIN_LAB, 0), (&large, plan.zone)] {
+    let large_label = format!("{0} networks on {0} nodes", plan.zone);
+    for (variant, size) in [(variant::PLAIN_LAB, 0), (&large_label, plan.zone)] {
         report_activity(variant);
         for network in 1..=size {
             transact(&lab, transit_switch(Network(network), size))?;
@@ -36,7 +37,7 @@ pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> a
     Ok(())
 }
 
-/// A network's transit switch, with a remote port for each node.
+/// Builds the operations that create a network's transit switch with one remote port per node.
 fn transit_switch(network: Network, nodes: u16) -> Vec<Value> {
     let prefix = network.prefix();
     let mut operations: Vec<_> = (0..nodes).map(|node| {
@@ -64,17 +65,20 @@ fn cpu_ms_per_pod(lab: &Lab, agent: u32, size: u16) -> anyhow::Result<f64> {
         transact(lab, vec![port, join])?;
         thread::sleep(PACE);
     }
-    let used = cpu_when_idle(agent)?.saturating_sub(before);
-    Ok(used.as_secs_f64() * 1e3 / f64::from(PODS))
+    let cpu_delta = cpu_when_idle(agent)?.saturating_sub(before);
+    Ok(cpu_delta.as_secs_f64() * 1e3 / f64::from(PODS))
 }
 
 fn cpu_when_idle(agent: u32) -> anyhow::Result<Duration> {
     Ok(wait_until(TIMEOUT, "the agent to be idle", || {
         let before = cpu_time(agent)?;
         thread::sleep(IDLE_WINDOW);
-        let used = cpu_time(agent)?.saturating_sub(before);
-        ensure!(used <= IDLE_WINDOW / 20, "{used:?} in {IDLE_WINDOW:?}");
-        Ok(before + used)
+        let cpu_delta = cpu_time(agent)?.saturating_sub(before);
+        ensure!(
+            cpu_delta <= IDLE_WINDOW / 20,
+            "{cpu_delta:?} in {IDLE_WINDOW:?}"
+        );
+        Ok(before + cpu_delta)
     })?)
 }
 

@@ -1,4 +1,4 @@
-//! The CPU time of the calling thread.
+//! A per-thread CPU clock for timing the eBPF benchmarks.
 
 use std::time::Duration;
 

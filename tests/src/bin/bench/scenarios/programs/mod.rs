@@ -1,7 +1,8 @@
-//! What the eBPF programs cost per frame, compared with an empty program and one in C that does the same work.
+//! Measures the per-frame cost of the eBPF programs against an empty program and an equivalent
+//! written in C.
 //!
-//! The programs take turns in short rounds of `BPF_PROG_TEST_RUN`. The fastest round counts, because nothing else on the
-//! machine disturbed it.
+//! The programs are interleaved in short rounds of `BPF_PROG_TEST_RUN`. We report the fastest
+//! round, since it is the least affected by other activity on the machine.
 
 mod clock;
 mod veth;
@@ -21,7 +22,7 @@ use neighsteer_tests::{
 use crate::plan::Plan;
 use clock::thread_cpu_time;
 
-/// All features are on: the program also tags frames, and looks for the node's addresses.
+/// The frame tag. The benchmark enables every feature, including tagging and node address matching.
 const TAG: u32 = 0x50;
 const RUNS_PER_ROUND: u32 = 100_000;
 
@@ -50,9 +51,10 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
         ("neighsteer", &*shipped.load_tc(abi::TC_INGRESS)?),
         ("the same in C", &*in_c),
     ];
-    // A `struct __sk_buff` up to `ingress_ifindex`: the frame arrives on the loopback interface, on which the test runs.
-    let arriving = [&[0; 36][..], &1_u32.to_ne_bytes()].concat();
-    figures.extend(compare("program-tc", &tc, Some(&arriving), rounds)?);
+    // A `struct __sk_buff` truncated after `ingress_ifindex` (offset 36). Index 1 marks the frame
+    // as received on loopback, where the test runs.
+    let ingress_context = [&[0; 36][..], &1_u32.to_ne_bytes()].concat();
+    figures.extend(compare("program-tc", &tc, Some(&ingress_context), rounds)?);
     let xdp = [
         (variant::EMPTY, &*empty.load_xdp("xdp_empty")?),
         ("neighsteer", &*shipped.load_xdp(abi::XDP_INGRESS)?),
@@ -74,7 +76,7 @@ fn test_frames() -> [(&'static str, Vec<u8>); 6] {
     let arp = frames::arp_reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP);
     let ndp = frames::neighbor_advertisement(HOST_MAC, HOST_IP6, BRIDGE_MAC, NODE_IP6);
     [
-        // These come first, so that the incoming packets find their paths.
+        // Run outgoing packets first, to create the path entries that incoming packets look up.
         ("TCP/IPv4, sent", sent_ipv4),
         ("TCP/IPv6, sent", sent_ipv6),
         ("TCP/IPv4", ipv4),
@@ -85,9 +87,9 @@ fn test_frames() -> [(&'static str, Vec<u8>); 6] {
 }
 
 fn compile(source: &str) -> anyhow::Result<Vec<u8>> {
-    let folder = tempfile::tempdir()?;
-    let source_file = folder.path().join("program.c");
-    let object_file = folder.path().join("program.o");
+    let directory = tempfile::tempdir()?;
+    let source_file = directory.path().join("program.c");
+    let object_file = directory.path().join("program.o");
     std::fs::write(&source_file, source)?;
     let mut clang = Command::new("clang-16");
     clang.args("-target bpf -mcpu=v3 -O2 -g -nostdinc -c -o".split(' '));

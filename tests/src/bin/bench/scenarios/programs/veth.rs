@@ -1,4 +1,4 @@
-//! How many frames a second pass a veth pair, with a program and without.
+//! Measures frames per second across a veth pair, with and without the eBPF program attached.
 
 use std::{path::Path, time::Duration};
 
@@ -14,10 +14,10 @@ use neighsteer_tests::{
 
 use super::clock::thread_cpu_time;
 
-/// The CPU time of one round.
+/// CPU time budget per round.
 const ROUND: Duration = Duration::from_millis(250);
 
-/// Measures the throughput for one frame. The variants take turns in each round.
+/// Measures throughput for one type of frame, interleaving the variants within each round.
 pub(super) fn measure(
     name: &'static str,
     frame: &[u8],
@@ -75,10 +75,10 @@ fn rate(socket: &PacketSocket, frame: &[u8]) -> anyhow::Result<f64> {
         for _ in 0..100 {
             sent += u32::from(socket.try_send(frame)?);
         }
-        // The receiving end runs in the same thread.
-        let took = thread_cpu_time()?.saturating_sub(start);
-        if took >= ROUND {
-            return Ok(f64::from(sent) / took.as_secs_f64());
+        // The receive path runs on this thread too, so its cost is included.
+        let elapsed = thread_cpu_time()?.saturating_sub(start);
+        if elapsed >= ROUND {
+            return Ok(f64::from(sent) / elapsed.as_secs_f64());
         }
     }
 }
