@@ -1,4 +1,5 @@
-//! A follower's row is corrected whenever OVN would have corrected it without steering.
+//! Tests that followers pick up a neighbour's new MAC in every case where OVN would have updated
+//! their `MAC_Binding` rows without steering.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -23,7 +24,7 @@ const MACS: [Mac; 3] = [
 ];
 const IP: Ipv4Addr = Ipv4Addr::new(172, 18, 7, 7);
 
-fn insert(rig: &Rig, networks: &[u16], ip: IpAddr) {
+fn insert_bindings(rig: &Rig, networks: &[u16], ip: IpAddr) {
     let ip = ip.to_string();
     let mac = MACS[0].to_string();
     for network in networks {
@@ -41,8 +42,8 @@ fn send(rig: &Rig, frame: Vec<u8>) {
 fn wait_for_mac(rig: &Rig, ip: IpAddr, mac: Mac, deadline: Duration) {
     wait_until(deadline, format_args!("{mac} in all rows for {ip}"), || {
         let rows = rig.lab.mac_bindings(ip).unwrap();
-        let is_right = !rows.is_empty() && rows.iter().all(|row| row.mac == mac.to_string());
-        if is_right {
+        let all_updated = !rows.is_empty() && rows.iter().all(|row| row.mac == mac.to_string());
+        if all_updated {
             Ok(())
         } else {
             Err(format!("{rows:?}"))
@@ -51,46 +52,47 @@ fn wait_for_mac(rig: &Rig, ip: IpAddr, mac: Mac, deadline: Duration) {
     .unwrap();
 }
 
-pub fn a_failover_reaches_followers_if_the_source_has_no_row(version: OvnVersion) {
+pub fn failover_reaches_followers_when_source_has_no_row(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 3, &[]);
-    insert(&rig, &[1, 3], IP.into());
+    insert_bindings(&rig, &[1, 3], IP.into());
     let _agent = rig.steering_agent_with(&STEER);
     send(&rig, arp_announcement(MACS[1], IP));
     wait_for_mac(&rig, IP.into(), MACS[1], TIMEOUT);
     send(&rig, who_has(MACS[2], IP, Ipv4Addr::new(172, 18, 7, 8)));
     wait_for_mac(&rig, IP.into(), MACS[2], TIMEOUT);
-    // As without steering, no other router has learnt the address.
+    // Routers that had no row must not learn the address, just as they wouldn't without steering.
     rig.wait_for_bindings(HOSTS[0], &[1, 3]);
 }
 
-pub fn a_multicast_mac_reaches_followers(version: OvnVersion) {
+pub fn multicast_mac_reaches_followers(version: OvnVersion) {
     const CLUSTER: Mac = Mac([3, 0xbf, 172, 18, 7, 7]);
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
-    insert(&rig, &[0, 1], IP.into());
+    insert_bindings(&rig, &[0, 1], IP.into());
     let _agent = rig.steering_agent_with(&ASKED);
-    // The frame itself comes from a host's MAC.
+    // Only the ARP payload carries the multicast MAC. The Ethernet source is an ordinary host MAC.
     let mut frame = Arp::announcement(CLUSTER, IP).frame(BROADCAST).to_bytes();
     frame[6..12].copy_from_slice(&MACS[0].0);
     send(&rig, frame);
     wait_for_mac(&rig, IP.into(), CLUSTER, TIMEOUT);
 }
 
-pub fn the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends(version: OvnVersion) {
+pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
-    insert(&rig, &[0, 1], IP.into());
+    insert_bindings(&rig, &[0, 1], IP.into());
     let _agent = rig.steering_agent_with(&ASKED);
     let mut macs = [MACS[1], MACS[0]].into_iter().cycle();
-    eventually("a neighbour that moves", || {
+    eventually("the neighbour to be reported as moving", || {
         send(&rig, arp_announcement(macs.next().unwrap(), IP));
         let moving = rig.status()["mirror"]["br-ex"]["moving"].clone();
         moving.get(0).map(drop).ok_or(moving)
     });
-    // The shortest pause is 10 s. OVN's meter may drop one announcement.
+    // Updates for a flapping address are paused for at least 10 s, so use a shorter deadline. Keep
+    // resending the announcement in case OVN's meter drops it.
     wait_until(Duration::from_secs(7), "the last MAC in both rows", || {
         send(&rig, arp_announcement(MACS[2], IP));
         let rows = rig.lab.mac_bindings(IP.into()).unwrap();
-        let is_right = rows.iter().all(|row| row.mac == MACS[2].to_string());
-        if is_right {
+        let all_updated = rows.iter().all(|row| row.mac == MACS[2].to_string());
+        if all_updated {
             Ok(())
         } else {
             Err(format!("{rows:?}"))
@@ -99,10 +101,10 @@ pub fn the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends(versi
     .unwrap();
 }
 
-/// This also covers an announcement whose packet-in a broadcast storm has displaced.
-pub fn a_failover_while_no_agent_runs_reaches_followers_at_the_next_start(version: OvnVersion) {
+/// Also covers the case where the announcement's packet-in is lost in a broadcast storm.
+pub fn missed_failover_reaches_followers_after_restart(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
-    insert(&rig, &[1], IP.into());
+    insert_bindings(&rig, &[1], IP.into());
     let mut agent = rig.steering_agent_with(&ASKED);
     agent.kill().unwrap();
     send(&rig, arp_announcement(MACS[1], IP));

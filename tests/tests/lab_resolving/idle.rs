@@ -1,4 +1,5 @@
-//! Idle neighbours add nothing to the wire, and OVN's ageing works as without the agent.
+//! Compares nodes with and without the agent to check that it causes no extra ARP/NDP traffic for
+//! idle neighbours and does not interfere with OVN's MAC binding ageing.
 
 use std::{
     env,
@@ -23,13 +24,13 @@ use crate::{
     rig::{Rig, STEER, is_request},
 };
 
-/// The flags of the agent; `None` is a node without one.
+/// Agent flags for each configuration under test. `None` runs the node without an agent.
 const MODES: [Option<&[&str]>; 3] = [None, Some(&[]), Some(&["--mirror=all"])];
 
-/// The number of idle hosts of each family.
+/// Number of idle hosts per address family.
 const HOSTS: u8 = 10;
 
-/// Returns the routers' age threshold. A real node has 300 s.
+/// Returns the MAC binding age threshold for the lab's routers. Production nodes use 300 s.
 fn threshold() -> Duration {
     let seconds = env::var("NEIGHSTEER_LAB_AGE").map_or(32, |text| text.parse().unwrap());
     Duration::from_secs(seconds)
@@ -46,7 +47,8 @@ pub fn in_parallel<I: Send, T: Send, const N: usize>(
     })
 }
 
-/// Measures on each release in each mode, once all labs are up.
+/// Starts a lab for every combination of OVN version and mode, then runs `work` on all of them in
+/// parallel. The second argument to `work` is whether the lab runs an agent.
 fn measure<T: Send, const N: usize>(
     modes: [Option<&[&str]>; N],
     udns: u16,
@@ -73,8 +75,8 @@ fn start(version: OvnVersion, udns: u16, mode: Option<&[&str]>) -> (Option<Agent
     (agent, rig)
 }
 
-/// Sends one frame from each host, and counts the node's ARP requests and NS for the hosts during
-/// three age thresholds.
+/// Sends one frame from each host, then leaves the hosts idle for three age thresholds. Returns how
+/// many requests the node sent for them, as `[ARP, NS]`.
 fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
     let families = Family::ALL.map(|family| {
         (1..=HOSTS)
@@ -86,7 +88,7 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
         .iter()
         .map(|host| match *host {
             IpAddr::V4(host) => who_has(GATEWAY_MAC, host, NODE_IPV4),
-            // OVN makes no row from an NS.
+            // OVN does not create a binding from an NS, so send an NA.
             IpAddr::V6(_) => reply(GATEWAY_MAC, *host),
         })
         .collect();
@@ -99,7 +101,7 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
         wait_for_source(rig, &hosts);
     }
 
-    // The window of the measurement.
+    // Sleep for the rest of the measurement window.
     thread::sleep((3 * threshold()).saturating_sub(start.elapsed()));
     if has_agent {
         let (incidents, _) = rig.query_json(&["incidents", "--all"]);
@@ -109,31 +111,33 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
 }
 
 #[test]
-fn the_node_sends_no_more_requests_than_without_the_agent() {
-    // Not `--mirror all`: OVN probes its unused copies.
+fn idle_neighbours_cause_no_extra_requests() {
+    // Skip `--mirror all`, since OVN probes the unused rows that it creates.
     let modes = [None, Some(&[][..])];
     let counts = measure(modes, 20, idle_requests);
     println!("ARP requests and NS with {modes:?}: {counts:?}");
-    for (version, [without, with @ ..]) in counts {
-        // Without the agent, OVN 25.03 probes a host once or never, by the phase of its timer.
-        let max_requests = without.map(|requests| requests.max(HOSTS.into()));
-        let is_quiet = with
+    for (version, [baseline, with_agent @ ..]) in counts {
+        // Without the agent, OVN 25.03 probes each host at most once, depending on when its timer
+        // fires. Always allow one probe per host.
+        let max_requests = baseline.map(|requests| requests.max(HOSTS.into()));
+        let is_quiet = with_agent
             .iter()
-            .all(|with| with[0] <= max_requests[0] && with[1] <= max_requests[1]);
+            .all(|with_agent| with_agent[0] <= max_requests[0] && with_agent[1] <= max_requests[1]);
         assert!(
             is_quiet,
-            "OVN {version}: {with:?}, and {without:?} without the agent"
+            "OVN {version}: {with_agent:?}, and {baseline:?} without the agent"
         );
     }
 }
 
 /// Pings the hosts for two seconds.
 ///
-/// OVN 26.03 refreshes a row only if its flow's `idle_age` and `duration` differ, and both count whole seconds. So a
-/// reply in the row's first second would decide by chance whether the row lives for one threshold or two.
+/// OVN 26.03 only refreshes a row if its flow's `idle_age` and `duration` differ, and both have
+/// one-second resolution. If the only reply arrived within the row's first second, the row would
+/// randomly live for either one threshold or two.
 fn use_rows(rig: &Rig, hosts: &[IpAddr]) {
     for _ in 0..5 {
-        // The pace of the pings is the test's input: they must span two of OVN's whole seconds.
+        // Space the pings out so that they span two ticks of OVN's one-second clock.
         thread::sleep(Duration::from_millis(400));
         for host in hosts {
             rig.ping(Network(1), *host);
@@ -141,8 +145,10 @@ fn use_rows(rig: &Rig, hosts: &[IpAddr]) {
     }
 }
 
-/// In each family, one host dies and one changes its MAC. Returns the times until no router has a row for the dead hosts,
-/// and until a pod that keeps sending reaches the others.
+/// Removes one host per family and silently changes the MAC of another, then measures recovery.
+///
+/// Returns `[dead IPv4, dead IPv6, moved IPv4, moved IPv6]`. Recovery is complete when no router
+/// has a row for a dead host, or when a pod that keeps sending can reach a moved host again.
 fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
     let dead = used_hosts(rig, 1);
     let moved = used_hosts(rig, 2);
@@ -188,36 +194,37 @@ fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
 }
 
 #[test]
-fn a_dead_neighbour_expires_and_a_silent_move_is_found_about_as_soon_as_without_the_agent() {
+fn agent_does_not_delay_recovery_from_dead_or_moved_hosts() {
     let times = measure(MODES, 3, recovery_times);
     println!("dead and moved hosts with {MODES:?}: {times:.1?}");
-    // ovn-controller checks rows every 3/16 of the threshold, and the labs do not share the phase.
+    // ovn-controller checks rows every 3/16 of the threshold, and the labs' timers are not in sync.
     let tolerance = threshold() / 2;
 
-    // For one threshold after the last reply, each check either refreshes a row or probes it, by a race of milliseconds.
-    // So only a probe two checks later is certain. Without any probe, the row would live for about two thresholds.
+    // For one threshold after the last reply, a millisecond-level race decides whether each check
+    // refreshes the row or probes it. A probe is only guaranteed two checks after that. A row that
+    // was never probed would live for about two thresholds.
     let latest_probe = threshold() * 13 / 8;
     // `--mirror all` refreshes its copies up to half a threshold after the source's row.
     let dead_lag = threshold() / 2;
     let moved_lag = Duration::ZERO;
 
-    for (version, [without, auto, all]) in times {
-        let limits = without.map(|time| (time + tolerance).max(latest_probe));
-        for (with, lags) in [
+    for (version, [baseline, auto, all]) in times {
+        let limits = baseline.map(|time| (time + tolerance).max(latest_probe));
+        for (with_agent, lags) in [
             (auto, [Duration::ZERO; 4]),
             (all, [dead_lag, dead_lag, moved_lag, moved_lag]),
         ] {
-            let is_in_time = (0..4).all(|host| with[host] <= limits[host] + lags[host]);
+            let within_limits = (0..4).all(|host| with_agent[host] <= limits[host] + lags[host]);
             assert!(
-                is_in_time,
-                "OVN {version}: {with:.1?}, and {without:.1?} without the agent"
+                within_limits,
+                "OVN {version}: {with_agent:.1?}, and {baseline:.1?} without the agent"
             );
         }
     }
 }
 
 #[test]
-fn status_and_doctor_warn_of_no_probes_in_the_default_mode() {
+fn default_mode_does_not_warn_about_probes() {
     let rig = Rig::build(Lab::builder().version(OvnVersion::newest()), 3, &[]);
     let _agent = rig.steering_agent();
     let mode = &rig.status()["mirror"]["br-ex"]["mode"];

@@ -1,4 +1,5 @@
-//! A neighbour that the node knows is known to every network, and a row that works keeps its MAC.
+//! Tests that once the node has resolved a neighbour, every network can reach it straight away, and
+//! that stray ARP/NDP frames do not overwrite a working binding.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -21,21 +22,23 @@ use nix::sys::signal::Signal;
 use crate::rig::{PING, Rig, STEER, eventually};
 
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
-/// The MAC of the firewall, or of a stray request.
-const OTHER: Mac = Mac([2, 0xaa, 0, 0, 0, 9]);
-/// After this time, the resolver no longer answers with an earlier reply. Nothing shows that moment.
+/// MAC used by the simulated firewall and as the sender of stray requests.
+const OTHER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 9]);
+/// How long to wait for the resolver's cached reply to expire. There is no way to observe the
+/// expiry.
 const REPLY_REUSE: Duration = Duration::from_secs(6);
-/// An interval between ARP frames that stays below the rate of OVN's meter.
+/// Delay between ARP frames, chosen to stay under OVN's rate limit.
 const METERED_PACE: Duration = Duration::from_millis(50);
 
 fn rig(version: OvnVersion, release: Release, udns: u16, pods: u16) -> Rig {
     rig_of(Lab::builder().version(version).release(release), udns, pods)
 }
 
-/// Starts a node with the fan-out, and with pods in its first UDNs.
+/// Starts a node with the fan-out flows installed and a pod in each of the first `pods` UDNs.
 pub fn rig_of(builder: Builder, udns: u16, pods: u16) -> Rig {
     let rig = Rig::on(builder.udns(udns).pods(1..=pods).start().unwrap());
-    // The external host's own requests would correct wrong rows.
+    // Add static neighbour entries on the external host. Its requests would otherwise repair bad
+    // rows.
     for node in [IpAddr::from(NODE_IPV4), NODE_IPV6.into()] {
         let entry = format!("neigh replace {node} lladdr {BRIDGE_MAC} dev {EXTERNAL_INTERFACE}");
         stdout(
@@ -56,7 +59,7 @@ pub fn host(family: Family, number: u8) -> IpAddr {
     }
 }
 
-/// Gives the external host one more address.
+/// Adds an address to the external host and returns it.
 pub fn add_host(rig: &Rig, family: Family, number: u8) -> IpAddr {
     let host = host(family, number);
     rig.lab.add_external_host(host).unwrap();
@@ -67,8 +70,9 @@ pub fn add_host(rig: &Rig, family: Family, number: u8) -> IpAddr {
 pub fn used_hosts(rig: &Rig, number: u8) -> [IpAddr; 2] {
     Family::ALL.map(|family| {
         let host = add_host(rig, family, number);
-        // New routers of OVN 25.03 send gratuitous ARP requests, which can use up OVN's meter, with or without the agent.
-        eventually(format_args!("an answer of {host}"), || {
+        // On OVN 25.03, new routers send gratuitous ARP requests that can exhaust OVN's meter even
+        // without the agent, so retry.
+        eventually(format_args!("a reply from {host}"), || {
             let answer = rig.lab.ping(Network(1), host, TCP_RETRY).unwrap();
             answer.ok_or("none")
         });
@@ -76,14 +80,14 @@ pub fn used_hosts(rig: &Rig, number: u8) -> [IpAddr; 2] {
     })
 }
 
-/// Waits until every router can send to these hosts by the source's rows.
+/// Waits until every router can reach `hosts` through the shared lookup.
 fn wait_until_shared(rig: &Rig, hosts: &[IpAddr]) {
     wait_for_source(rig, hosts);
     rig.wait_for_lookup(BRIDGE, "active");
     rig.lab.sync_datapath().unwrap();
 }
 
-/// Waits until the source has these hosts' rows.
+/// Waits until the source has a binding for each of `hosts`.
 pub fn wait_for_source(rig: &Rig, hosts: &[IpAddr]) {
     eventually("the source's rows", || {
         let missing = hosts
@@ -117,28 +121,27 @@ fn has_mac(rig: &Rig, network: Network, host: IpAddr, mac: Mac) -> bool {
         .any(|row| row.logical_port == network.external_port() && row.mac == mac.to_string())
 }
 
-/// Sends 20 pings from the pods to each host, over two seconds or more. None may be lost, and no row may change.
+/// Pings each host 20 times over at least two seconds, and asserts that no ping is lost and no
+/// binding changes.
 #[track_caller]
 fn assert_no_loss(rig: &Rig, networks: &[Network], hosts: &[IpAddr], case: &str) {
     for &network in networks.iter().cycle().take(20) {
         thread::sleep(Duration::from_millis(100));
         for &host in hosts {
             assert!(
-                !has_mac(rig, network, host, OTHER),
-                "{case}: the row of {network:?} for {host} has moved"
+                !has_mac(rig, network, host, OTHER_MAC),
+                "{case}: binding for {host} changed on {network:?}"
             );
             let answer = rig.lab.ping(network, host, PING).unwrap();
             assert!(
                 answer.is_some(),
-                "{case}: {network:?} has lost a ping to {host}"
+                "{case}: {network:?} lost a ping to {host}"
             );
         }
     }
 }
 
-pub fn known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_controller(
-    version: OvnVersion,
-) {
+pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
     let rig = rig(version, Release::LATEST, 5, 3);
     let _agent = rig.steering_agent();
     let hosts = used_hosts(&rig, 200);
@@ -180,7 +183,7 @@ pub fn known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_contro
     }
 }
 
-pub fn known_neighbours_need_no_retry_from_24_networks_at_once(version: OvnVersion) {
+pub fn known_neighbours_are_reachable_from_24_networks_at_once(version: OvnVersion) {
     let rig = rig(version, Release::LATEST, 24, 24);
     let _agent = rig.steering_agent();
     let networks: Vec<_> = rig.lab.udns().collect();
@@ -193,12 +196,13 @@ pub fn known_neighbours_need_no_retry_from_24_networks_at_once(version: OvnVersi
     }
 }
 
-pub fn known_neighbours_stay_reachable_if_a_firewall_replies_for_them_too(version: OvnVersion) {
+pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion) {
     let rig = rig(version, Release::LATEST, 5, 2);
     let first = Network(1);
     let second = Network(2);
-    // With `asked` the second network sends a request, and may get the firewall's MAC.
-    for (number, flags, unharmed) in [
+    // With `--mirror=asked`, the second network sends its own request and may learn the firewall's
+    // MAC.
+    for (number, flags, unaffected_networks) in [
         (1, &[][..], &[first, second][..]),
         (2, &["--mirror=asked"], &[first]),
     ] {
@@ -210,14 +214,14 @@ pub fn known_neighbours_stay_reachable_if_a_firewall_replies_for_them_too(versio
         } else {
             thread::sleep(REPLY_REUSE);
         }
-        let firewall = hosts.map(|host| (OTHER, host));
+        let firewall = hosts.map(|host| (OTHER_MAC, host));
         with_responders(&rig.lab, &firewall, Duration::from_millis(60), || {
             for host in hosts {
                 rig.lab.ping(second, host, Duration::from_secs(1)).unwrap();
             }
             assert_no_loss(
                 &rig,
-                unharmed,
+                unaffected_networks,
                 &hosts,
                 &format!("firewall, flags {flags:?}"),
             );
@@ -226,23 +230,22 @@ pub fn known_neighbours_stay_reachable_if_a_firewall_replies_for_them_too(versio
     }
 }
 
-/// Sends the node a request from [`OTHER`], with this address as the sender.
+/// Sends the node an ARP request or NS claiming that `sender` is at [`OTHER_MAC`].
 fn send_request(rig: &Rig, sender: IpAddr, is_unicast: bool) {
     let frame = match (sender, is_unicast) {
-        (IpAddr::V4(ip), false) => who_has(OTHER, ip, NODE_IPV4),
-        (IpAddr::V4(ip), true) => Arp::request(OTHER, ip, NODE_IPV4)
+        (IpAddr::V4(ip), false) => who_has(OTHER_MAC, ip, NODE_IPV4),
+        (IpAddr::V4(ip), true) => Arp::request(OTHER_MAC, ip, NODE_IPV4)
             .frame(BRIDGE_MAC)
             .to_bytes(),
-        (IpAddr::V6(ip), false) => neighbor_solicitation(OTHER, ip, NODE_IPV6),
-        (IpAddr::V6(ip), true) => unicast_solicitation(OTHER, ip, BRIDGE_MAC, NODE_IPV6),
+        (IpAddr::V6(ip), false) => neighbor_solicitation(OTHER_MAC, ip, NODE_IPV6),
+        (IpAddr::V6(ip), true) => unicast_solicitation(OTHER_MAC, ip, BRIDGE_MAC, NODE_IPV6),
     };
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
 }
 
-pub fn known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead(
-    version: OvnVersion,
-) {
-    // On master's bridge, a request for the node reaches only the default network's router.
+pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: OvnVersion) {
+    // With the flows from OVN-Kubernetes master, a request for the node's address only reaches the
+    // default network's router.
     let rig = rig(version, Release::Master, 3, 2);
     let followers = [1, 2].map(Network);
     let check_stray_requests = |number, case| {
@@ -266,7 +269,7 @@ pub fn known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead
     let moved = used_hosts(&rig, 2);
     with_responders(
         &rig.lab,
-        &moved.map(|host| (OTHER, host)),
+        &moved.map(|host| (OTHER_MAC, host)),
         Duration::ZERO,
         || {
             for host in moved {
@@ -276,7 +279,7 @@ pub fn known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead
             eventually("the new MAC in the follower's rows", || {
                 let old = moved
                     .iter()
-                    .find(|host| !has_mac(&rig, Network(1), **host, OTHER));
+                    .find(|host| !has_mac(&rig, Network(1), **host, OTHER_MAC));
                 old.map_or(Ok(()), Err)
             });
         },
@@ -286,10 +289,8 @@ pub fn known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead
     check_stray_requests(3, "with the agent");
 }
 
-pub fn known_neighbours_keep_their_mac_if_ovs_vswitchd_is_too_busy_to_send_the_probes(
-    version: OvnVersion,
-) {
-    /// Several times the probes' timeouts. The stall is the test's input.
+pub fn known_neighbours_keep_mac_while_vswitchd_stalls(version: OvnVersion) {
+    /// How long ovs-vswitchd is stopped: several times the probe timeout.
     const STALL: Duration = Duration::from_secs(1);
     let rig = rig(version, Release::Master, 2, 1);
 
@@ -300,14 +301,14 @@ pub fn known_neighbours_keep_their_mac_if_ovs_vswitchd_is_too_busy_to_send_the_p
 
     let signal = |signal| rig.lab.signal_daemon(Daemon::Vswitchd, signal).unwrap();
     signal(Signal::SIGSTOP);
-    // The eBPF program reports these frames without ovs-vswitchd.
+    // The eBPF program still reports these frames while ovs-vswitchd is stopped.
     for host in hosts {
         send_request(&rig, host, false);
     }
 
-    // The stall's length is the test's input. No condition marks a timeout that must not fire.
+    // We are checking that a timeout does not fire, so there is no condition to wait for.
     thread::sleep(STALL);
-    let has_moved = hosts.map(|host| has_mac(&rig, Network(1), host, OTHER));
+    let has_moved = hosts.map(|host| has_mac(&rig, Network(1), host, OTHER_MAC));
     signal(Signal::SIGCONT);
     assert_eq!(has_moved, [false; 2]);
     assert_no_loss(&rig, &[Network(1)], &hosts, "after the stall");

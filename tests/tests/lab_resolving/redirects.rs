@@ -1,4 +1,5 @@
-//! After a failover, packets go to the new MAC before any router has it.
+//! Tests redirects: temporary flows that send traffic to a neighbour's new MAC after a failover,
+//! before the routers have learnt it.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -20,7 +21,7 @@ use crate::{
 const FLAGS: [&str; 3] = [STEER[0], STEER[1], LONG_GRACE];
 const POD: Network = Network(2);
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
-const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 8));
+const OTHER_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 8));
 const MAC_A: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
 const MAC_B: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 const MAC_C: Mac = Mac([2, 0xaa, 0, 0, 0, 3]);
@@ -29,7 +30,8 @@ fn with_mac(ips: &[IpAddr], mac: Mac) -> Vec<(IpAddr, Mac)> {
     ips.iter().map(|ip| (*ip, mac)).collect()
 }
 
-/// Starts a lab whose external host has no address: its own ARP and NDP would announce the gateway's first MAC again.
+/// Starts a lab and removes the external host's addresses, so that its ARP and NDP traffic cannot
+/// re-announce the gateway's original MAC.
 fn rig(version: OvnVersion) -> Rig {
     let rig = Rig::build(Lab::builder().version(version), 2, &[0, POD.0]);
     for gateway in GATEWAYS {
@@ -46,7 +48,8 @@ fn query(rig: &Rig, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Runs a subcommand until it succeeds, because the agent disconnects a client that stalls.
+/// Retries a subcommand until it succeeds. The agent disconnects stalled clients, so an attempt can
+/// fail.
 fn run(rig: &Rig, subcommand: &str) {
     let mut command = rig.lab.neighsteer(&[subcommand]).unwrap();
     command.envs(rig.lab.shell_environment());
@@ -60,7 +63,7 @@ fn run(rig: &Rig, subcommand: &str) {
     });
 }
 
-fn wait_for_text(rig: &Rig, arguments: &[&str], text: &str, before: impl Fn()) {
+fn wait_for_output(rig: &Rig, arguments: &[&str], text: &str, before: impl Fn()) {
     eventually(format_args!("{text:?} from {arguments:?}"), || {
         before();
         let printed = query(rig, arguments);
@@ -103,25 +106,30 @@ pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac
     let status = node.command("ip").args(neighbour.split(' ')).status();
     assert!(status.unwrap().success());
 
-    let [pod, host] = eventually("a pod's redirected frame and one of the host", || {
+    let [pod, host] = eventually("a redirected pod frame and a host frame", || {
         wire.announce(&moved)?;
         let host = wire.frame(node, GATEWAYS[0])?;
         let pod = wire.frame(&rig.lab.pod_netns(POD), REMOTE[0])?;
         anyhow::ensure!(pod[..6] == MAC_A.0);
         Ok([pod, host])
     });
-    assert_eq!(host[..6], GATEWAY_MAC.0, "the host has a table of its own");
+    assert_eq!(
+        host[..6],
+        GATEWAY_MAC.0,
+        "the host should use its own neighbour table"
+    );
 
-    // The manager's flow has translated the network's masquerade address.
+    // Check the source MAC and IP: the manager's flow must still translate the network's masquerade
+    // address.
     assert_eq!(
         (&pod[6..12], &pod[26..30]),
         (&BRIDGE_MAC.0[..], &NODE_IPV4.octets()[..])
     );
 
     wire.resume_controller().unwrap();
-    let ended =
+    let end_event =
         format!("the redirect of {GATEWAY_IPV4} to {MAC_A} has ended: no router uses an old MAC");
-    wait_for_text(&rig, &["events", "--recent"], &ended, || {
+    wait_for_output(&rig, &["events", "--recent"], &end_event, || {
         wire.announce(&moved).unwrap()
     });
     wire.expect(&moved, POD, &expected).unwrap();
@@ -129,7 +137,7 @@ pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac
     wire.expect(&[], POD, &expected).unwrap();
 }
 
-pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(version: OvnVersion) {
+pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
     let rig = rig(version);
     let wire = Failovers::start(&rig.lab, None, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
     let _agent = rig.steering_agent_with(&FLAGS);
@@ -137,7 +145,8 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
         .unwrap();
     wire.stop_controller().unwrap();
 
-    // ovnkube's flows for the host's Geneve packets, above those that match the node's subnet.
+    // Add ovnkube's flows for Geneve traffic from the host. They take priority over the flows that
+    // match on the node's subnet.
     let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
     for udp in ["udp", "udp6"] {
         let flow = format!("priority=200,{udp},in_port=LOCAL,tp_dst=6081,actions={uplink}");
@@ -190,16 +199,14 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
     }
 }
 
-pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_old_mac(
-    version: OvnVersion,
-) {
+pub fn redirect_skips_routed_traffic_while_a_next_hop_uses_old_mac(version: OvnVersion) {
     let rig = rig(version);
-    let before = with_mac(&[GATEWAYS[0], OTHER], GATEWAY_MAC);
+    let before = with_mac(&[GATEWAYS[0], OTHER_HOST], GATEWAY_MAC);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
     let router = POD.gateway_router();
     let nbctl = |arguments: String| rig.nbctl(&arguments.split(' ').collect::<Vec<_>>());
     nbctl(format!(
-        "--wait=hv lr-route-add {router} {} {OTHER}",
+        "--wait=hv lr-route-add {router} {} {OTHER_HOST}",
         REMOTE[0]
     ));
 
@@ -207,7 +214,8 @@ pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_ol
     wire.expect(&[], POD, &[(REMOTE[0], GATEWAY_MAC)]).unwrap();
     wire.stop_controller().unwrap();
 
-    // ovn-controller keeps the route, so only the agent's view of it changes below.
+    // ovn-controller is stopped and keeps the old route, so the changes below are only visible to
+    // the agent.
     let moved = [(GATEWAYS[0], MAC_A)];
     let expect = |remote| {
         wire.expect(&moved, POD, &[moved[0], (REMOTE[0], remote), moved[0]])
@@ -217,7 +225,7 @@ pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_ol
     nbctl(format!("lr-route-del {router} {}", REMOTE[0]));
     expect(MAC_A);
     nbctl(format!(
-        "lr-policy-add {router} 10 ip4.dst=={} reroute {OTHER}",
+        "lr-policy-add {router} 10 ip4.dst=={} reroute {OTHER_HOST}",
         REMOTE[0]
     ));
     expect(GATEWAY_MAC);
@@ -225,7 +233,7 @@ pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_ol
     expect(MAC_A);
 }
 
-pub fn a_gateway_is_redirected_behind_a_bond_also_after_a_member_has_failed(version: OvnVersion) {
+pub fn redirect_survives_bond_member_failure(version: OvnVersion) {
     let rig = rig(version);
     rig.lab
         .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
@@ -242,9 +250,7 @@ pub fn a_gateway_is_redirected_behind_a_bond_also_after_a_member_has_failed(vers
         .unwrap();
 }
 
-pub fn addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vlan(
-    version: OvnVersion,
-) {
+pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
     const VLAN: u8 = 117;
     let rig = rig(version);
     let updates = rig.lab.networks().map(|network| {
@@ -259,10 +265,10 @@ pub fn addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vla
     });
     tagged.unwrap();
 
-    // An address gets at most three redirects a minute, and a stall may use one up. So each address
-    // moves only twice.
+    // Redirects are limited to three per address per minute, and a stall can consume one, so move
+    // each address only twice.
     let first = HOSTS[0];
-    let second = OTHER;
+    let second = OTHER_HOST;
     let third = HOSTS[1];
     let before = [(first, MAC_A), (second, MAC_B), (third, MAC_A)];
     let wire = Failovers::start(&rig.lab, Some(VLAN), &before).unwrap();
@@ -278,9 +284,9 @@ pub fn addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vla
     }
 }
 
-pub fn a_redirect_is_shown_and_restored_and_ends_with_a_pause_or_the_agent(version: OvnVersion) {
+pub fn redirect_is_reported_repaired_and_removed_on_pause_or_exit(version: OvnVersion) {
     let rig = rig(version);
-    let before = with_mac(&[HOSTS[0], OTHER, GATEWAYS[1]], MAC_A);
+    let before = with_mac(&[HOSTS[0], OTHER_HOST, GATEWAYS[1]], MAC_A);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
     let mut agent = rig.steering_agent_with(&FLAGS);
     wire.expect(&[], POD, &before).unwrap();
@@ -290,20 +296,20 @@ pub fn a_redirect_is_shown_and_restored_and_ends_with_a_pause_or_the_agent(versi
     wire.expect(&moved, POD, &moved).unwrap();
 
     let text = format!("packets to {} go to {MAC_B} instead of {MAC_A}", HOSTS[0]);
-    wait_for_text(
+    wait_for_output(
         &rig,
         &["status", "--details"],
         &format!("redirect br-ex: {text}"),
         announce,
     );
     let event = format!("on br-ex redirect-start: {text}");
-    wait_for_text(&rig, &["events", "--recent"], &event, announce);
+    wait_for_output(&rig, &["events", "--recent"], &event, announce);
     let router = POD.gateway_router();
     let address = HOSTS[0].to_string();
     let why = ["why", &router, &address, "--passive"];
-    wait_for_text(&rig, &why, &text, announce);
+    wait_for_output(&rig, &why, &text, announce);
     let stale = format!("still has {MAC_A} for {address} (MAC_Binding), and a redirect takes");
-    wait_for_text(&rig, &why, &stale, announce);
+    wait_for_output(&rig, &why, &stale, announce);
     eventually("two redirects in the metrics", || {
         announce();
         let metrics = Samples::of_agent(&serde_json::from_value(rig.status())?).text()?;
@@ -334,26 +340,26 @@ pub fn a_redirect_is_shown_and_restored_and_ends_with_a_pause_or_the_agent(versi
 
     run(&rig, "pause");
     wire.expect_no_flows().unwrap();
-    let ended = "has ended: the agent does not steer the bridge";
-    wait_for_text(&rig, &["events", "--recent"], ended, || ());
+    let end_event = "has ended: the agent does not steer the bridge";
+    wait_for_output(&rig, &["events", "--recent"], end_event, || ());
     wire.expect(&moved, POD, &before).unwrap();
     run(&rig, "resume");
 
     // Pause the manager, so that it does not delete the dead agent's flows.
     rig.lab.pause_manager().unwrap();
-    wire.expect(&[(OTHER, MAC_C)], POD, &[(OTHER, MAC_C)])
+    wire.expect(&[(OTHER_HOST, MAC_C)], POD, &[(OTHER_HOST, MAC_C)])
         .unwrap();
     agent.kill().unwrap();
     wire.expect_no_flows().unwrap();
     wire.expect(&[], POD, &before).unwrap();
 }
 
-pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
+pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
     let rig = rig(version);
-    let before = with_mac(&[HOSTS[0], OTHER], MAC_A);
+    let before = with_mac(&[HOSTS[0], OTHER_HOST], MAC_A);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
     let port = POD.external_port();
-    let ip = OTHER.to_string();
+    let ip = OTHER_HOST.to_string();
     let mac = MAC_A.to_string();
     let masquerade = rig.lab.masquerade_bindings().unwrap().len();
     rig.lab.insert_static_binding(&port, &ip, &mac).unwrap();
@@ -367,8 +373,8 @@ pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
     });
     wire.expect(&[], POD, &before).unwrap();
     wire.stop_controller().unwrap();
-    let moved = with_mac(&[OTHER, HOSTS[0]], MAC_B);
-    wire.expect(&moved, POD, &[(HOSTS[0], MAC_B), (OTHER, MAC_A)])
+    let moved = with_mac(&[OTHER_HOST, HOSTS[0]], MAC_B);
+    wire.expect(&moved, POD, &[(HOSTS[0], MAC_B), (OTHER_HOST, MAC_A)])
         .unwrap();
 
     agent.kill().unwrap();

@@ -1,4 +1,5 @@
-//! A reply reaches every router that waits for it.
+//! Tests that an ARP reply or NA is relayed to every router with a pending request for that
+//! address, and that the relay's meters are maintained and cleaned up.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -31,20 +32,22 @@ pub fn ipv6(host: u16) -> Ipv6Addr {
     Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host)
 }
 
-/// Sends one packet to `ip` from each of five networks, then calls `reply`. Asserts that OVN writes
-/// all their rows, with at most five requests on the wire. The source already has the MAC, so the
-/// reply cannot be detected from its row.
+/// Sends one packet to `ip` from each of five networks, then calls `reply`. Asserts that OVN
+/// creates a row for every network and that at most five requests are sent.
+///
+/// The source is seeded with the MAC beforehand, so the agent cannot detect the reply by watching
+/// the source's row.
 fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
-    let text = ip.to_string();
+    let address = ip.to_string();
     let mac = MAC.to_string();
     let source = rig
         .lab
-        .insert_mac_binding(Network::DEFAULT, &text, &mac, now_ms());
+        .insert_mac_binding(Network::DEFAULT, &address, &mac, now_ms());
     source.unwrap();
     rig.lab.sync().unwrap();
     let capture = rig.lab.capture_outside().unwrap();
     let requests = || capture.count(|frame| is_request(frame, ip));
-    let waiting = || rig.status()["mirror"]["br-ex"]["unanswered"].as_u64();
+    let pending_requests = || rig.status()["mirror"]["br-ex"]["unanswered"].as_u64();
     thread::scope(|scope| {
         for udn in UDNS {
             scope.spawn(move || {
@@ -54,7 +57,7 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
             });
         }
         let all_sent = || {
-            if waiting() == Some(5) && requests() > 0 {
+            if pending_requests() == Some(5) && requests() > 0 {
                 Ok(())
             } else {
                 Err(requests())
@@ -65,7 +68,7 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
     assert_eq!(
         rig.lab.mac_bindings(ip).unwrap().len(),
         1,
-        "no host has answered"
+        "only the source should have a row before the reply"
     );
     reply();
     assert_eq!(rig.wait_for_bindings(ip, &[0, 1, 2, 3, 4, 5]), [&*mac; 6]);
@@ -74,16 +77,16 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
     assert_eq!(writes["asked"], json!(null), "{writes}");
 }
 
-pub fn one_reply_in_any_form_reaches_five_routers_that_wait_for_it(version: OvnVersion) {
+pub fn every_reply_type_reaches_all_waiting_routers(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 5, &UDNS);
     let _agent = rig.steering_agent_with(&ASKED);
-    let to_all = Arp::reply(MAC, ipv4(2), BRIDGE_MAC, NODE_IPV4).frame(BROADCAST);
+    let broadcast_reply = Arp::reply(MAC, ipv4(2), BRIDGE_MAC, NODE_IPV4).frame(BROADCAST);
     for (ip, reply) in [
         (
             ipv4(1).into(),
             arp_reply(MAC, ipv4(1), BRIDGE_MAC, NODE_IPV4),
         ),
-        (ipv4(2).into(), to_all.to_bytes()),
+        (ipv4(2).into(), broadcast_reply.to_bytes()),
         (
             ipv6(1).into(),
             neighbor_advertisement(MAC, ipv6(1), BRIDGE_MAC, NODE_IPV6),
@@ -96,7 +99,7 @@ pub fn one_reply_in_any_form_reaches_five_routers_that_wait_for_it(version: OvnV
     }
 }
 
-pub fn a_reply_is_relayed_on_a_gateway_vlan_and_from_a_localnet_port(version: OvnVersion) {
+pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
     const VLAN: u8 = 117;
     let mut rig = Rig::build(Lab::builder().version(version), 5, &UDNS);
     let localnet = rig.lab.add_secondary_localnet("storage").unwrap();
@@ -160,8 +163,9 @@ fn ping_together(rig: &Rig, host: IpAddr) {
     });
 }
 
-/// Each pod sends one packet, and in this mode the agent has no timer that would make up for a lost reply.
-pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(version: OvnVersion) {
+/// Any lost reply fails this test: each pod sends a single packet, and the agent has no fallback
+/// timer in this mode.
+pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 5, &[0, 1, 2, 3, 4, 5]);
     let _agent = rig.steering_agent_with(&ASKED);
     let new = IpAddr::from(ipv4(1));
@@ -175,16 +179,16 @@ pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(vers
     }
     rig.ping(Network(0), known);
 
-    // Flood with replies of a neighbour that the source knows, so that OVN's own meter plays no
-    // part.
+    // Flood with replies from a neighbour that the source has already learnt, so that OVN's own
+    // meter is not involved.
     rig.source_learns(&ipv4(9).to_string());
     rig.lab.sync().unwrap();
     let flood = vec![arp_reply(MAC, ipv4(9), BRIDGE_MAC, NODE_IPV4); 100];
-    let is_over = AtomicBool::new(false);
+    let stop_flood = AtomicBool::new(false);
     let start = Instant::now();
     thread::scope(|scope| {
         scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) && start.elapsed() < TIMEOUT * 2 {
+            while !stop_flood.load(Ordering::Relaxed) && start.elapsed() < TIMEOUT * 2 {
                 rig.lab
                     .send_from_outside(&flood, Duration::from_micros(400))
                     .unwrap();
@@ -201,15 +205,13 @@ pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(vers
         });
         ping_together(&rig, new);
         ping_together(&rig, known);
-        is_over.store(true, Ordering::Relaxed);
+        stop_flood.store(true, Ordering::Relaxed);
     });
     let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
     assert_eq!(writes["asked"], json!(null), "{writes}");
 }
 
-pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_meters(
-    version: OvnVersion,
-) {
+pub fn followers_resolve_after_crash_and_cleanup_removes_meters(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version).manager(false), 2, &[1, 2]);
     let mut agent = rig.steering_agent_with(&STEER);
     agent.kill().unwrap();
@@ -226,7 +228,7 @@ pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_me
     };
     assert_eq!(ofctl("dump-meters", &[]).matches("meter=").count(), 2);
 
-    // Simulate another program's meter that has one of our IDs.
+    // Simulate another program using one of our meter IDs.
     let foreign = format!("meter={},pktps,band=type=drop,rate=7", METERS[1]);
     ofctl("mod-meter", &[&foreign]);
     rig.lab
@@ -249,7 +251,7 @@ pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_me
     );
 }
 
-pub fn meters_that_are_deleted_come_back(version: OvnVersion) {
+pub fn deleted_meters_are_restored(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 1, &[]);
     let _agent = rig.steering_agent_with(&[STEER[0], STEER[1], "--check-interval", "1"]);
     let ofctl = |command| {
@@ -268,8 +270,9 @@ pub fn meters_that_are_deleted_come_back(version: OvnVersion) {
     });
 }
 
-/// The scan uses up the meter that all routers share, so no other router's request goes out.
-pub fn with_default_settings_known_neighbours_stay_reachable_beside_a_scan(version: OvnVersion) {
+/// The scan exhausts the meter shared by all routers, which stops the other routers from sending
+/// requests.
+pub fn known_neighbours_stay_reachable_during_scan_by_default(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[0, 1, 2]);
     let _agent = rig.steering_agent_with(&STEER);
     let host = HOSTS[0];

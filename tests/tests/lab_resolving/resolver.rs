@@ -1,4 +1,5 @@
-//! One request serves all followers, and none of them depends on the agent for long.
+//! Tests the resolver, which merges the followers' ARP/NDP requests into one request on the wire.
+//! Also checks that followers quickly recover when the agent stalls or exits.
 
 use std::{
     fs,
@@ -24,7 +25,7 @@ use crate::{
     scenarios::ASKED,
 };
 
-/// Waits until OVN's meters have their whole burst again: they allow 25 packets a second.
+/// Waits for OVN's meters, which allow 25 packets per second, to refill.
 fn wait_for_meters() {
     wait_for_duration("full meters", Duration::from_millis(1_100));
 }
@@ -41,9 +42,7 @@ fn wait_for_duration(what: &str, duration: Duration) {
     });
 }
 
-pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
-    version: OvnVersion,
-) {
+pub fn concurrent_connections_share_one_request_without_retries(version: OvnVersion) {
     let udns: Vec<_> = (1..=20).collect();
     let rig = Rig::build(Lab::builder().version(version), 20, &udns);
 
@@ -57,22 +56,24 @@ pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
         while let Some(is_ipv4) = families.peek() {
             let host = hosts.find(|host| host.is_ipv4() == *is_ipv4).unwrap();
             rig.lab.add_external_host(host).unwrap();
-            let announced = announcements();
+            let announcements_before = announcements();
             wait_for_meters();
             rig.wait_for_lease(true);
             let times = rig
                 .lab
                 .connect_together(&networks, connections_per_network, host, PING)
                 .unwrap();
-            // New routers of OVN 25.03 send five gratuitous ARP requests each, which can use up OVN's meter, with or
-            // without the agent. The trial is repeated then.
-            if announcements() > announced {
+            // On OVN 25.03, each new router sends five gratuitous ARP requests, which can exhaust
+            // OVN's meter even without the agent. Retry if that happened.
+            if announcements() > announcements_before {
                 continue;
             }
-            let is_in_time = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
-            assert!(times.iter().all(is_in_time), "{host}: {times:?}");
+            let connected_first_try =
+                |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
+            assert!(times.iter().all(connected_first_try), "{host}: {times:?}");
             let requests = capture.count(|frame| is_request(frame, host));
-            // A request goes out again if its reply takes 100 ms, as on a busy machine. The trial is repeated then.
+            // The request is retransmitted after 100 ms without a reply, which can happen on a busy
+            // machine. Retry in that case too.
             let slowest = times.iter().flatten().max().unwrap().as_millis();
             assert!(
                 requests as u128 <= 1 + slowest / 100,
@@ -86,7 +87,7 @@ pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
     }
 }
 
-pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
+pub fn scan_does_not_revalidate_per_address(version: OvnVersion) {
     const ADDRESSES: u8 = 200;
     let rig = Rig::build(Lab::builder().version(version), 2, &[1]);
     let _agent = rig.steering_agent_with(&STEER);
@@ -96,8 +97,8 @@ pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
     let capture = rig.lab.capture_outside().unwrap();
     let before = revalidations();
-    // Use IPv6, for which OVN has no meter. Send one request at a time, so that no two share a
-    // revalidation.
+    // Use IPv6 because OVN does not rate-limit it. Send the requests one at a time so that their
+    // revalidations cannot be batched.
     for host in (1..=ADDRESSES).map(|host| ipv6(host.into())) {
         socket.send_to(b"scan", (host, 9)).unwrap();
         eventually("a request", || {
@@ -105,11 +106,15 @@ pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
             if requests > 0 { Ok(()) } else { Err(host) }
         });
     }
-    let caused = revalidations() - before;
-    assert!(caused < u64::from(ADDRESSES) / 8, "{caused}");
+    let new_revalidations = revalidations() - before;
+    assert!(
+        new_revalidations < u64::from(ADDRESSES) / 8,
+        "{new_revalidations}"
+    );
 }
 
-/// Sends NS from a router's port in one bundle, as a fast ovn-controller would.
+/// Injects a burst of solicitations from a router's port in a single bundle, simulating a fast
+/// ovn-controller.
 fn send_ns_burst(rig: &Rig, network: Network) {
     let port = rig.lab.ofport(&network.patch_port()).unwrap();
     let line = |host| {
@@ -124,7 +129,7 @@ fn send_ns_burst(rig: &Rig, network: Network) {
         .unwrap();
 }
 
-pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnVersion) {
+pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
     let agent = rig.steering_agent_with(&ASKED);
     rig.lab.pause_manager().unwrap();
@@ -134,7 +139,8 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
 
-    // On a busy machine, ovn-controller turns a scan into fewer than 500 NS a second, which is no flood.
+    // Inject the NS directly. On a busy machine, ovn-controller generates fewer than 500 per second
+    // from a scan, too few to be treated as a flood.
     eventually("the flood's bypass", || {
         send_ns_burst(&rig, Network(1));
         let flows = rig.lab.flows(BRIDGE).unwrap();
@@ -164,7 +170,8 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
                 Err("none")
             }
         });
-        // ovn-controller's own queue drops packets of all networks in a flood.
+        // Retry, because ovn-controller's own queue drops packets from every network during a
+        // flood.
         eventually("another network's answer", || {
             let answer = rig.lab.ping(Network(2), host, TCP_RETRY).unwrap();
             answer.ok_or("none")
@@ -174,13 +181,16 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
 
     let mut learnt = rig.lab.flows(BRIDGE).unwrap();
     learnt.retain(|flow| flow.contains(" table=52,"));
-    assert_eq!(learnt, [""; 0], "a pod's packets must change no flow table");
+    assert_eq!(
+        learnt, [""; 0],
+        "a pod's packets must not modify the flow tables"
+    );
     rig.wait_for_lease(true);
 }
 
 /// Stops the agent, steals its lock, freezes it and kills it. After each fault, a follower must
 /// resolve a new neighbour in each family.
-fn resolves_without_a_working_agent(rig: &Rig, flags: &[&str]) {
+fn assert_followers_survive_agent_failure(rig: &Rig, flags: &[&str]) {
     let mut number = 0;
     let mut assert_resolves = || {
         number += 1;
@@ -197,7 +207,10 @@ fn resolves_without_a_working_agent(rig: &Rig, flags: &[&str]) {
 
     let mut agent = start();
     assert!(agent.terminate(TIMEOUT).unwrap().success());
-    assert!(!rig.has_lease(), "a clean stop gives the lease up");
+    assert!(
+        !rig.has_lease(),
+        "a clean shutdown should release the lease"
+    );
     assert_resolves();
 
     let mut agent = start();
@@ -219,16 +232,17 @@ fn resolves_without_a_working_agent(rig: &Rig, flags: &[&str]) {
     assert_resolves();
 }
 
-pub fn followers_resolve_without_a_working_agent_beside_a_manager(version: OvnVersion) {
+pub fn followers_survive_agent_failure_with_manager(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
-    // Without the agent, the manager's next `replace-flows` brings the fan-out back.
+    // Once the agent is gone, the manager's next `replace-flows` restores the fan-out.
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    resolves_without_a_working_agent(&rig, &ASKED);
+    assert_followers_survive_agent_failure(&rig, &ASKED);
 }
 
-pub fn followers_resolve_without_a_working_agent_and_without_a_manager(version: OvnVersion) {
+pub fn followers_survive_agent_failure_without_manager(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version).manager(false), 2, &[1, 2]);
-    // The pods need the flows for NAT, under a cookie that is not ovnkube-node's.
+    // The pods still need the NAT flows, so install them under a different cookie from
+    // ovnkube-node's.
     let flows = rig.lab.manager_flows(0).unwrap();
     let for_pods: String = flows
         .lines()
@@ -245,11 +259,12 @@ pub fn followers_resolve_without_a_working_agent_and_without_a_manager(version: 
             &[&file],
         )
         .unwrap();
-    resolves_without_a_working_agent(&rig, &[&ASKED[..], &["--flows", "complete"]].concat());
+    assert_followers_survive_agent_failure(&rig, &[&ASKED[..], &["--flows", "complete"]].concat());
 }
 
-/// The main thread answers all queries. A tracer can stop one thread alone, as a long query would.
-pub fn a_first_packet_does_not_wait_for_the_agents_main_thread(version: OvnVersion) {
+/// Queries are served on the main thread. Simulate a slow query by stopping just that thread with
+/// ptrace.
+pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
     let agent = rig.steering_agent_with(&ASKED);
     rig.lab.pause_manager().unwrap();
@@ -271,13 +286,18 @@ pub fn a_first_packet_does_not_wait_for_the_agents_main_thread(version: OvnVersi
         .connect_together(&[Network(1), Network(2)], 1, host, PING);
     nix::sys::ptrace::detach(main_thread, None).unwrap();
     let times = times.unwrap();
-    let is_in_time = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
-    assert!(times.iter().all(is_in_time), "{times:?}");
-    assert_eq!(bypassed(), before, "the resolver has sent the request");
+    let connected_first_try = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
+    assert!(times.iter().all(connected_first_try), "{times:?}");
+    assert_eq!(
+        bypassed(),
+        before,
+        "the request should not bypass the resolver"
+    );
 }
 
-/// The announcement's report overtakes the packet-in of the old owner's reply.
-pub fn a_late_packet_in_does_not_undo_a_failover(version: OvnVersion) {
+/// The agent sees the new owner's announcement first, and then a delayed packet-in carrying the old
+/// owner's reply.
+pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
     let old = Mac([2, 0xaa, 0, 0, 0, 1]);
     let new = Mac([2, 0xaa, 0, 0, 0, 2]);
     let rig = Rig::build(Lab::builder().version(version), 1, &[]);
@@ -320,13 +340,11 @@ pub fn a_late_packet_in_does_not_undo_a_failover(version: OvnVersion) {
     eventually("the new MAC again", || has_moved(moved));
 }
 
-pub fn a_thousand_addresses_that_move_at_once_leave_no_old_mac(version: OvnVersion) {
+pub fn mass_failover_leaves_no_stale_macs(version: OvnVersion) {
     move_a_thousand_addresses(version, |_, _, announce| announce());
 }
 
-pub fn addresses_that_move_while_the_agent_stalls_are_counted_and_follow_the_next_announcement(
-    version: OvnVersion,
-) {
+pub fn moves_lost_in_stall_are_counted_and_fixed_on_reannouncement(version: OvnVersion) {
     move_a_thousand_addresses(version, |rig, agent, announce| {
         agent.signal(Signal::SIGSTOP).unwrap();
         announce();
@@ -339,7 +357,8 @@ pub fn addresses_that_move_while_the_agent_stalls_are_counted_and_follow_the_nex
     });
 }
 
-/// Runs `scenario` with a function that announces a new MAC for all addresses, and waits for that MAC in all rows.
+/// Passes `scenario` a callback that announces a new MAC for 1,000 addresses, then waits until
+/// every row is updated.
 fn move_a_thousand_addresses(
     version: OvnVersion,
     scenario: impl Fn(&Rig, &AgentProcess, &dyn Fn()),
@@ -348,7 +367,7 @@ fn move_a_thousand_addresses(
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
     let addresses = (0..1_000).map(|number| Ipv4Addr::from_bits(0xac12_1000 + number));
 
-    // Only a follower has every third address.
+    // Every third address has a row on one follower but not on the source.
     let rows = addresses
         .clone()
         .zip([&[0, 1, 2][..], &[0, 1], &[2]].into_iter().cycle());
@@ -377,7 +396,7 @@ fn move_a_thousand_addresses(
     eventually("the new MAC in all rows", || {
         let rows = rig.lab.all_mac_bindings().unwrap();
         let new = rows.iter().filter(|row| row.mac == NEW.to_string()).count();
-        // The addresses have three, two and one rows in turn.
+        // The addresses cycle through three, two and one rows each.
         if new == 334 * 3 + 333 * 2 + 333 {
             Ok(())
         } else {
@@ -386,8 +405,8 @@ fn move_a_thousand_addresses(
     });
 }
 
-/// The pods go on sending, so OVN probes their routers' rows.
-pub fn a_row_ages_out_if_its_probes_get_no_reply(version: OvnVersion) {
+/// The pods keep sending traffic, which makes OVN probe the bindings on their routers.
+pub fn row_expires_when_probes_are_unanswered(version: OvnVersion) {
     let builder = Lab::builder().version(version).age_threshold(5);
     let rig = Rig::build(builder, 2, &[1, 2]);
     let _agent = rig.steering_agent_with(&ASKED);
@@ -413,7 +432,7 @@ pub fn a_row_ages_out_if_its_probes_get_no_reply(version: OvnVersion) {
     });
 }
 
-pub fn the_hosts_reply_reaches_the_follower_that_waits_for_it(version: OvnVersion) {
+pub fn reply_from_host_reaches_waiting_follower(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
     let _agent = rig.steering_agent_with(&ASKED);
     rig.lab.pause_manager().unwrap();

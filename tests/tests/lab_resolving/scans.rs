@@ -1,4 +1,5 @@
-//! A tenant uses up the meter for ARP requests that all routers share.
+//! Tests `--scan-limit`, which stops a tenant that is scanning the network from exhausting the ARP
+//! request meter shared by all routers.
 
 use std::{net::Ipv4Addr, sync::mpsc::channel, thread};
 
@@ -17,7 +18,8 @@ fn transact(lab: &Lab, operation: Value) -> Value {
     results.unwrap()[0]["rows"].take()
 }
 
-/// Reads all northbound rows that a scan limit changes.
+/// Returns the northbound rows affected by a scan limit, as
+/// `[routers, CoPP policies, meters, meter bands]`.
 fn policies(lab: &Lab) -> [Vec<Value>; 4] {
     let tables = [
         ("Logical_Router", "copp"),
@@ -34,7 +36,7 @@ fn policies(lab: &Lab) -> [Vec<Value>; 4] {
     })
 }
 
-pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVersion) {
+pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version).meter(false), 2, &[1, 2]);
     let lab = &rig.lab;
     control_plane::set(lab, control_plane::RATE).unwrap();
@@ -50,7 +52,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
         });
         lab.sync_datapath().unwrap();
         for host in 1..=10 {
-            // The scan goes on, and sets a pace that the shared meters allow.
+            // Pace the pings by the ongoing scan's requests to stay within the shared meters.
             let request_count =
                 |status: &Value| status["mirror"]["br-ex"]["counters"]["questions"].as_u64();
             let earlier_count = request_count(&rig.status());
@@ -59,11 +61,12 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
             lab.add_external_host(host).unwrap();
             let answer = lab.ping(Network(2), host, PING).unwrap();
             let meters = || lab.ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[]);
-            assert!(answer.is_some(), "no answer of {host}: {:?}", meters());
+            assert!(answer.is_some(), "no reply from {host}: {:?}", meters());
         }
     });
 
-    // OVN-Kubernetes writes its routers, and an operator deletes our rows.
+    // The limit must be restored after OVN-Kubernetes rewrites its routers or an operator deletes
+    // our rows.
     let row = json!({"copp": before[1][0]["_uuid"]});
     let ours = json!([["external_ids", "!=", ["map", []]]]);
     let mut limited = policies(lab);
@@ -73,7 +76,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
         json!({"op": "delete", "table": "Meter", "where": ours}),
     ] {
         transact(lab, disturbance);
-        let recreated = wait_until(TIMEOUT, "the limit again", || {
+        let recreated = wait_until(TIMEOUT, "the limit to be restored", || {
             let [_, now, ..] = policies(lab);
             let is_new = now.len() == 2 && now != limited[1];
             if is_new {
@@ -84,23 +87,23 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
         });
         limited = recreated.unwrap();
         assert_ne!(limited[0], before[0]);
-        let learns_as_before = |policy: &Value| policy["meters"][1][0] == json!(["arp", "arp"]);
-        assert!(limited[1].iter().all(learns_as_before), "{limited:?}");
+        let keeps_arp_meter = |policy: &Value| policy["meters"][1][0] == json!(["arp", "arp"]);
+        assert!(limited[1].iter().all(keeps_arp_meter), "{limited:?}");
     }
 
     drop(agent);
-    for (command, left) in [
+    for (command, expected) in [
         (&["cleanup", "--dry-run"][..], limited),
         (&["cleanup"], before),
     ] {
         let output = rig.run(command);
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(printed.contains("scan limits deleted: 1"), "{output:?}");
-        assert_eq!(policies(lab), left);
+        assert_eq!(policies(lab), expected);
     }
 }
 
-pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) {
+pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version).meter(false), 2, &[1]);
     let lab = &rig.lab;
     control_plane::set(lab, control_plane::RATE).unwrap();
@@ -111,7 +114,8 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     let agent = lab.start_agent(command).unwrap();
     thread::scope(|scope| {
         let (_stop, stopped) = channel();
-        // At 10,000 a second, the lab's switch loses this pod's pings with or without a row.
+        // Scan slowly. At 10,000 packets per second the lab's switch drops this pod's pings whether
+        // or not there is a row.
         scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
         rig.wait_until_status("a limit", |status| {
             status["limited_routers"] == json!([Network(1).gateway_router()])
@@ -120,7 +124,7 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
         for _ in 0..2 {
             // Simulate ageing, which also deletes the source's rows.
             lab.clear_mac_bindings().unwrap();
-            eventually("the limited router's row of its gateway", || {
+            eventually("the limited router's gateway binding", || {
                 let rows = lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
                 let has_row = rows
                     .iter()
@@ -134,7 +138,7 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
             lab.sync_datapath().unwrap();
             for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
                 let answer = lab.ping(Network(1), gateway, PING).unwrap();
-                assert!(answer.is_some(), "no answer of {gateway}");
+                assert!(answer.is_some(), "no reply from {gateway}");
             }
         }
     });
@@ -151,10 +155,11 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     };
     assert_eq!(protocols(ours), protocols(theirs));
 
-    // An observer removes the limit that was left; the next one finds none, and opens no transaction.
+    // An observing agent removes the leftover limit. A second one has nothing to remove and must
+    // not start a transaction.
     drop(agent);
     let observer = rig.agent(&[]);
-    eventually("the former policies", || {
+    eventually("the original policies", || {
         let now = policies(lab);
         if now == before {
             Ok(())

@@ -1,4 +1,5 @@
-//! Basic resolving scenarios, and re-exports of all others for `on_both_versions!`.
+//! Basic neighbour resolution scenarios. Also re-exports the scenarios from the other modules so
+//! that `on_both_versions!` can find them in one place.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -24,7 +25,7 @@ pub const HOSTS: [IpAddr; 2] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7)),
 ];
 
-pub fn a_router_has_one_row_for_each_conversation(version: OvnVersion) {
+pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 4, &[2, 4]);
     let _agent = rig.steering_agent_with(&ASKED);
     let [first, second] = HOSTS;
@@ -52,8 +53,8 @@ pub fn a_router_has_one_row_for_each_conversation(version: OvnVersion) {
     assert_eq!(bindings.status.code(), Some(0), "{bindings:?}");
 }
 
-pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVersion) {
-    const OTHER: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
+pub fn gateway_binding_and_mac_change_reach_all_routers(version: OvnVersion) {
+    const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
     let _agent = rig.steering_agent_with(&ASKED);
     let gateway = GATEWAY_IPV4.into();
@@ -61,17 +62,17 @@ pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVers
     // A next hop is mirrored to all routers.
     rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
     rig.lab
-        .send_from_outside(&[arp_announcement(OTHER, GATEWAY_IPV4)], Duration::ZERO)
+        .send_from_outside(&[arp_announcement(NEW_MAC, GATEWAY_IPV4)], Duration::ZERO)
         .unwrap();
     eventually("the new MAC on all routers", || {
         let macs = rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
-        let is_new = macs.iter().all(|mac| *mac == OTHER.to_string());
+        let is_new = macs.iter().all(|mac| *mac == NEW_MAC.to_string());
         if is_new { Ok(()) } else { Err(macs.join(", ")) }
     });
 }
 
 /// Deletes the learn flows, as a manager's `replace-flows` does.
-pub fn a_router_resolves_again_once_the_learn_flows_are_back(version: OvnVersion) {
+pub fn resolution_recovers_after_learn_flows_are_restored(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
     let agent = rig.steering_agent_with(&ASKED);
     rig.lab.sync().unwrap();
@@ -90,7 +91,7 @@ pub fn a_router_resolves_again_once_the_learn_flows_are_back(version: OvnVersion
         let first = rig.lab.ping(Network(2), host, Duration::from_secs(1));
         assert_eq!(first.unwrap(), None, "no flow relays the reply");
         signal(Signal::SIGCONT);
-        // Each packet causes another request.
+        // Every ping triggers a new request.
         eventually("an answer", || {
             let answer = rig.lab.ping(Network(2), host, Duration::from_secs(1));
             answer.unwrap().map(drop).ok_or("none")

@@ -1,5 +1,6 @@
-//! Plays a few event histories on twin labs, with and without the agent, and compares the results.
-//! `cargo xtask twins` plays hundreds.
+//! Differential tests that replay the same events on two labs, one with the agent and one without,
+//! and check that the agent makes nothing worse. `cargo xtask twins` runs hundreds of such
+//! histories.
 
 use std::time::Duration;
 
@@ -7,19 +8,19 @@ use neighsteer_tests::lab::{OvnVersion, Release};
 use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, Summary, diagnose, judge};
 
 #[test]
-fn no_pod_reaches_less_or_later_and_the_node_sends_no_more_requests() {
+fn random_histories_show_no_regression() {
     let cases = [1, 3].map(Case::from_seed);
     let summary = play(Release::LATEST, &[Mode::Auto, Mode::All], &cases);
     assert_eq!(summary.outcomes.len(), 4);
 }
 
 #[test]
-fn on_masters_bridge_no_pod_reaches_less_or_later() {
+fn no_regression_with_ovnkube_master() {
     play(Release::Master, &[Mode::Auto], &[Case::from_seed(7)]);
 }
 
 #[test]
-fn on_masters_bridge_the_source_keeps_the_mac_of_a_request_for_the_node() {
+fn source_keeps_mac_from_request_with_ovnkube_master() {
     let cases = [
         "agent start; move a4 h1; ping a4 0; share a4 h2; send a4 h2 request-for-node; \
          leave a4 h1; wait 1; talk a4 0 2",
@@ -30,7 +31,7 @@ fn on_masters_bridge_the_source_keeps_the_mac_of_a_request_for_the_node() {
 }
 
 #[test]
-fn no_pod_reaches_less_during_a_redirect() {
+fn no_regression_during_redirect() {
     let cases = [
         (
             "a swap and a move back",
@@ -62,7 +63,7 @@ fn no_pod_reaches_less_during_a_redirect() {
 }
 
 #[test]
-fn no_connection_waits_longer_when_many_start_together() {
+fn concurrent_connections_are_not_delayed() {
     assert_no_difference(&[
         "udns 20; agent start; move a4 h1; ping a4 1-7 x2; move b4 h1; ping b4 1-20; \
          age b4 0-20; ping b4 0-5 x4; \
@@ -71,7 +72,7 @@ fn no_connection_waits_longer_when_many_start_together() {
 }
 
 #[test]
-fn no_pod_reaches_less_with_a_pool_a_second_responder_or_a_stray_request() {
+fn no_regression_with_pool_proxy_or_stray_request() {
     assert_no_difference(&[
         "agent start; move a4 h1; ping a4 1; ping a4 2 x20; move a6 h1; ping a6 1; proxy a6 h3; \
          ping a6 2; ping a6 0-3; \
@@ -80,7 +81,7 @@ fn no_pod_reaches_less_with_a_pool_a_second_responder_or_a_stray_request() {
 }
 
 #[test]
-fn no_pod_reaches_less_when_a_block_moves_on_a_noisy_wire_or_behind_a_fabric() {
+fn no_regression_with_block_move_noise_or_fabric() {
     assert_no_difference(&[
         "agent start; move block4 h1; learn block4 0,1; move block4 h2; \
          send block4 h2 announcement; ping block4 0,1",
@@ -91,7 +92,7 @@ fn no_pod_reaches_less_when_a_block_moves_on_a_noisy_wire_or_behind_a_fabric() {
 }
 
 #[test]
-fn no_pod_reaches_less_under_churn_or_beside_a_crowded_localnet() {
+fn no_regression_with_churn_or_crowded_localnet() {
     assert_no_difference(&[
         "agent start; churn 10; wait 20; move a6 h1; ping a6 1-3; move a6 h2; \
          send a6 h2 announcement; ping a6 0-3",
@@ -101,7 +102,7 @@ fn no_pod_reaches_less_under_churn_or_beside_a_crowded_localnet() {
 }
 
 #[test]
-fn no_pod_reaches_less_after_the_agent_has_left() {
+fn no_regression_after_steering_stops() {
     let histories = ["pause", "steer-off", "cleanup", "kill; agent expire"].map(|leave| {
         format!(
             "agent start; move a4 h1; ping a4 0-3; agent {leave}; move a6 h1; ping a6 1; \
@@ -112,8 +113,7 @@ fn no_pod_reaches_less_after_the_agent_has_left() {
 }
 
 #[test]
-fn followers_follow_a_failover_soon_after_the_agent_has_stopped_crashed_frozen_or_lost_its_database()
- {
+fn followers_see_failover_soon_after_agent_failure() {
     let cases = [
         "stop; wait 1",
         "kill; wait 5",
@@ -132,7 +132,7 @@ fn followers_follow_a_failover_soon_after_the_agent_has_stopped_crashed_frozen_o
 }
 
 #[test]
-fn followers_learn_a_changed_mac_from_a_multicast_ns_for_the_node() {
+fn followers_learn_new_mac_from_multicast_ns() {
     assert_no_difference(&[
         "agent start; move a6 h1; ping a6 0-3; age a6 0; move a6 h2; \
          send a6 h2 request-for-node; ping a6 1",
@@ -141,7 +141,7 @@ fn followers_learn_a_changed_mac_from_a_multicast_ns_for_the_node() {
 }
 
 #[test]
-fn beside_a_crowded_localnet_followers_get_announcements_after_the_agent_has_died() {
+fn announcements_reach_followers_after_crash_with_crowded_localnet() {
     assert_no_difference(&[
         "crowd; agent start; move a6 h1; ping a6 0-3; agent kill; agent expire; move a6 h2; \
          send a6 h2 announcement; ping a6 0-3",
@@ -149,7 +149,7 @@ fn beside_a_crowded_localnet_followers_get_announcements_after_the_agent_has_die
 }
 
 #[test]
-fn a_silent_move_costs_a_follower_seconds_by_the_shared_lookup_or_a_static_binding() {
+fn follower_recovers_from_silent_move_within_seconds() {
     assert_no_difference(&[
         "agent start; move a4 h1; ping a4 0; age a4 2; move a4 h2; talk a4 2 5; \
          move peer6 h3; talk peer6 1 5",
@@ -168,7 +168,7 @@ fn parse_case(text: &str) -> Case {
     }
 }
 
-/// Plays cases that must pass.
+/// Replays `cases` and asserts that they all pass.
 fn play(ovnkube: Release, modes: &[Mode], cases: &[Case]) -> Summary {
     let campaign = Campaign {
         version: OvnVersion::newest(),
@@ -185,27 +185,27 @@ fn play(ovnkube: Release, modes: &[Mode], cases: &[Case]) -> Summary {
 }
 
 #[test]
-fn a_lab_that_misses_an_announcement_is_told_from_one_that_gets_it() {
+fn judge_detects_missed_announcement() {
     let history = |form| {
         let text = format!("move a4 h1; ping a4 1; move a4 h2; send a4 h2 {form}; ping a4 1");
         text.parse().unwrap()
     };
     let mut node = Node::start(OvnVersion::V25_03, Mode::NoAgent).unwrap();
     let announced = history("announcement");
-    let usual = node.play(&announced).unwrap();
-    // A probe has no sender address to learn.
+    let baseline = node.play(&announced).unwrap();
+    // An ARP probe carries no sender address, so the routers learn nothing from it.
     let missed = node.play(&history("probe")).unwrap();
-    let verdict = judge(&announced, &usual, &missed);
+    let verdict = judge(&announced, &baseline, &missed);
     let kinds: Vec<_> = verdict
         .differences
         .iter()
         .map(|difference| difference.kind)
         .collect();
-    assert_eq!(kinds, [Kind::Reach], "{usual:#?}\n{missed:#?}");
+    assert_eq!(kinds, [Kind::Reach], "{baseline:#?}\n{missed:#?}");
 }
 
 #[test]
-fn why_and_the_incidents_agree_with_the_pings() {
+fn diagnoses_match_ping_results() {
     let campaign = Campaign {
         version: OvnVersion::newest(),
         ovnkube: Release::LATEST,
@@ -224,18 +224,19 @@ fn why_and_the_incidents_agree_with_the_pings() {
          ping a4 1,2; ping a4 3",
     ];
     let cases = cases.map(parse_case);
-    let found = campaign.diagnose(Mode::Auto, &cases, |_, _| {}).unwrap();
-    assert_eq!(found.false_diagnoses, []);
-    assert!(found.answers[0] >= 2 && found.answers[1] >= 1, "{found}");
+    let report = campaign.diagnose(Mode::Auto, &cases, |_, _| {}).unwrap();
+    assert_eq!(report.false_diagnoses, []);
+    assert!(report.answers[0] >= 2 && report.answers[1] >= 1, "{report}");
 }
 
-/// Only the host still has the gateway's former MAC, so the probe ends with requests that get no reply.
+/// Only the host still has the gateway's old MAC cached, so the last requests that `why` sends are
+/// unanswered.
 #[test]
-fn blocked_connections_are_no_incident_after_why_has_probed_a_former_mac() {
+fn blocked_connections_raise_no_incident_after_stale_mac_probe() {
     let history = "agent start; send gateway6 h1 unicast-request; move gateway6 h2; \
                    send gateway6 h2 no-override; \
                    age gateway6 0-3; ping gateway6 3; connect gateway6 1 5; ping gateway6 0-3";
     let mut node = Node::start(OvnVersion::newest(), Mode::Observe).unwrap();
-    let found = diagnose(&mut node, &history.parse().unwrap()).unwrap();
-    assert_eq!(found.answers, [2, 0, 0], "{found}");
+    let report = diagnose(&mut node, &history.parse().unwrap()).unwrap();
+    assert_eq!(report.answers, [2, 0, 0], "{report}");
 }

@@ -1,4 +1,5 @@
-//! The bridge's MAC changes while its gateway routers keep theirs, as after a bond failover.
+//! Tests what happens when the bridge's MAC changes but the gateway routers keep the old one, as
+//! can happen after a bond failover.
 
 use neighsteer_tests::lab::BRIDGE_MAC;
 
@@ -10,7 +11,7 @@ use crate::{
 const OTHER_MAC: &str = "02:42:ac:12:00:77";
 
 #[test]
-fn steering_continues_and_status_doctor_and_audit_report_the_mac_mismatch() {
+fn mac_mismatch_is_reported_and_steering_continues() {
     let rig = bare_rig(2);
     let _agent = watching_agent(&rig);
     let set_bridge_mac = |mac: &str| {
@@ -27,7 +28,7 @@ fn steering_continues_and_status_doctor_and_audit_report_the_mac_mismatch() {
     assert!(!reports_mismatch(&doctor, 0));
 
     set_bridge_mac(OTHER_MAC);
-    rig.wait_until_status("the other address", |status| {
+    rig.wait_until_status("the mismatch to be reported", |status| {
         let Some(trouble) = status["groups"][0]["mac_trouble"].as_str() else {
             return false;
         };
@@ -45,11 +46,11 @@ fn steering_continues_and_status_doctor_and_audit_report_the_mac_mismatch() {
     assert!(reports_mismatch(&["audit"], 1));
 
     set_bridge_mac(&BRIDGE_MAC.to_string());
-    rig.wait_until_status("the routers' address", |status| {
+    rig.wait_until_status("the mismatch to clear", |status| {
         status["groups"][0]["mac_trouble"].is_null()
     });
 
-    // `doctor` repeats the agent's incident, which ends a moment after its cause.
+    // `doctor` also lists the agent's open incident, which takes a moment to close.
     eventually("doctor to stop reporting the mismatch", || {
         if !reports_mismatch(&doctor, 0) {
             Ok(())

@@ -1,4 +1,5 @@
-//! ovnkube-node starts after the agent, on a bridge that has only its first flow.
+//! Tests starting the agent before ovnkube-node. ovnkube-node skips its bootstrap step if the
+//! bridge has more than the default flow, so the agent must wait for it before installing anything.
 
 use std::time::Duration;
 
@@ -13,21 +14,21 @@ use crate::{
 };
 
 const HTTP: &str = "127.0.0.1:9477";
-const WAITING: &str = "waiting for the flows of ovnkube-node";
+const WAITING_MESSAGE: &str = "waiting for the flows of ovnkube-node";
 
 fn replace_flows(rig: &Rig, flows: &str) {
     let manager = rig.lab.manager(flows.to_owned(), Duration::from_hours(1));
     manager.unwrap().stop().unwrap();
 }
 
-/// Leaves only the default flow, as after a start of ovs-vswitchd.
+/// Resets the bridge to just the default flow, as if ovs-vswitchd had just started.
 fn reset_flows(rig: &Rig) {
     replace_flows(rig, "priority=0,actions=NORMAL\n");
 }
 
 /// Simulates ovnkube-node's first step: it adds port security for the default network, unless the
 /// bridge has more than one flow.
-fn ovnkube_starts(rig: &Rig) {
+fn simulate_ovnkube_start(rig: &Rig) {
     let flows = rig.lab.flows("br-ex").unwrap();
     assert!(flows.len() <= 1, "ovnkube-node would skip: {flows:?}");
     let port = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
@@ -39,15 +40,15 @@ fn ovnkube_starts(rig: &Rig) {
     replace_flows(rig, &flows);
 }
 
-/// Waits until the agent has checked the bridge and reports that it waits for ovnkube-node.
-fn wait_for_waiting(rig: &Rig) {
-    rig.wait_for_bridge("a wait for ovnkube-node", |bridge| {
+/// Waits until the agent reports that it is waiting for ovnkube-node.
+fn wait_until_blocked_on_manager(rig: &Rig) {
+    rig.wait_for_bridge("the agent to wait for ovnkube-node", |bridge| {
         bridge["waits_for_manager"] == true && bridge["flows"] == 0
     });
 }
 
 #[test]
-fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so() {
+fn agent_waits_for_ovnkube_after_reboot() {
     let rig = Rig::unmanaged(2, &[1]);
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
@@ -56,61 +57,61 @@ fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so(
     reset_flows(&rig);
     let preview = rig.run(&[&["agent", "--dry-run"], &STEER[..]].concat());
     let preview = String::from_utf8_lossy(&preview.stdout);
-    assert!(preview.contains(WAITING), "{preview}");
+    assert!(preview.contains(WAITING_MESSAGE), "{preview}");
     assert!(!preview.contains("br-ex: add flow"), "{preview}");
 
     let flags = ["--check-interval", "600", "--http", HTTP];
     let _agent = rig.agent(&[&STEER[..], &flags].concat());
-    wait_for_waiting(&rig);
+    wait_until_blocked_on_manager(&rig);
     wait_bare(&rig);
     let readiness = || http_get(rig.lab.node_netns(), HTTP, "/readyz").unwrap_or_default();
-    let answer = readiness();
+    let response = readiness();
     assert!(
-        answer.contains(" 503 ") && answer.contains(WAITING),
-        "{answer}"
+        response.contains(" 503 ") && response.contains(WAITING_MESSAGE),
+        "{response}"
     );
     let status = rig.query(&["status"]).output();
     let status = String::from_utf8(status.unwrap().stdout).unwrap();
-    assert!(status.contains(WAITING), "{status}");
+    assert!(status.contains(WAITING_MESSAGE), "{status}");
 
-    ovnkube_starts(&rig);
+    simulate_ovnkube_start(&rig);
     wait_complete(&rig, 1, &[1, 2]);
     rig.lab.set_flows(FlowSet::Base).unwrap();
     wait_complete(&rig, 1, &[1, 2]);
     eventually("readiness", || {
-        let answer = readiness();
-        if answer.contains(" 200 ") {
+        let response = readiness();
+        if response.contains(" 200 ") {
             Ok(())
         } else {
-            Err(answer)
+            Err(response)
         }
     });
-    let answer = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
-    assert!(answer.unwrap().is_some());
+    let response = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
+    assert!(response.unwrap().is_some());
     let status = rig.status();
     assert_eq!(bridge(&status, "br-ex").unwrap()["failures"], 0, "{status}");
 }
 
 #[test]
-fn after_a_restart_of_vswitchd_nothing_of_ours_comes_back_before_ovnkubes_flows() {
+fn agent_waits_for_ovnkube_after_vswitchd_restart() {
     let mut rig = bare_rig(2);
     let flows = rig.lab.manager_flows(0).unwrap();
     replace_flows(&rig, &flows);
     let _agent = watching_agent(&rig);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
-    wait_for_waiting(&rig);
+    wait_until_blocked_on_manager(&rig);
     wait_bare(&rig);
-    ovnkube_starts(&rig);
+    simulate_ovnkube_start(&rig);
     wait_complete(&rig, 1, &[1, 2]);
 }
 
 #[test]
-fn our_flows_flags_and_fdb_entry_are_removed_if_the_bridge_loses_all_other_flows() {
+fn agent_withdraws_when_bridge_loses_all_other_flows() {
     let rig = bare_rig(2);
     let _agent = watching_agent(&rig);
     reset_flows(&rig);
-    wait_for_waiting(&rig);
+    wait_until_blocked_on_manager(&rig);
     wait_bare(&rig);
-    ovnkube_starts(&rig);
+    simulate_ovnkube_start(&rig);
     wait_complete(&rig, 1, &[1, 2]);
 }

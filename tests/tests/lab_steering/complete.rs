@@ -1,4 +1,5 @@
-//! The complete set of flows, on a bridge without another manager, and on one that gets a manager.
+//! Tests `--flows complete`, in which the agent installs every flow on an unmanaged bridge. It must
+//! withdraw them if a manager takes over.
 
 use std::time::Duration;
 
@@ -32,14 +33,14 @@ fn receivers(rig: &Rig, frame: &[u8]) -> usize {
     let trace = rig.lab.trace(&rig.lab.uplink(), frame).unwrap();
     assert!(
         trace.outputs_to("br-ex"),
-        "the host must get the frame: {}",
+        "the host must receive the frame: {}",
         trace.raw
     );
     trace.entered
 }
 
 #[test]
-fn on_a_bridge_without_a_manager_the_complete_set_steers_alone_and_without_the_gate_fans_out() {
+fn complete_set_steers_with_gate_and_fans_out_without() {
     let rig = bare_rig(3);
     let mut agent = start_with_complete_flows(&rig, &STEER);
     let all = rig.lab.flows("br-ex").unwrap();
@@ -49,7 +50,11 @@ fn on_a_bridge_without_a_manager_the_complete_set_steers_alone_and_without_the_g
         flow.starts_with("cookie=0x6e656967") && tables.any(|table| flow.contains(table))
     };
     let all: Vec<_> = all.into_iter().filter(|flow| !is_learnt(flow)).collect();
-    assert_eq!(all.len(), rig.our_flows().len(), "all are ours: {all:?}");
+    assert_eq!(
+        all.len(),
+        rig.our_flows().len(),
+        "unexpected foreign flows: {all:?}"
+    );
     assert_eq!(receivers(&rig, &gateway_reply()), 1);
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     assert_eq!(receivers(&rig, &request), 1);
@@ -60,7 +65,7 @@ fn on_a_bridge_without_a_manager_the_complete_set_steers_alone_and_without_the_g
 }
 
 #[test]
-fn the_complete_set_is_withdrawn_when_a_manager_takes_over_the_bridge() {
+fn complete_set_is_withdrawn_when_manager_takes_over() {
     let rig = bare_rig(2);
     let agent = start_with_complete_flows(&rig, &STEER);
     let flows = rig.lab.manager_flows(0).unwrap();
@@ -71,7 +76,7 @@ fn the_complete_set_is_withdrawn_when_a_manager_takes_over_the_bridge() {
         };
         error.contains("managed by OVN-Kubernetes")
     });
-    eventually("a bridge without flows of ours", || {
+    eventually("our flows to be removed", || {
         let ours = rig.our_flows();
         if ours.is_empty() {
             Ok(())

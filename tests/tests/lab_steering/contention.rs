@@ -1,4 +1,5 @@
-//! Another program deletes our flows as fast as it can.
+//! Tests that the agent reports contention and keeps repairing the bridge while another program
+//! deletes its flows in a tight loop.
 
 use std::{
     sync::mpsc::{self, RecvTimeoutError},
@@ -13,14 +14,14 @@ use crate::{
     seen::{bare_rig, bridge_counter, wait_complete, watching_agent},
 };
 
-/// The time between two deletions.
+/// Delay between deletions.
 const DELETE_INTERVAL: Duration = Duration::from_millis(5);
-/// Contention is more than 20 repairs a second. A stall of any process starts the count again,
-/// so the test leaves time for many attempts.
+/// The agent reports contention above 20 repairs per second. The count resets whenever a process
+/// stalls, so allow time for many attempts.
 const CONTENTION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Deletes our flows until the sender is dropped. Uses the OpenFlow client: a busy machine cannot start
-/// ovs-ofctl that often.
+/// Repeatedly deletes our flows until the sender is dropped. This uses the OpenFlow client because
+/// a busy machine cannot spawn ovs-ofctl fast enough.
 fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
     let cookie = Cookie(u64::from_str_radix(COOKIE.trim_start_matches("0x"), 16).unwrap());
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -40,14 +41,14 @@ fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
 }
 
 #[test]
-fn under_contention_repairs_go_on_and_afterwards_the_bridge_is_steered_as_before() {
+fn repairs_continue_under_contention_and_steering_recovers() {
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
     let (stop, stopped) = mpsc::channel::<()>();
     let switch = Switch::new(rig.lab.directory()).with_timeout(TIMEOUT);
     std::thread::scope(|scope| {
         scope.spawn(move || keep_deleting(&switch, &stopped));
-        // Dropping the sender stops the thread, also after a panic.
+        // Dropping the sender stops the thread, even if the test panics.
         let _stop_on_drop = stop;
         wait_until(CONTENTION_TIMEOUT, "contention", || {
             let status = rig.status();
@@ -67,11 +68,9 @@ fn under_contention_repairs_go_on_and_afterwards_the_bridge_is_steered_as_before
     assert!(agent.log().contains("WARN"));
 
     wait_complete(&rig, 1, &[1]);
-    rig.wait_for_bridge("the end of the contention", |bridge| {
-        bridge["contended"] == false
-    });
+    rig.wait_for_bridge("contention to clear", |bridge| bridge["contended"] == false);
     rig.wait_for_lease(true);
-    // The cap delays no later repair.
+    // The rate limit must not delay later repairs.
     let warnings = || agent.log().matches("times a second").count();
     let before = warnings();
     rig.lab

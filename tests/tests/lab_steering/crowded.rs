@@ -1,4 +1,5 @@
-//! The host and the source get every frame that they get without the agent.
+//! Tests that steering never stops a frame from reaching the host or the source, even on a gateway
+//! VLAN or when a large localnet pushes flooding past the resubmit limit.
 
 use neighsteer_tests::{
     frames::{
@@ -39,14 +40,15 @@ fn traces(lab: &Lab) -> Vec<Trace> {
         .collect()
 }
 
-/// Returns whether the host gets the frame, and whether the source's pipeline runs to its end.
+/// Returns `[host, source]`: whether the host receives the frame, and whether the source's pipeline
+/// runs to completion.
 fn receivers(lab: &Lab, trace: &Trace) -> [bool; 2] {
     let peer = format!("patch-br-int-to-{}", Network::DEFAULT.localnet_port());
-    let number = format!("in_port={},", lab.ofport(&peer).unwrap());
+    let in_port = format!("in_port={},", lab.ofport(&peer).unwrap());
     let mut pipelines = trace.raw.split("bridge(\"br-int\")").skip(1);
     let source = pipelines.any(|pipeline| {
         let first = pipeline.lines().nth(2).unwrap_or_default();
-        (first.contains(&peer) || first.contains(&number)) && !pipeline.contains("over 4096")
+        (first.contains(&peer) || first.contains(&in_port)) && !pipeline.contains("over 4096")
     });
     [
         trace.outputs_to(BRIDGE),
@@ -55,18 +57,19 @@ fn receivers(lab: &Lab, trace: &Trace) -> [bool; 2] {
 }
 
 #[test]
-fn a_localnet_beyond_the_resubmit_limit_takes_no_more_frames_from_the_host_or_the_source() {
+fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
     for vlan in [None, Some(200)] {
         let mut rig = Rig::on(Lab::builder().release(Release::V1_1).start().unwrap());
         rig.lab.crowd_localnet(300, vlan).unwrap();
-        // ovn-controller adds the port again, so that `NORMAL` outputs to the source last.
+        // Make ovn-controller recreate the port so that the source is last in the `NORMAL` flood
+        // order.
         let source = Network::DEFAULT.patch_port();
         rig.lab.vsctl(["del-port", &source]).unwrap();
         eventually("the source's new port", || rig.lab.ofport(&source));
         rig.lab.sync().unwrap();
         for release in Release::ALL {
             rig.lab.set_release(release).unwrap();
-            let without = eventually(
+            let baseline = eventually(
                 "a flood beyond the limit, and flows for the source's port",
                 || {
                     let traces = traces(&rig.lab);
@@ -84,12 +87,14 @@ fn a_localnet_beyond_the_resubmit_limit_takes_no_more_frames_from_the_host_or_th
             );
             let mut agent = watching_agent(&rig);
             let compare = |when: &str| {
-                for (index, (without, with)) in without.iter().zip(traces(&rig.lab)).enumerate() {
-                    let without = receivers(&rig.lab, without);
-                    let with = receivers(&rig.lab, &with);
+                for (index, (baseline, with_agent)) in
+                    baseline.iter().zip(traces(&rig.lab)).enumerate()
+                {
+                    let baseline = receivers(&rig.lab, baseline);
+                    let with_agent = receivers(&rig.lab, &with_agent);
                     assert!(
-                        with[0] >= without[0] && with[1] >= without[1],
-                        "{release}, {vlan:?}, {when}, frame {index}: {without:?}, {with:?}"
+                        with_agent[0] >= baseline[0] && with_agent[1] >= baseline[1],
+                        "{release}, {vlan:?}, {when}, frame {index}: {baseline:?}, {with_agent:?}"
                     );
                 }
             };
@@ -102,7 +107,7 @@ fn a_localnet_beyond_the_resubmit_limit_takes_no_more_frames_from_the_host_or_th
 }
 
 #[test]
-fn on_a_gateway_vlan_the_host_gets_steered_frames_without_the_tag() {
+fn host_receives_steered_frames_untagged_on_gateway_vlan() {
     for release in Release::ALL {
         let rig = Rig::on(Lab::builder().release(release).vlan(100).start().unwrap());
         let _agent = watching_agent(&rig);

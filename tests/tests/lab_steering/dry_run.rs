@@ -1,4 +1,4 @@
-//! Compares `neighsteer agent --dry-run` with what the agent then does.
+//! Tests that `neighsteer agent --dry-run` predicts the changes the agent actually makes.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,8 @@ use crate::{
     seen::{ORDINARY, bare_rig, wait_bare, wait_complete, watching_agent, watching_agent_with},
 };
 
-/// The fallback flows and their overrides, the flows for the PCP, and the lease with its spacer.
+/// Flows installed on top of `FLOWS`: the fallback flows and their overrides, the VLAN priority
+/// (PCP) flows, and the lease and its spacer.
 const FALLBACK_FLOWS: usize = 14;
 
 /// Returns the dry run's report for br-ex.
@@ -21,14 +22,14 @@ fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
 }
 
 /// Counts the planned flow additions, flow deletions, flag changes and FDB changes. A missing list
-/// counts as 99, which fails every comparison.
+/// yields 99 so that the assertion fails.
 fn writes(bridge: &Value) -> [usize; 4] {
     let keys = ["add_flows", "delete_flows", "no_flood", "static_fdb"];
     keys.map(|key| bridge[key].as_array().map_or(99, Vec::len))
 }
 
 #[test]
-fn a_dry_run_lists_exactly_the_pending_additions_and_deletions() {
+fn dry_run_lists_exactly_the_pending_changes() {
     let rig = bare_rig(2);
     rig.remove_manager();
     assert_eq!(
@@ -39,8 +40,12 @@ fn a_dry_run_lists_exactly_the_pending_additions_and_deletions() {
     let mut agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2]);
     assert_eq!(writes(&dry_run(&rig, &STEER)), [0; 4]);
-    let off = dry_run(&rig, &[]);
-    assert_eq!(writes(&off), [0, FLOWS + FALLBACK_FLOWS, 2, 1], "{off}");
+    let steering_off = dry_run(&rig, &[]);
+    assert_eq!(
+        writes(&steering_off),
+        [0, FLOWS + FALLBACK_FLOWS, 2, 1],
+        "{steering_off}"
+    );
     wait_complete(&rig, 1, &[1, 2]);
 
     // Ordinary flows have no lease, so they remain for the next agent to delete.
@@ -48,7 +53,7 @@ fn a_dry_run_lists_exactly_the_pending_additions_and_deletions() {
     watching_agent_with(&rig, &[ORDINARY]).kill().unwrap();
     let _agent = rig.agent(&[]);
     wait_bare(&rig);
-    let done = rig.wait_for_status("the agent to settle", |status| {
+    let applied = rig.wait_for_status("the agent to settle", |status| {
         let bridge = bridge(status, "br-ex")?.clone();
         if status["settled"] == true {
             Some(bridge)
@@ -56,18 +61,18 @@ fn a_dry_run_lists_exactly_the_pending_additions_and_deletions() {
             None
         }
     });
-    let done = [
+    let applied = [
         "flows_added",
         "flows_deleted",
         "flags_changed",
         "fdb_changed",
     ]
-    .map(|field| &done[field]);
-    assert_eq!(json!(done), json!([0, FLOWS, 2, 1]));
+    .map(|field| &applied[field]);
+    assert_eq!(json!(applied), json!([0, FLOWS, 2, 1]));
 }
 
 #[test]
-fn status_lists_no_bridge_on_which_nothing_of_ours_is_wanted() {
+fn status_omits_unsteered_bridges() {
     let rig = bare_rig(1);
     let _agent = watching_agent(&rig);
     let status = rig.status();

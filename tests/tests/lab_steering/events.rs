@@ -1,4 +1,5 @@
-//! The agent reacts to changes in the switch and in OVN without waiting for its periodic check.
+//! Tests that the agent reacts to Open vSwitch and OVN changes as they happen, without waiting for
+//! its periodic check.
 
 use std::time::Duration;
 
@@ -13,20 +14,18 @@ use crate::{
 };
 
 #[test]
-fn steering_is_restored_after_a_crash_of_vswitchd_without_a_restart_of_the_agent() {
+fn steering_recovers_after_vswitchd_crash() {
     let mut rig = bare_rig(3);
     let _agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.lab.kill_daemon(Daemon::Vswitchd).unwrap();
     rig.lab.start_daemon(Daemon::Vswitchd).unwrap();
-    eventually("the flows of ovnkube-node", || {
-        rig.lab.set_flows(FlowSet::Base)
-    });
+    eventually("ovnkube-node's flows", || rig.lab.set_flows(FlowSet::Base));
     wait_complete(&rig, 1, &[1, 2, 3]);
 }
 
 #[test]
-fn no_flood_that_is_cleared_by_hand_is_set_again() {
+fn manual_no_flood_changes_are_reverted() {
     let rig = bare_rig(2);
     let _agent = watching_agent(&rig);
     rig.lab.set_no_flood(Network(2), false).unwrap();
@@ -37,7 +36,7 @@ fn no_flood_that_is_cleared_by_hand_is_set_again() {
 }
 
 #[test]
-fn ports_that_come_back_with_another_number_are_followed() {
+fn flows_track_renumbered_ports() {
     let rig = bare_rig(2);
     let _agent = watching_agent(&rig);
     let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
@@ -64,7 +63,7 @@ fn ports_that_come_back_with_another_number_are_followed() {
 }
 
 #[test]
-fn a_network_that_joins_gets_no_flood_and_one_that_leaves_leaves_nothing() {
+fn no_flood_tracks_added_and_removed_networks() {
     let mut rig = bare_rig(2);
     let _agent = watching_agent(&rig);
     rig.lab.add_udn(3).unwrap();
@@ -82,7 +81,7 @@ fn a_network_that_joins_gets_no_flood_and_one_that_leaves_leaves_nothing() {
 }
 
 #[test]
-fn a_secondary_localnet_is_an_ingress_port_while_it_is_there() {
+fn secondary_localnet_is_steered_until_removed() {
     let mut rig = bare_rig(1);
     let _agent = watching_agent(&rig);
     let secondary = rig.lab.add_secondary_localnet("office").unwrap();
@@ -100,14 +99,14 @@ fn a_secondary_localnet_is_an_ingress_port_while_it_is_there() {
             })])
         })
         .unwrap();
-    eventually("flows for the uplink alone", || {
+    eventually("only the uplink's flows to remain", || {
         rig.lab.sync().map_err(|error| error.to_string())?;
         complete(&rig, 1, &[1])
     });
 }
 
 #[test]
-fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
+fn idle_agent_with_ordinary_flows_makes_no_changes() {
     let rig = bare_rig(3);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY]].concat());
     rig.wait_until_status("the agent to settle", |status| {
@@ -128,11 +127,11 @@ fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
     let new = &log[before..];
     assert!(
         new.contains("OFPST_FLOW"),
-        "the log has the messages: {new}"
+        "expected OpenFlow messages in the log: {new}"
     );
     let changes = ["OFPT_FLOW_MOD", "OFPT_PORT_MOD", "OFPT_BUNDLE"];
 
-    // ovn-controller speaks OpenFlow 1.5.
+    // Filter out ovn-controller, which uses OpenFlow 1.5.
     let is_from_agent = |line: &&str| {
         ["(OF1.3)", "(OF1.0)"]
             .iter()
@@ -147,7 +146,7 @@ fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
 }
 
 #[test]
-fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapped() {
+fn router_mac_change_updates_flows_and_ebpf_policy() {
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
     let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
@@ -159,7 +158,7 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
     let steered = || packets(&rig, "arp-reply", "steer-arp");
     let before = eventually("the frame to be counted", || match steered() {
         0 => Err(0),
-        counted => Ok(counted),
+        frame_count => Ok(frame_count),
     });
 
     let address = format!("other_config:hwaddr=\"{mac}\"");
@@ -203,11 +202,11 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
         .send_from_outside(&[reply(mac)], Duration::ZERO)
         .unwrap();
     eventually("a frame to the new address to be counted", || {
-        let counted = steered();
-        if counted > before {
+        let frame_count = steered();
+        if frame_count > before {
             Ok(())
         } else {
-            Err(counted)
+            Err(frame_count)
         }
     });
 }

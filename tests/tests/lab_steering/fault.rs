@@ -1,4 +1,5 @@
-//! Missing bridges and sockets, and conflicts that keep the agent from starting.
+//! Tests how the agent handles a missing bridge or management socket, and that it refuses to start
+//! if it would conflict with another agent or with OVN-Kubernetes.
 
 use std::fs;
 
@@ -8,7 +9,7 @@ use crate::{
 };
 
 #[test]
-fn the_agent_survives_the_deletion_of_its_bridge() {
+fn agent_survives_bridge_deletion() {
     let rig = bare_rig(1);
     let mut agent = watching_agent(&rig);
     rig.lab.vsctl(["del-br", "br-ex"]).unwrap();
@@ -21,7 +22,7 @@ fn the_agent_survives_the_deletion_of_its_bridge() {
 }
 
 #[test]
-fn a_management_socket_that_is_missing_is_named_and_waited_for() {
+fn missing_management_socket_is_reported_and_retried() {
     let rig = bare_rig(1);
     let socket = rig.lab.management_socket("br-ex");
     let moved_socket = socket.with_extension("away");
@@ -43,7 +44,7 @@ fn a_management_socket_that_is_missing_is_named_and_waited_for() {
 }
 
 #[test]
-fn a_second_agent_with_another_state_directory_is_refused_with_the_pid_of_the_first() {
+fn second_agent_exits_and_reports_running_pid() {
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
     let other = tempfile::tempdir().unwrap();
@@ -62,7 +63,7 @@ fn a_second_agent_with_another_state_directory_is_refused_with_the_pid_of_the_fi
 }
 
 #[test]
-fn the_complete_set_is_refused_on_a_bridge_that_ovn_kubernetes_manages() {
+fn complete_set_is_rejected_on_managed_bridge() {
     let rig = bare_rig(1);
     let output = rig.run(&[&["agent", "--flows", "complete"], &STEER[..]].concat());
     assert_eq!(output.status.code(), Some(2), "{output:?}");

@@ -1,4 +1,5 @@
-//! The agent's flows survive ovnkube-node's `replace-flows`.
+//! Tests lasting flows, which stay in place when ovnkube-node rewrites the bridge with
+//! `replace-flows`.
 
 use std::{
     collections::BTreeSet,
@@ -21,11 +22,11 @@ use crate::{
     stopping::restart_during_stream,
 };
 
-/// Half of the steering lease, so that no flow expires during a shorter trial.
-const SLOW_TRIAL: Duration = Duration::from_millis(1_500);
+/// Half the steering lease. No flow can expire during a trial that finishes within this time.
+const MAX_TRIAL_TIME: Duration = Duration::from_millis(1_500);
 
 #[test]
-fn with_100_udns_churn_delays_no_connection_and_a_restart_loses_no_packet_on_any_bridge() {
+fn churn_and_restarts_do_not_disrupt_traffic_with_100_udns() {
     let labs = [
         (Lab::builder(), &Release::ALL[..]),
         (Lab::builder().vlan(100), &[Release::V1_3]),
@@ -45,7 +46,7 @@ fn with_100_udns_churn_delays_no_connection_and_a_restart_loses_no_packet_on_any
 }
 
 #[test]
-fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
+fn leases_service_flows_and_redirects_survive_replace_flows() {
     for builder in [Lab::builder(), Lab::builder().vlan(100)] {
         let rig = Rig::on(builder.release(Release::V1_3).start().unwrap());
         let lab = &rig.lab;
@@ -78,7 +79,7 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
                     );
                 }
 
-                // A stopped agent neither repairs flows nor changes them.
+                // Freeze the agent so that it cannot repair or change any flows.
                 agent.signal(Signal::SIGSTOP)?;
                 let before = our_flows();
                 replace();
@@ -86,7 +87,7 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
                 agent.signal(Signal::SIGCONT)?;
 
                 let duration = started.elapsed();
-                anyhow::ensure!(duration < SLOW_TRIAL, "the trial took {duration:?}");
+                anyhow::ensure!(duration < MAX_TRIAL_TIME, "the trial took {duration:?}");
                 Ok(lost)
             });
             assert!(lost.is_empty(), "{lost:#?}");
@@ -98,11 +99,11 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
 }
 
 #[test]
-fn flows_that_end_with_the_switch_or_expire_in_a_stall_do_not_count_as_removed() {
+fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
     let mut rig = Rig::on(Lab::builder().start().unwrap());
     let agent = watching_agent(&rig);
     let assert_none_lost = |rig: &Rig, rounds: u64| {
-        rig.wait_for_bridge("our flows again", |bridge| {
+        rig.wait_for_bridge("our flows to be restored", |bridge| {
             bridge["converged"] == true
                 && bridge["watched"] == true
                 && bridge["flows_added"].as_u64() >= Some(rounds * FLOWS as u64)
@@ -128,7 +129,7 @@ fn flows_that_end_with_the_switch_or_expire_in_a_stall_do_not_count_as_removed()
 
 /// Also covers an upgrade from 0.2.0, which leaves ordinary flows behind.
 #[test]
-fn a_starting_agent_converts_the_flows_that_it_finds_to_its_own_form() {
+fn startup_converts_between_ordinary_and_lasting_flows() {
     let rig = Rig::on(Lab::builder().manager(false).start().unwrap());
     for (flags, verdict, vlan_flows) in [
         (&[ORDINARY][..], "off", 0),
@@ -147,7 +148,7 @@ fn a_starting_agent_converts_the_flows_that_it_finds_to_its_own_form() {
 }
 
 #[test]
-fn the_agent_stands_down_for_ovnkubes_gate_although_its_flows_are_not_overwritten() {
+fn agent_stands_down_when_ovnkube_enables_steering() {
     let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
     let _agent = watching_agent(&rig);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
@@ -163,7 +164,7 @@ fn the_agent_stands_down_for_ovnkubes_gate_although_its_flows_are_not_overwritte
 
 /// tc cannot offload a datapath flow that matches only part of the VLAN priority (PCP).
 #[test]
-fn datapath_flows_of_tagged_packets_match_the_whole_pcp() {
+fn tagged_megaflows_match_full_pcp() {
     let rig = Rig::on(Lab::builder().vlan(100).start().unwrap());
     let _agent = watching_agent(&rig);
     let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();

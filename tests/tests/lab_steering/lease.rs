@@ -1,4 +1,5 @@
-//! Our flows need no renewal, and end with the steering lease.
+//! Tests the steering lease. The agent's flows never need to be refreshed individually, and are
+//! removed when the lease expires.
 
 use std::{thread, time::Duration};
 
@@ -14,7 +15,7 @@ use crate::{
     seen::{COOKIE_PREFIX, bridge_counter, watching_agent},
 };
 
-/// One IPv4 address has two flows.
+/// Each IPv4 service address adds two flows.
 const FLOWS_WITH_SERVICE: usize = FLOWS + 2;
 
 fn start(release: Release) -> Rig {
@@ -26,19 +27,19 @@ fn start(release: Release) -> Rig {
 }
 
 #[test]
-fn neither_steady_traffic_nor_first_contacts_make_ovs_vswitchd_revalidate() {
+fn steady_traffic_and_new_neighbours_cause_few_revalidations() {
     busy::assert_few_revalidations(Lab::builder());
 }
 
 #[test]
-fn seconds_after_a_crash_only_the_fallback_flows_are_left() {
+fn only_fallback_flows_remain_after_crash() {
     for release in Release::ALL {
         let rig = start(release);
         let mut agent = watching_agent(&rig);
         assert_eq!(rig.our_flows().len(), FLOWS_WITH_SERVICE);
         agent.kill().unwrap();
         let fallback = FALLBACK_COOKIE.to_string();
-        wait_until(Duration::from_secs(10), "the end of the lease", || {
+        wait_until(Duration::from_secs(10), "the lease to expire", || {
             let mut flows = rig.lab.flows(BRIDGE).unwrap();
             flows.retain(|flow| flow.starts_with(COOKIE_PREFIX) && !flow.contains(&fallback));
             flows.pop().map_or(Ok(()), Err)
@@ -47,24 +48,24 @@ fn seconds_after_a_crash_only_the_fallback_flows_are_left() {
     }
 }
 
-/// All leases expire at once, which is the case that the spacer is for.
+/// A stall makes all leases expire at once, which is the case the spacer flow exists to handle.
 #[test]
-fn after_a_stall_of_ovs_vswitchd_the_flows_come_back_and_do_not_count_as_removed() {
+fn flows_return_after_vswitchd_stall_and_are_not_counted_as_lost() {
     let rig = start(Release::V1_3);
     let mut agent = watching_agent(&rig);
     rig.wait_for_lease(true);
-    // The agent's leases must not be renewed before ovs-vswitchd has expired them.
+    // Freeze the agent too, so that it cannot renew its leases before ovs-vswitchd expires them.
     agent.signal(Signal::SIGSTOP).unwrap();
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGSTOP)
         .unwrap();
 
-    // The length of the stall is the input.
+    // Stall for longer than the lease.
     thread::sleep(Duration::from_secs(4));
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGCONT)
         .unwrap();
-    eventually("the end of the lease", || {
+    eventually("the lease to expire", || {
         rig.our_flows().pop().map_or(Ok(()), Err)
     });
     agent.signal(Signal::SIGCONT).unwrap();
@@ -80,7 +81,7 @@ fn after_a_stall_of_ovs_vswitchd_the_flows_come_back_and_do_not_count_as_removed
 }
 
 #[test]
-fn flows_that_have_ended_stay_away_while_only_the_main_loop_is_stalled() {
+fn expired_flows_are_not_restored_while_main_loop_is_stalled() {
     let rig = start(Release::V1_3);
     let agent = watching_agent(&rig);
     let main_thread = nix::unistd::Pid::from_raw(agent.pid().cast_signed());
@@ -95,9 +96,9 @@ fn flows_that_have_ended_stay_away_while_only_the_main_loop_is_stalled() {
         }
     });
     rig.lab.sync_datapath().unwrap();
-    let left = rig.our_flows();
+    let remaining = rig.our_flows();
     nix::sys::ptrace::detach(main_thread, None).unwrap();
-    assert_eq!(left, [""; 0]);
+    assert_eq!(remaining, [""; 0]);
     eventually("our flows", || match rig.our_flows().len() {
         FLOWS_WITH_SERVICE => Ok(()),
         other => Err(other),

@@ -1,5 +1,5 @@
-//! After the agent is paused, stopped, killed or cleaned up, the node works as it does without the
-//! agent.
+//! Tests that pausing, stopping, killing or cleaning up the agent leaves the node working as if the
+//! agent had never run.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -21,9 +21,10 @@ fn start(builder: Builder) -> Rig {
     Rig::on(builder.udns(2).pods([1, 2]).start().unwrap())
 }
 
-/// Asserts that each UDN reaches a new neighbour by its first packet, and follows one announcement, in both families.
+/// Asserts, for IPv4 and IPv6, that every UDN reaches a new neighbour on the first attempt and
+/// picks up a MAC change from a single announcement.
 pub fn assert_udns_work(rig: &Rig, after: &str) {
-    const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
+    const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
     let lab = &rig.lab;
     lab.sync_datapath().unwrap();
     for family in Family::ALL {
@@ -32,29 +33,32 @@ pub fn assert_udns_work(rig: &Rig, after: &str) {
     }
 
     lab.clear_mac_bindings().unwrap();
-    for text in ["172.18.7.7", "fd00:18::7:7"] {
-        // The source comes last, because a running agent would copy its row.
+    for neighbour_ip in ["172.18.7.7", "fd00:18::7:7"] {
+        // Insert the source's row last, or a running agent would mirror it to the others first.
         for network in lab.udns().chain([Network::DEFAULT]) {
-            lab.insert_mac_binding(network, text, "02:aa:00:00:00:01", now_ms())
+            lab.insert_mac_binding(network, neighbour_ip, "02:aa:00:00:00:01", now_ms())
                 .unwrap();
         }
         lab.sync().unwrap();
         lab.sync_datapath().unwrap();
-        let address = text.parse().unwrap();
+        let address = neighbour_ip.parse().unwrap();
         let frame = match address {
-            IpAddr::V4(ip) => arp_announcement(NEW, ip),
-            IpAddr::V6(ip) => unsolicited_advertisement(NEW, ip),
+            IpAddr::V4(ip) => arp_announcement(NEW_MAC, ip),
+            IpAddr::V6(ip) => unsolicited_advertisement(NEW_MAC, ip),
         };
         lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
-        eventually(format_args!("the failover of {text} after {after}"), || {
-            let rows = lab.mac_bindings(address).unwrap();
-            let moved = rows.iter().filter(|row| row.mac == NEW.to_string());
-            if moved.count() == 3 {
-                Ok(())
-            } else {
-                Err(format!("{rows:?}"))
-            }
-        });
+        eventually(
+            format_args!("the failover of {neighbour_ip} after {after}"),
+            || {
+                let rows = lab.mac_bindings(address).unwrap();
+                let moved = rows.iter().filter(|row| row.mac == NEW_MAC.to_string());
+                if moved.count() == 3 {
+                    Ok(())
+                } else {
+                    Err(format!("{rows:?}"))
+                }
+            },
+        );
     }
 }
 
@@ -63,13 +67,13 @@ fn has_cookie(rig: &Rig, cookie: &str) -> bool {
     flows.iter().any(|flow| flow.contains(cookie))
 }
 
-fn observe(rig: &Rig) {
+fn run_observer(rig: &Rig) {
     let mut observer = rig.agent(&[]);
     rig.wait_until_status("the observer to settle", |status| status["settled"] == true);
     observer.terminate(TIMEOUT).unwrap();
 }
 
-fn leave_in_every_way(builder: Builder) {
+fn check_shutdown_methods(builder: Builder) {
     let rig = start(builder);
     let state = || {
         let (flows, flags, _) = rig.lab.bridge_state().unwrap();
@@ -77,21 +81,21 @@ fn leave_in_every_way(builder: Builder) {
     };
     let first = state();
 
-    for way in ["pause", "steer=false", "cleanup", "stop", "kill"] {
-        // After the pause, this also shows that `cleanup` has cleared the paused state.
+    for method in ["pause", "steer=false", "cleanup", "stop", "kill"] {
+        // In the iteration after "pause", this also checks that `cleanup` cleared the paused state.
         let mut agent = rig.steering_agent();
         stdout(&mut rig.command(&["audit"]));
-        match way {
+        match method {
             "pause" => drop(stdout(&mut rig.query(&["pause"]))),
             "kill" => agent.kill().unwrap(),
             _ => assert!(agent.terminate(TIMEOUT).unwrap().success()),
         }
-        match way {
-            "steer=false" => observe(&rig),
+        match method {
+            "steer=false" => run_observer(&rig),
             "cleanup" => drop(stdout(&mut rig.command(&["cleanup"]))),
             _ => {}
         }
-        if let "stop" | "kill" = way {
+        if let "stop" | "kill" = method {
             let expired = wait_until(2 * TIMEOUT, "our flows to expire", || {
                 let steers =
                     has_cookie(&rig, COOKIE) || has_cookie(&rig, &OVERRIDE_COOKIE.to_string());
@@ -99,7 +103,7 @@ fn leave_in_every_way(builder: Builder) {
             });
             expired.unwrap();
         }
-        if way == "kill" {
+        if method == "kill" {
             let printed = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
             assert_eq!(
                 printed.contains("fallback flows"),
@@ -107,20 +111,20 @@ fn leave_in_every_way(builder: Builder) {
                 "{printed}"
             );
         } else {
-            assert_eq!(state(), first, "after {way}");
+            assert_eq!(state(), first, "after {method}");
         }
-        assert_udns_work(&rig, way);
-        if way == "pause" {
+        assert_udns_work(&rig, method);
+        if method == "pause" {
             agent.terminate(TIMEOUT).unwrap();
         }
         stdout(&mut rig.command(&["cleanup"]));
-        assert_eq!(state(), first, "after {way} and cleanup");
+        assert_eq!(state(), first, "after {method} and cleanup");
     }
 }
 
 #[test]
-fn after_each_way_of_leaving_udns_reach_new_neighbours_and_follow_failovers() {
-    on_each_bridge(leave_in_every_way);
+fn udns_keep_working_after_any_shutdown() {
+    on_each_bridge(check_shutdown_methods);
 }
 
 pub fn on_each_bridge(test: fn(Builder)) {
@@ -131,7 +135,7 @@ pub fn on_each_bridge(test: fn(Builder)) {
             Lab::builder().release(release).vlan(100),
         )
     });
-    // The labs mostly wait for timeouts.
+    // Run the labs in parallel, since they spend most of their time waiting for timeouts.
     std::thread::scope(|scope| {
         for (name, builder) in plain.into_iter().chain(tagged) {
             let thread = std::thread::Builder::new().name(name);
@@ -141,7 +145,7 @@ pub fn on_each_bridge(test: fn(Builder)) {
 }
 
 #[test]
-fn the_flags_change_their_owner_when_ovnkube_is_upgraded_or_rolled_back() {
+fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
     let mut rig = start(Lab::builder().release(Release::V1_3));
     let _agent = watching_agent(&rig);
     for (release, flags) in [(Release::Master, 2), (Release::V1_3, 0)] {
@@ -164,12 +168,12 @@ fn the_flags_change_their_owner_when_ovnkube_is_upgraded_or_rolled_back() {
 
 /// Release 0.2.0 leaves no-flood flags that the state file does not record.
 #[test]
-fn unrecorded_flags_on_a_release_are_cleared_by_cleanup_and_by_steering_but_not_by_an_observer() {
+fn unrecorded_flags_are_cleared_unless_only_observing() {
     let rig = start(Lab::builder().release(Release::V1_3));
     let set_flags = || UDNS.map(|network| rig.lab.set_no_flood(network, true).unwrap());
     let flags = || rig.lab.no_flood_ports().unwrap().len();
     set_flags();
-    observe(&rig);
+    run_observer(&rig);
     stdout(&mut rig.command(&["cleanup", "--dry-run"]));
     assert_eq!(flags(), 2);
     stdout(&mut rig.command(&["cleanup"]));
@@ -181,7 +185,7 @@ fn unrecorded_flags_on_a_release_are_cleared_by_cleanup_and_by_steering_but_not_
 }
 
 #[test]
-fn without_lasting_flows_a_release_gets_no_flags() {
+fn no_flood_requires_lasting_flows_on_released_ovnkube() {
     let rig = start(Lab::builder().release(Release::V1_3).manager(false));
     watching_agent(&rig).kill().unwrap();
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
@@ -191,7 +195,7 @@ fn without_lasting_flows_a_release_gets_no_flags() {
 }
 
 #[test]
-fn cleanup_removes_our_fdb_entry_on_a_gateway_vlan_if_ovnkube_has_its_own_in_vlan_0() {
+fn cleanup_on_gateway_vlan_removes_only_our_fdb_entry() {
     let rig = Rig::on(
         Lab::builder()
             .release(Release::V1_3)

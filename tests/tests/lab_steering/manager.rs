@@ -1,4 +1,5 @@
-//! The agent runs next to a manager that replaces all flows, as ovnkube-node does.
+//! Tests the agent alongside a manager that periodically replaces every flow on the bridge, as
+//! ovnkube-node does. The agent must restore its own flows without disturbing the manager's.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ const ROUNDS: u32 = 12;
 /// An interval longer than any test, so that the manager replaces the flows only once.
 const NEVER: Duration = Duration::from_secs(3600);
 
-fn flows_of_others(lab: &Lab) -> Vec<String> {
+fn foreign_flows(lab: &Lab) -> Vec<String> {
     let mut flows = lab.flows("br-ex").unwrap();
     flows.retain(|flow| !flow.contains(COOKIE_PREFIX));
     flows.sort();
@@ -33,14 +34,15 @@ fn assert_flows_are_restored(min_flows: usize) {
         .unwrap()
         .stop()
         .unwrap();
-    let theirs = flows_of_others(&rig.lab);
+    let theirs = foreign_flows(&rig.lab);
     assert!(theirs.len() >= min_flows, "{}", theirs.len());
 
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
     let added = bridge_counter(&rig, "flows_added");
     let gaps = Gaps::watch(&rig.lab, "br-ex").unwrap();
     let manager = rig.lab.manager(flows, Duration::from_secs(1)).unwrap();
-    // On a busy machine one replacement of thousands of flows takes seconds.
+    // Wait for each round separately. Replacing thousands of flows can take seconds on a busy
+    // machine.
     for round in 1..=ROUNDS {
         rig.wait_for_bridge("the next round", |bridge| {
             let Some(lost) = bridge["flows_lost"].as_u64() else {
@@ -60,24 +62,24 @@ fn assert_flows_are_restored(min_flows: usize) {
     assert_eq!(report.missing, 0);
     assert_eq!(report.gaps as u64, total_lost);
     assert_eq!(
-        flows_of_others(&rig.lab),
+        foreign_flows(&rig.lab),
         theirs,
-        "the manager's own flows stay"
+        "the manager's flows should be unchanged"
     );
 }
 
 #[test]
-fn beside_a_manager_that_replaces_all_flows_every_second_ours_come_back_and_its_own_stay() {
+fn flows_are_restored_after_every_replacement() {
     assert_flows_are_restored(130);
 }
 
 #[test]
-fn beside_a_manager_with_five_thousand_flows_ours_come_back_and_its_own_stay() {
+fn flows_are_restored_alongside_5000_manager_flows() {
     assert_flows_are_restored(5_000);
 }
 
 #[test]
-fn a_manager_that_finds_nothing_to_replace_but_ours_makes_no_endless_passes() {
+fn repair_does_not_trigger_reconcile_loop() {
     const ROUNDS: u64 = 5;
     let rig = bare_rig(2);
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
@@ -98,7 +100,7 @@ fn a_manager_that_finds_nothing_to_replace_but_ours_makes_no_endless_passes() {
     wait_complete(&rig, 1, &[1, 2]);
 }
 
-/// Sample packets, with their ingress port, for services, conntrack, egress IPs and encapsulation.
+/// `(ingress port, packet)` pairs covering services, conntrack, egress IPs and encapsulation.
 const TRAFFIC: [(&str, &str); 8] = [
     (
         "uplink",
@@ -134,7 +136,7 @@ const TRAFFIC: [(&str, &str); 8] = [
     ),
 ];
 
-/// Traces each packet of [`TRAFFIC`].
+/// Traces each packet in [`TRAFFIC`].
 fn traces(lab: &Lab) -> Vec<String> {
     let ports = lab.openflow_ports().unwrap();
     let patch = lab.networks().next().unwrap().patch_port();
@@ -169,11 +171,12 @@ fn summarize_trace(trace: &str) -> String {
 }
 
 #[test]
-fn services_conntrack_and_egress_addresses_take_their_traffic_as_before() {
+fn steering_does_not_affect_other_traffic() {
     let rig = bare_rig(2);
     let flows = rig.lab.manager_flows(130).unwrap();
     rig.lab.manager(flows, NEVER).unwrap().stop().unwrap();
     let before = traces(&rig.lab);
+    // Sanity check that the service packet (0) and the egress IP packet (5) hit their flows.
     assert!(before[0].contains("priority 110"), "{}", before[0]);
     assert!(before[5].contains("priority 105"), "{}", before[5]);
     let _agent = watching_agent(&rig);

@@ -1,4 +1,5 @@
-//! `neighsteer pause` and `neighsteer resume`.
+//! Tests `neighsteer pause` and `neighsteer resume`, including which no-flood flags are cleared and
+//! whether a pause survives a restart.
 
 use crate::{
     rig::{Rig, STEER, TIMEOUT, bridge, eventually, gateway_reply, packets},
@@ -15,7 +16,7 @@ fn run_to_completion(rig: &Rig, name: &str) -> Value {
 }
 
 #[test]
-fn a_paused_agent_only_counts_frames_and_stays_paused_after_a_restart() {
+fn paused_agent_only_counts_frames_even_after_restart() {
     let rig = bare_rig(2);
     rig.remove_manager();
     let mut agent = watching_agent(&rig);
@@ -31,12 +32,12 @@ fn a_paused_agent_only_counts_frames_and_stays_paused_after_a_restart() {
     assert!(agent.log().contains("paused"));
 
     // While paused, the agent counts frames but mirrors nothing.
-    let counted = packets(&rig, "arp-reply", "steer-arp");
+    let count_before = packets(&rig, "arp-reply", "steer-arp");
     let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
     eventually("one more frame", || {
         let now = packets(&rig, "arp-reply", "steer-arp");
-        if now > counted { Ok(()) } else { Err(now) }
+        if now > count_before { Ok(()) } else { Err(now) }
     });
     rig.source_learns_next_hop("172.18.7.7");
     assert_eq!(rig.status()["mirror"], serde_json::json!({}));
@@ -46,7 +47,7 @@ fn a_paused_agent_only_counts_frames_and_stays_paused_after_a_restart() {
     assert_eq!(dry["paused"], true);
     assert_eq!(dry["bindings"], serde_json::json!([]));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
-    rig.wait_until_status("a start that stays paused", |status| {
+    rig.wait_until_status("the agent to start paused", |status| {
         status["paused"] == true && status["settled"] == true
     });
     wait_bare(&rig);
@@ -54,7 +55,7 @@ fn a_paused_agent_only_counts_frames_and_stays_paused_after_a_restart() {
     assert_eq!(
         rig.lab.mac_bindings(next_hop).unwrap().len(),
         1,
-        "nothing is mirrored"
+        "a paused agent should not mirror"
     );
 
     let report = run_to_completion(&rig, "resume");
@@ -67,9 +68,10 @@ fn a_paused_agent_only_counts_frames_and_stays_paused_after_a_restart() {
     assert_eq!(run_to_completion(&rig, "resume")["changed"], false);
 }
 
-/// It does not matter which program set a flag first: both see new networks at the same time.
+/// The agent and the manager see new networks at the same time, so it must not matter which of them
+/// sets a flag first.
 #[test]
-fn flags_that_the_manager_sets_too_stay_after_a_pause_and_after_cleanup() {
+fn flags_shared_with_manager_survive_pause_and_cleanup() {
     let rig = bare_rig(3);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     rig.lab.clear_no_flood().unwrap();
@@ -82,22 +84,21 @@ fn flags_that_the_manager_sets_too_stay_after_a_pause_and_after_cleanup() {
 
     run_to_completion(&rig, "resume");
     agent.terminate(TIMEOUT).unwrap();
-    // Record the flags in the state file, as earlier releases do, or an agent that is killed
-    // midway.
+    // Record the flags in the state file, as an older release or an interrupted agent would have.
     let file = rig.lab.state_directory().join("state.json");
     let mut state: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     assert_eq!(state["bridges"], serde_json::json!({}));
     state["bridges"]["br-ex"] =
         serde_json::json!({"no_flood_set": flags, "no_flood_cleared": [], "static_fdb": []});
     std::fs::write(&file, state.to_string()).unwrap();
-    let cleaned = rig.run(&["cleanup"]);
-    assert!(cleaned.status.success(), "{cleaned:?}");
+    let cleanup = rig.run(&["cleanup"]);
+    assert!(cleanup.status.success(), "{cleanup:?}");
     assert_eq!(rig.lab.no_flood_ports().unwrap(), flags);
 }
 
-/// On an uplink's bridge the manager sets no flags.
+/// The manager never sets no-flood flags on an uplink bridge.
 #[test]
-fn a_pause_clears_the_flags_on_the_bridge_of_an_uplink() {
+fn pause_clears_flags_on_uplink_bridge() {
     let rig = bare_rig(3);
     rig.lab.move_to_uplink(&[2, 3]).unwrap();
     let theirs = "cookie=0xdeff105,table=0,priority=9,in_port=99,actions=drop";
@@ -110,7 +111,7 @@ fn a_pause_clears_the_flags_on_the_bridge_of_an_uplink() {
         let ports = rig.lab.ofctl_on(UPLINK_BRIDGE, &["dump-ports-desc"], &[]);
         ports.unwrap().matches("NO_FLOOD").count()
     };
-    rig.wait_until_status("a steered uplink's bridge", |status| {
+    rig.wait_until_status("the uplink bridge to be steered", |status| {
         let Some(bridge) = bridge(status, UPLINK_BRIDGE) else {
             return false;
         };

@@ -1,4 +1,4 @@
-//! Helpers that start agents and wait for the state of br-ex.
+//! Helpers for starting agents and waiting for br-ex to reach an expected state.
 
 use std::collections::BTreeSet;
 
@@ -6,15 +6,16 @@ use neighsteer_tests::lab::{AgentProcess, Network};
 
 use crate::rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned};
 
-/// The start of all our cookies, also those of learnt flows and fallback flows.
+/// Prefix shared by all our cookies, including the ones on learnt and fallback flows.
 pub const COOKIE_PREFIX: &str = "cookie=0x6e656967";
 
-/// Starts an agent that relies on events alone: its first periodic check is after the test.
+/// Starts an agent whose periodic check never runs during a test, so it only reacts to events.
 pub fn watching_agent(rig: &Rig) -> AgentProcess {
     watching_agent_with(rig, &[])
 }
 
-/// The flag for flows that each `replace-flows` deletes, and that have no lease.
+/// Makes the agent install ordinary flows, which are not leased and are deleted by every
+/// `replace-flows`.
 pub const ORDINARY: &str = "--no-lasting-flows";
 
 pub fn watching_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
@@ -33,8 +34,8 @@ pub fn bridge_counter(rig: &Rig, key: &str) -> u64 {
     rig.wait_for_status(key, |status| bridge(status, "br-ex")?[key].as_u64())
 }
 
-/// Checks that br-ex has our flows for `ingress` ingress ports, no-flood on exactly the ports of
-/// `followers`, and the static FDB entry.
+/// Checks that br-ex is fully steered: our flows cover `ingress` ingress ports, only the
+/// `followers` ports are no-flood, and the static FDB entry exists.
 pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), String> {
     let all = rig
         .lab
@@ -55,7 +56,7 @@ pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), Stri
         .has_static_fdb_entry()
         .map_err(|error| error.to_string())?;
 
-    // A further ingress port has four flows that steer, two shadows and two exemptions.
+    // Each additional ingress port adds four steering flows, two shadow flows and two exemptions.
     if ours.len() == FLOWS + 8 * (ingress - 1) && no_flood == wanted && has_fdb_entry {
         return Ok(());
     }
@@ -63,14 +64,14 @@ pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), Stri
 }
 
 pub fn wait_complete(rig: &Rig, ingress: usize, followers: &[u16]) {
-    eventually("flows, flags and entry", || {
+    eventually("the bridge to be fully steered", || {
         complete(rig, ingress, followers)
     });
 }
 
-/// Waits until br-ex has none of our flows, no no-flood flag and no static FDB entry.
+/// Waits until our flows, all no-flood flags and the static FDB entry are gone from br-ex.
 pub fn wait_bare(rig: &Rig) {
-    eventually("a bridge without anything of ours", || {
+    eventually("our changes to be removed", || {
         let all = rig.lab.flows("br-ex").map_err(|error| error.to_string())?;
         let ours = all
             .iter()

@@ -1,4 +1,5 @@
-//! ARP requests and NS for the external addresses of services.
+//! Tests steering of ARP requests and NS that target a service's external address. They must still
+//! reach the host, without fanning out to every gateway router.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -27,7 +28,7 @@ const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(IPV4), IpAddr::V6(IPV6)];
 /// An interval longer than any test, so that the manager replaces the flows only once.
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// Returns the flows of a service with both addresses.
+/// Returns ovnkube-node's flows for a dual-stack service.
 fn service(lab: &Lab, network: Network, vlan: Option<u16>) -> String {
     let flows = ADDRESSES.map(|address| lab.service_flow(network, address, vlan).unwrap());
     flows.concat()
@@ -52,14 +53,15 @@ fn our_flows(rig: &Rig) -> Vec<String> {
     flows
 }
 
-/// Waits until the status counts `addresses` service addresses, and the bridge has `flows` flows
-/// for them.
+/// Waits until the agent reports `addresses` service addresses and has installed `flows` flows for
+/// them.
 fn wait_for_service_flows(rig: &Rig, addresses: usize, flows: usize) {
     // The largest lab needs this long on a busy machine.
     wait_until(10 * TIMEOUT, "our flows for service addresses", || {
         let status = rig.status();
-        let counted = bridge(&status, "br-ex").map(|bridge| bridge["service_addresses"].clone());
-        let found = (counted, our_flows(rig).len());
+        let address_count =
+            bridge(&status, "br-ex").map(|bridge| bridge["service_addresses"].clone());
+        let found = (address_count, our_flows(rig).len());
         if found == (Some(addresses.into()), flows) {
             Ok(())
         } else {
@@ -69,7 +71,8 @@ fn wait_for_service_flows(rig: &Rig, addresses: usize, flows: usize) {
     .unwrap();
 }
 
-/// Returns an ARP request and an NS to all hosts, then the same two as unicast to the node.
+/// Returns requests for the service addresses: broadcast ARP, multicast NS, unicast ARP and unicast
+/// NS.
 fn requests() -> [Vec<u8>; 4] {
     [
         who_has(GATEWAY_MAC, GATEWAY_IPV4, IPV4),
@@ -85,7 +88,8 @@ fn trace(lab: &Lab, frame: &[u8]) -> Trace {
     lab.trace(&lab.uplink(), frame).unwrap()
 }
 
-/// Gives the host the service's addresses, so that it answers as a load balancer's speaker does.
+/// Assigns the service addresses to the host, which stands in for a load balancer speaker, and
+/// asserts that it answers `requests`.
 fn assert_host_answers(lab: &Lab, requests: &[Vec<u8>]) {
     for address in [format!("{IPV4}/32"), format!("{IPV6}/128 nodad")] {
         let mut ip = lab.node_netns().command("ip");
@@ -96,7 +100,7 @@ fn assert_host_answers(lab: &Lab, requests: &[Vec<u8>]) {
     }
 
     let capture = lab.capture_outside().unwrap();
-    // The offsets are those of a frame without a tag.
+    // These offsets assume an untagged frame.
     let is_reply = |frame: &[u8]| {
         frame.get(20..22) == Some(&[0, 2]) && frame.get(28..32) == Some(&IPV4.octets())
     };
@@ -113,13 +117,14 @@ fn assert_host_answers(lab: &Lab, requests: &[Vec<u8>]) {
     .unwrap();
 }
 
-/// 100 UDNs are past the resubmit limit. `NEIGHSTEER_LAB_MANY=500` takes minutes, and starves the tests beside it.
+/// 100 UDNs are enough to exceed the resubmit limit. Running with `NEIGHSTEER_LAB_MANY=500` takes
+/// minutes and starves concurrent tests.
 #[test]
-fn many_networks_take_as_many_flows_and_resubmits_as_5_and_the_host_answers() {
+fn flow_and_resubmit_counts_do_not_grow_with_networks() {
     let many = std::env::var("NEIGHSTEER_LAB_MANY").map_or(100, |number| number.parse().unwrap());
     let costs = [5, many].map(|udns| {
         let rig = Rig::unmanaged(udns, &[]);
-        // A UDN's service, so that the source gets the requests.
+        // Put the service in a UDN so that its requests are delivered to the source.
         ofctl(&rig.lab, "add-flow", &service(&rig.lab, Network(1), None));
         let before = trace(&rig.lab, &requests()[0]);
         assert!(before.entered >= 5, "{}", before.entered);
@@ -140,7 +145,7 @@ fn many_networks_take_as_many_flows_and_resubmits_as_5_and_the_host_answers() {
 }
 
 #[test]
-fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup() {
+fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     let rig = bare_rig(3);
     let lab = &rig.lab;
     let flows = service(lab, Network::DEFAULT, None);
@@ -162,7 +167,7 @@ fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup
         wait_for_service_flows(&rig, addresses, ours);
     }
 
-    // Changes that touch no flow of ours.
+    // The agent must also notice changes that do not touch its own flows.
     ofctl(lab, "del-flows", "cookie=0x25223f00bbd09464/-1,arp");
     wait_for_service_flows(&rig, 1, 1);
     ofctl(lab, "add-flow", &service(lab, Network(2), None));
@@ -184,13 +189,13 @@ fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup
     }
     agent.terminate(TIMEOUT).unwrap();
     assert!(rig.run(&["cleanup"]).status.success());
-    let left = lab.flows("br-ex").unwrap().concat();
-    assert!(!left.contains(COOKIE));
-    assert_eq!(left.matches("cookie=0x25223f00bbd09464").count(), 2);
+    let remaining = lab.flows("br-ex").unwrap().concat();
+    assert!(!remaining.contains(COOKIE));
+    assert_eq!(remaining.matches("cookie=0x25223f00bbd09464").count(), 2);
 }
 
 #[test]
-fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
+fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
     let rig = bare_rig(3);
     let lab = &rig.lab;
     ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
@@ -241,7 +246,7 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
 }
 
 #[test]
-fn on_a_gateway_vlan_the_host_gets_the_request_without_its_tag() {
+fn host_receives_request_untagged_on_gateway_vlan() {
     const VLAN: u8 = 117;
     let rig = bare_rig(2);
     let lab = &rig.lab;
@@ -288,9 +293,9 @@ fn on_a_gateway_vlan_the_host_gets_the_request_without_its_tag() {
 }
 
 #[test]
-fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_source_knows_it() {
-    const OLD: &str = "02:aa:00:00:00:01";
-    const NEW: Mac = Mac([0x02, 0xaa, 0, 0, 0, 2]);
+fn service_failover_reaches_followers_with_or_without_source_row() {
+    const OLD_MAC: &str = "02:aa:00:00:00:01";
+    const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 2]);
     let rig = bare_rig(2);
     let lab = &rig.lab;
     let other = Ipv4Addr::new(172, 18, 0, 51);
@@ -305,7 +310,7 @@ fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_s
             .unwrap();
         ofctl(lab, "add-flow", &flow);
         for network in networks {
-            lab.insert_mac_binding(*network, &address.to_string(), OLD, now_ms())
+            lab.insert_mac_binding(*network, &address.to_string(), OLD_MAC, now_ms())
                 .unwrap();
         }
     }
@@ -315,10 +320,10 @@ fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_s
     for (address, _) in cases {
         eventually("every row to have the new MAC", || {
             let rows = lab.mac_bindings(address.into()).unwrap();
-            if !rows.is_empty() && rows.iter().all(|row| row.mac == NEW.to_string()) {
+            if !rows.is_empty() && rows.iter().all(|row| row.mac == NEW_MAC.to_string()) {
                 return Ok(());
             }
-            lab.send_from_outside(&[arp_announcement(NEW, address)], Duration::ZERO)
+            lab.send_from_outside(&[arp_announcement(NEW_MAC, address)], Duration::ZERO)
                 .unwrap();
             Err(format!("{rows:?}"))
         });
@@ -326,22 +331,22 @@ fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_s
 }
 
 #[test]
-fn a_host_whose_first_frame_from_a_new_mac_is_a_request_for_a_service_is_followed() {
-    const OLD: &str = "02:aa:00:00:00:01";
-    const NEW: Mac = Mac([0x02, 0xaa, 0, 0, 0, 2]);
+fn service_request_from_new_mac_updates_bindings() {
+    const OLD_MAC: &str = "02:aa:00:00:00:01";
+    const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 2]);
     let rig = bare_rig(2);
     let lab = &rig.lab;
     let ipv4 = Ipv4Addr::new(172, 18, 0, 77);
     let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77);
     let cases = [
-        (IpAddr::V4(ipv4), who_has(NEW, ipv4, IPV4)),
-        (IpAddr::V6(ipv6), neighbor_solicitation(NEW, ipv6, IPV6)),
+        (IpAddr::V4(ipv4), who_has(NEW_MAC, ipv4, IPV4)),
+        (IpAddr::V6(ipv6), neighbor_solicitation(NEW_MAC, ipv6, IPV6)),
     ];
     ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
 
     for (host, _) in &cases {
         for network in lab.networks() {
-            lab.insert_mac_binding(network, &host.to_string(), OLD, now_ms())
+            lab.insert_mac_binding(network, &host.to_string(), OLD_MAC, now_ms())
                 .unwrap();
         }
     }
@@ -351,7 +356,7 @@ fn a_host_whose_first_frame_from_a_new_mac_is_a_request_for_a_service_is_followe
     for (host, request) in cases {
         eventually("every row to have the new MAC", || {
             let rows = lab.mac_bindings(host).unwrap();
-            if rows.len() == 3 && rows.iter().all(|row| row.mac == NEW.to_string()) {
+            if rows.len() == 3 && rows.iter().all(|row| row.mac == NEW_MAC.to_string()) {
                 return Ok(());
             }
             lab.send_from_outside(std::slice::from_ref(&request), Duration::ZERO)
@@ -362,7 +367,7 @@ fn a_host_whose_first_frame_from_a_new_mac_is_a_request_for_a_service_is_followe
 }
 
 #[test]
-fn behind_a_patch_port_to_a_bond_no_router_gets_the_request_and_the_host_answers() {
+fn request_from_bond_reaches_host_but_not_routers() {
     let rig = bare_rig(2);
     let lab = &rig.lab;
     lab.bond_uplink(BondOn::PhysicalBridge(None), FlowSet::Legacy)
@@ -378,7 +383,7 @@ fn behind_a_patch_port_to_a_bond_no_router_gets_the_request_and_the_host_answers
 }
 
 #[test]
-fn addresses_beyond_the_max_are_counted_and_logged() {
+fn addresses_over_limit_are_counted_and_logged() {
     let rig = bare_rig(2);
     let flow = rig
         .lab

@@ -1,4 +1,5 @@
-//! Another program steers the bridge.
+//! Tests that the agent withdraws its flows and stops mirroring when another program starts
+//! steering the bridge, and resumes once that program's flows are gone.
 
 use crate::{
     rig::COOKIE,
@@ -6,17 +7,17 @@ use crate::{
 };
 
 #[test]
-fn the_agent_withdraws_its_flows_while_another_program_steers_and_restores_them_afterwards() {
+fn agent_stands_down_while_another_program_steers() {
     let rig = bare_rig(2);
     let agent = watching_agent(&rig);
     let ours = rig.our_flows();
-    let steered = ours
+    let steering_flow = ours
         .iter()
         .find(|flow| flow.contains("priority=52,arp"))
         .unwrap();
-    let theirs = steered.replace(COOKIE, "0xdeff105");
+    let foreign_flow = steering_flow.replace(COOKIE, "0xdeff105");
     rig.lab
-        .ofctl_on("br-ex", &["add-flow"], &[&theirs])
+        .ofctl_on("br-ex", &["add-flow"], &[&foreign_flow])
         .unwrap();
     rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
@@ -27,7 +28,7 @@ fn the_agent_withdraws_its_flows_while_another_program_steers_and_restores_them_
     );
     assert!(
         rig.lab.has_static_fdb_entry().unwrap(),
-        "ovnkube-node adds the FDB entry at its start only"
+        "ovnkube-node only adds the FDB entry at startup"
     );
     let flows = rig.lab.flows("br-ex").unwrap();
     assert!(
@@ -38,17 +39,17 @@ fn the_agent_withdraws_its_flows_while_another_program_steers_and_restores_them_
     );
     assert!(agent.log().contains("standing down"));
 
-    rig.wait_until_status("no mirror", |status| {
+    rig.wait_until_status("mirroring to stop", |status| {
         status["mirror"] == serde_json::json!({})
     });
     let next_hop = "172.18.7.7".parse().unwrap();
     rig.source_learns_next_hop("172.18.7.7");
     assert_eq!(rig.lab.mac_bindings(next_hop).unwrap().len(), 1);
 
-    let (theirs, _) = theirs.split_once(" actions=").unwrap();
-    let theirs = theirs.replace("cookie=0xdeff105,", "cookie=0xdeff105/-1,");
+    let (foreign_flow, _) = foreign_flow.split_once(" actions=").unwrap();
+    let foreign_flow = foreign_flow.replace("cookie=0xdeff105,", "cookie=0xdeff105/-1,");
     rig.lab
-        .ofctl_on("br-ex", &["--strict", "del-flows"], &[&theirs])
+        .ofctl_on("br-ex", &["--strict", "del-flows"], &[&foreign_flow])
         .unwrap();
     wait_complete(&rig, 1, &[1, 2]);
     rig.wait_for_bindings(next_hop, &[0, 1, 2]);

@@ -1,4 +1,5 @@
-//! Tests the first seconds after the agent stops, crashes or hangs.
+//! Tests that routers receive ARP/NDP directly again within seconds of the agent stopping, crashing
+//! or hanging.
 
 use std::{
     collections::BTreeSet,
@@ -26,7 +27,7 @@ use crate::{
     seen::{bridge_counter, watching_agent},
 };
 
-const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
+const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 
 /// Returns one announcement of each kind, each for a different address.
@@ -36,24 +37,24 @@ fn announcements() -> [(IpAddr, Vec<u8>); 6] {
     let unicast = Ipv4Addr::new(172, 18, 7, 3);
     let to_all = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 1);
     let to_node = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 2);
-    let broadcast_reply = Arp::reply(NEW, reply, BROADCAST, reply).frame(BROADCAST);
+    let broadcast_reply = Arp::reply(NEW_MAC, reply, BROADCAST, reply).frame(BROADCAST);
     [
-        (request.into(), arp_announcement(NEW, request)),
-        (SERVICE.into(), arp_announcement(NEW, SERVICE)),
+        (request.into(), arp_announcement(NEW_MAC, request)),
+        (SERVICE.into(), arp_announcement(NEW_MAC, SERVICE)),
         (reply.into(), broadcast_reply.to_bytes()),
         (
             unicast.into(),
-            arp_reply(NEW, unicast, BRIDGE_MAC, NODE_IPV4),
+            arp_reply(NEW_MAC, unicast, BRIDGE_MAC, NODE_IPV4),
         ),
-        (to_all.into(), unsolicited_advertisement(NEW, to_all)),
+        (to_all.into(), unsolicited_advertisement(NEW_MAC, to_all)),
         (
             to_node.into(),
-            neighbor_advertisement(NEW, to_node, BRIDGE_MAC, NODE_IPV6),
+            neighbor_advertisement(NEW_MAC, to_node, BRIDGE_MAC, NODE_IPV6),
         ),
     ]
 }
 
-/// Gives every router a row with a former MAC for each announced address.
+/// Resets every router to the old MAC for each announced address.
 fn reset_rows(lab: &Lab) {
     lab.clear_mac_bindings().unwrap();
     for (ip, _) in announcements() {
@@ -65,15 +66,16 @@ fn reset_rows(lab: &Lab) {
     lab.sync().unwrap();
 }
 
-/// Returns the ports of the routers that have the new MAC for an address.
-fn moved(lab: &Lab, ip: IpAddr) -> BTreeSet<String> {
+/// Returns the router ports that have learnt the new MAC for `ip`.
+fn updated_ports(lab: &Lab, ip: IpAddr) -> BTreeSet<String> {
     let rows = lab.mac_bindings(ip).unwrap().into_iter();
-    rows.filter(|row| row.mac == NEW.to_string())
+    rows.filter(|row| row.mac == NEW_MAC.to_string())
         .map(|row| row.logical_port)
         .collect()
 }
 
-/// Sends the announcements, and waits until all routers have followed those that are not for the service address.
+/// Sends the announcements and waits until every router has the new MAC. The service address is not
+/// checked.
 fn fail_over(lab: &Lab, when: &str) {
     lab.sync_datapath().unwrap();
     let frames = announcements().map(|(_, frame)| frame);
@@ -81,11 +83,11 @@ fn fail_over(lab: &Lab, when: &str) {
         .unwrap();
     for (ip, _) in announcements().into_iter().filter(|(ip, _)| *ip != SERVICE) {
         eventually(format_args!("the failover of {ip} {when}"), || {
-            let moved = moved(lab, ip);
-            if moved.len() == 3 {
+            let updated_ports = updated_ports(lab, ip);
+            if updated_ports.len() == 3 {
                 Ok(())
             } else {
-                Err(format!("{moved:?}"))
+                Err(format!("{updated_ports:?}"))
             }
         });
     }
@@ -95,10 +97,11 @@ fn fail_over_after_each_signal(builder: Builder) {
     let rig = Rig::on(builder.udns(2).start().unwrap());
     let lab = &rig.lab;
     lab.set_flows_with_service(&[SERVICE.into()]).unwrap();
-    // ovnkube-node's own flow for a service address keeps the announcement from some routers.
+    // Take a baseline: even without the agent, ovnkube-node's service flow stops the announcement
+    // from reaching some routers.
     reset_rows(lab);
     fail_over(lab, "without an agent");
-    let without_agent = moved(lab, SERVICE.into());
+    let without_agent = updated_ports(lab, SERVICE.into());
 
     for (signal, seconds) in [
         (Signal::SIGTERM, 1),
@@ -111,17 +114,17 @@ fn fail_over_after_each_signal(builder: Builder) {
         if signal != Signal::SIGSTOP {
             agent.wait(TIMEOUT).unwrap();
         }
-        // The time until the failover is the input.
+        // The node must be able to handle a failover after this fixed delay.
         thread::sleep(Duration::from_secs(seconds));
         fail_over(lab, &format!("after {signal}"));
         eventually(
             format_args!("the service's failover after {signal}"),
             || {
-                let moved = moved(lab, SERVICE.into());
-                if moved.is_superset(&without_agent) {
+                let updated_ports = updated_ports(lab, SERVICE.into());
+                if updated_ports.is_superset(&without_agent) {
                     Ok(())
                 } else {
-                    Err(format!("{moved:?} instead of {without_agent:?}"))
+                    Err(format!("{updated_ports:?} instead of {without_agent:?}"))
                 }
             },
         );
@@ -135,17 +138,17 @@ fn fail_over_after_each_signal(builder: Builder) {
 }
 
 #[test]
-fn udns_follow_a_failover_one_second_after_a_stop_and_five_after_a_crash_or_a_stall() {
+fn failover_works_soon_after_stop_crash_or_stall() {
     on_each_bridge(fail_over_after_each_signal);
 }
 
 #[test]
-fn after_a_stop_the_routers_get_as_many_copies_of_a_frame_as_without_an_agent() {
+fn stop_restores_original_fan_out() {
     for release in Release::ALL {
         let rig = Rig::on(Lab::builder().release(release).start().unwrap());
         let copies = |frame: &Vec<u8>| rig.lab.trace(&rig.lab.uplink(), frame).unwrap().entered;
         let frames = [
-            arp_announcement(NEW, GATEWAY_IPV4),
+            arp_announcement(NEW_MAC, GATEWAY_IPV4),
             gateway_reply(),
             who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
         ];
@@ -157,18 +160,18 @@ fn after_a_stop_the_routers_get_as_many_copies_of_a_frame_as_without_an_agent() 
 }
 
 #[test]
-fn a_reload_leaves_the_flags_for_the_next_agent() {
+fn reload_keeps_no_flood_flags() {
     let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
     let agent = watching_agent(&rig);
     assert_ne!(bridge_counter(&rig, "flags_changed"), 0);
     agent.signal(Signal::SIGHUP).unwrap();
-    rig.wait_for_bridge("a start that changes no flag", |bridge| {
+    rig.wait_for_bridge("the agent to restart without changing flags", |bridge| {
         bridge["converged"] == true && bridge["flags_changed"] == 0
     });
 }
 
 #[test]
-fn a_stop_during_the_start_removes_the_former_agents_flags_and_fallback_flows() {
+fn stop_during_startup_removes_leftover_flags_and_flows() {
     let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
     let lab = &rig.lab;
     watching_agent(&rig).kill().unwrap();
@@ -199,12 +202,13 @@ fn a_stop_during_the_start_removes_the_former_agents_flags_and_fallback_flows() 
     assert_eq!(permanent_flows, [""; 0]);
 }
 
-/// Restarts the agent after a stop and after a crash, and asserts that a pod loses no ping meanwhile.
+/// Restarts the agent after a clean shutdown and again after a crash, and asserts that no pings are
+/// lost along the way.
 pub fn restart_during_stream(rig: &Rig, agent: &mut AgentProcess, network: Network) {
     let rounds = AtomicU32::new(0);
     let wait_for_more_pings = || {
         let wanted = rounds.load(Ordering::Relaxed) + 20;
-        eventually("the stream to go on", || {
+        eventually("more pings", || {
             if rounds.load(Ordering::Relaxed) >= wanted {
                 Ok(())
             } else {

@@ -1,4 +1,5 @@
-//! An agent that cannot mirror stops steering, reports why, and steers again when it can.
+//! Tests that the agent suspends steering when database problems prevent it from mirroring, reports
+//! the reason, and resumes once they clear.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::{
     seen::{bridge_counter, wait_complete},
 };
 
-/// The max time for the agent to stop steering.
+/// How long the agent may take to stop steering.
 const DEADLINE: Duration = Duration::from_secs(15);
 
 fn start(release: Release) -> Rig {
@@ -55,7 +56,7 @@ fn wait_until_steering(rig: &Rig, followers: &[u16]) {
 
 #[track_caller]
 fn assert_stops_steering(rig: &Rig, reason: &str) {
-    wait_until(DEADLINE, "the end of steering", || {
+    wait_until(DEADLINE, "steering to stop", || {
         rig.our_flows().pop().map_or(Ok(()), Err)
     })
     .unwrap();
@@ -71,7 +72,7 @@ fn assert_stops_steering(rig: &Rig, reason: &str) {
 }
 
 #[test]
-fn udns_follow_a_failover_while_only_the_agent_has_lost_the_southbound_database_or_its_lock() {
+fn udns_keep_working_when_agent_loses_southbound_or_lock() {
     for release in [Release::V1_3, Release::Master] {
         let rig = start(release);
         let _agent = agent(&rig);
@@ -88,8 +89,8 @@ fn udns_follow_a_failover_while_only_the_agent_has_lost_the_southbound_database_
         assert_udns_work(&rig, "the lost lock");
         let added = bridge_counter(&rig, "flows_added");
         assert!(rig.query(&["pause"]).status().unwrap().success());
-        let resumed = rig.query(&["resume"]).output().unwrap();
-        let text = String::from_utf8_lossy(&resumed.stdout);
+        let resume_output = rig.query(&["resume"]).output().unwrap();
+        let text = String::from_utf8_lossy(&resume_output.stdout);
         assert!(text.contains("holds its lock"), "{text}");
         assert_eq!(bridge_counter(&rig, "flows_added"), added);
         drop(holder);
@@ -98,7 +99,7 @@ fn udns_follow_a_failover_while_only_the_agent_has_lost_the_southbound_database_
 }
 
 #[test]
-fn a_southbound_database_that_hangs_stops_steering_but_not_the_shared_lookup() {
+fn hung_southbound_suspends_steering_but_not_shared_lookup() {
     let rig = start(Release::V1_3);
     let _agent = agent(&rig);
     rig.wait_for_lookup(BRIDGE, "active");
@@ -118,7 +119,7 @@ fn a_southbound_database_that_hangs_stops_steering_but_not_the_shared_lookup() {
 }
 
 #[test]
-fn a_lost_northbound_database_stops_steering_only_if_the_bridge_gets_a_new_router() {
+fn northbound_outage_suspends_steering_only_for_new_router() {
     let mut rig = start(Release::Master);
     let _agent = agent(&rig);
     rig.lab
@@ -136,7 +137,7 @@ fn a_lost_northbound_database_stops_steering_only_if_the_bridge_gets_a_new_route
 }
 
 #[test]
-fn a_database_that_would_refuse_the_rows_stops_steering_before_a_failover_needs_them() {
+fn missing_write_permission_suspends_steering_early() {
     let rig = start(Release::V1_3);
     let socket = rig.lab.directory().join("role.sock").display().to_string();
     let mut sbctl = rig.lab.tool("ovn-sbctl");
@@ -166,21 +167,23 @@ fn a_database_that_would_refuse_the_rows_stops_steering_before_a_failover_needs_
 }
 
 #[test]
-fn a_restart_of_the_databases_changes_no_flow_also_while_a_router_is_left_out() {
+fn database_restart_keeps_flows_even_with_skipped_router() {
     let mut rig = start(Release::V1_3);
     rig.nbctl(&["lr-del", &Network(2).gateway_router()]);
     let agent = rig.steering_agent();
-    // The agent's uptime is the input: it notes the ports that are left out once a second.
+    // The agent records skipped ports once a second, so give it time to do so.
     std::thread::sleep(Duration::from_secs(2));
     for server in [Daemon::Northbound, Daemon::Southbound] {
         rig.lab.restart_daemon(server).unwrap();
     }
-    rig.wait_until_status("both connections again", |status| {
-        let is_back = |name: &str| {
+    rig.wait_until_status("both databases to reconnect", |status| {
+        let has_reconnected = |name: &str| {
             status["databases"][name]["disconnects"] == 1
                 && status["databases"][name]["connected"] == true
         };
-        is_back("OVN_Northbound") && is_back("OVN_Southbound") && status["mirror_lock"] == "held"
+        has_reconnected("OVN_Northbound")
+            && has_reconnected("OVN_Southbound")
+            && status["mirror_lock"] == "held"
     });
     assert_eq!(bridge_counter(&rig, "flows_deleted"), 0, "{}", agent.log());
 }

@@ -1,5 +1,5 @@
-//! The gateway's VLAN changes at run time: flows and the program's policy are swapped, and nothing
-//! on the wire is missed meanwhile.
+//! Tests changing the gateway VLAN at run time. The agent must replace its flows and the eBPF
+//! program's policy without missing any frames.
 
 use std::{thread, time::Duration};
 
@@ -20,8 +20,8 @@ const VLAN: u16 = 117;
 /// The possible decisions for a unicast ARP reply.
 const DECISIONS: [&str; 4] = ["steer-arp", "normal", "undecided", "flood"];
 
-/// Puts all gateway routers into a VLAN in one transaction, as a change of the node's gateway
-/// configuration does.
+/// Sets the VLAN on all gateway routers in one transaction, simulating a change to the node's
+/// gateway configuration.
 fn set_gateway_vlan(rig: &Rig, vlan: Option<u16>) {
     let tag = vlan.map_or_else(|| json!(["set", []]), |vlan| json!(vlan));
     let networks = [Network::DEFAULT].into_iter().chain(rig.lab.udns());
@@ -48,7 +48,7 @@ fn reply(tag: Option<Tag>) -> Vec<u8> {
     frame.to_bytes()
 }
 
-/// Waits until every unicast steering flow matches the VLAN, or none does.
+/// Waits until every unicast steering flow matches on `vlan`, or ignores the VLAN if it is `None`.
 fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
     eventually(format_args!("flows for {vlan:?}"), || {
         let ours = rig.our_flows();
@@ -68,12 +68,12 @@ fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
     });
 }
 
-/// Counts how often a program was attached on the uplink.
+/// Returns how many times the eBPF program has been attached to the uplink.
 fn swaps(agent: &AgentProcess) -> usize {
     agent.log().matches("datapath attached").count()
 }
 
-/// Sends one reply, and returns the decision that it is counted under.
+/// Sends one ARP reply and returns the decision whose counter increased.
 fn decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
     let counters = || DECISIONS.map(|decision| packets(rig, "arp-reply", decision));
     let before = counters();
@@ -90,16 +90,16 @@ fn decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
 }
 
 #[test]
-fn adding_changing_and_removing_a_gateway_vlan_swaps_flows_and_policy() {
+fn gateway_vlan_change_swaps_flows_and_policy() {
     let rig = bare_rig(2);
     let agent = watching_agent(&rig);
     let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     for vlan in [Some(VLAN), Some(VLAN + 1), None] {
-        let former = swaps(&agent);
+        let swaps_before = swaps(&agent);
         set_gateway_vlan(&rig, vlan);
         wait_for_vlan(&rig, flows, vlan);
-        eventually("another program", || match swaps(&agent) {
-            now if now > former => Ok(()),
+        eventually("the program to be replaced", || match swaps(&agent) {
+            now if now > swaps_before => Ok(()),
             _ => Err(agent.log()),
         });
         assert_eq!(decision(&rig, vlan.map(Tag::customer)), "steer-arp");
@@ -117,7 +117,7 @@ fn adding_changing_and_removing_a_gateway_vlan_swaps_flows_and_policy() {
 }
 
 #[test]
-fn no_frame_goes_uncounted_while_the_policy_is_swapped() {
+fn every_frame_is_counted_during_policy_swap() {
     const FRAMES: u64 = 4000;
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
@@ -127,7 +127,7 @@ fn no_frame_goes_uncounted_while_the_policy_is_swapped() {
         counters.iter().sum::<u64>()
     };
     let before = counted();
-    let swapped = thread::scope(|scope| {
+    let swap_count = thread::scope(|scope| {
         let rig = &rig;
         let sender = scope.spawn(move || {
             let frames = vec![reply(None); usize::try_from(FRAMES).unwrap()];
@@ -139,7 +139,7 @@ fn no_frame_goes_uncounted_while_the_policy_is_swapped() {
             let earlier = swaps(&agent);
             set_gateway_vlan(rig, Some(vlan));
             vlan += 1;
-            eventually("another policy", || match swaps(&agent) {
+            eventually("the policy to be replaced", || match swaps(&agent) {
                 now if now > earlier => Ok(()),
                 now => Err(now),
             });
@@ -147,8 +147,8 @@ fn no_frame_goes_uncounted_while_the_policy_is_swapped() {
         sender.join().unwrap().unwrap();
         swaps(&agent) - first
     });
-    println!("{FRAMES} frames, the policy swapped {swapped} times meanwhile");
-    assert!(swapped >= 2, "{swapped}");
+    println!("{FRAMES} frames, the policy swapped {swap_count} times meanwhile");
+    assert!(swap_count >= 2, "{swap_count}");
 
     eventually("every frame to be counted", || match counted() - before {
         FRAMES => Ok(()),

@@ -56,7 +56,7 @@ fn names(group: &BridgeGroup) -> (String, Vec<String>) {
 }
 
 #[tokio::test]
-async fn the_groups_of_a_real_node_are_found_as_networks_join() {
+async fn bridge_group_tracks_added_networks() {
     let mut lab = Lab::builder().udns(3).start().unwrap();
     let found = topology(&lab).await;
     assert_eq!(found.skipped, []);
@@ -96,7 +96,7 @@ async fn the_groups_of_a_real_node_are_found_as_networks_join() {
 }
 
 #[tokio::test]
-async fn the_conditions_keep_pods_and_other_switch_ports_out() {
+async fn monitor_conditions_exclude_pods_and_unrelated_ports() {
     let lab = Lab::builder().udns(2).pods([1]).start().unwrap();
     let rows = rows(&lab).await;
     let kinds = rows.switch_ports.values().map(|port| &*port.kind);
@@ -106,7 +106,7 @@ async fn the_conditions_keep_pods_and_other_switch_ports_out() {
             .all(|kind| matches!(kind, "router" | "localnet"))
     );
     assert!(kinds.count() > 0);
-    // The external and the join side of three routers, and the switch ports that lead to them.
+    // Expect the external and join ports on the three routers, plus their peer switch ports.
     let bindings = rows.port_bindings.values();
     assert!(
         bindings
@@ -119,7 +119,7 @@ async fn the_conditions_keep_pods_and_other_switch_ports_out() {
 }
 
 #[tokio::test]
-async fn a_plan_on_a_real_bridge_steers_replies_to_the_source_alone() {
+async fn applied_plan_steers_replies_only_to_source() {
     let lab = Lab::builder().udns(5).flows(FlowSet::Base).start().unwrap();
     let found = topology(&lab).await;
     let plan = plan(
@@ -140,7 +140,7 @@ async fn a_plan_on_a_real_bridge_steers_replies_to_the_source_alone() {
     let no_flood = switch.ports(BRIDGE).await.unwrap();
     assert_eq!(port_changes(&plan, &no_flood).no_flood.len(), 0);
 
-    // Without the entry, NORMAL would flood the reply to the source once more.
+    // Without the FDB entry, NORMAL would flood a second copy of the reply to the source.
     let entry = plan.static_fdb.as_ref().unwrap();
     assert_eq!(
         (&*entry.port, entry.vlan, entry.mac),

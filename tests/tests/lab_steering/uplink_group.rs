@@ -1,4 +1,5 @@
-//! A bridge with an uplink of its own, where one UDN is the source.
+//! Tests source selection on a second bridge with its own uplink. The default network is not
+//! attached to that bridge, so one of the UDNs becomes the source.
 
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ fn steered_to(rig: &Rig, network: Network) -> Result<(), String> {
 }
 
 #[test]
-fn a_new_source_is_chosen_when_the_old_one_is_removed_but_not_at_a_restart() {
+fn source_is_stable_until_its_router_is_removed() {
     let mut rig = bare_rig(4);
     rig.lab.move_to_uplink(&[2, 3, 4]).unwrap();
     let mut agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
@@ -59,7 +60,7 @@ fn a_new_source_is_chosen_when_the_old_one_is_removed_but_not_at_a_restart() {
     rig.lab.remove_udn(2).unwrap();
     eventually("flows to the next source", || steered_to(&rig, Network(3)));
     let report = gaps.finish().unwrap();
-    assert_eq!(report.gaps, 0, "flows are replaced without a gap");
+    assert_eq!(report.gaps, 0, "flows should be replaced without a gap");
     rig.wait_until_status(
         "five new flows that output to the new source, and two for its requests",
         |status| {
@@ -68,7 +69,7 @@ fn a_new_source_is_chosen_when_the_old_one_is_removed_but_not_at_a_restart() {
     );
     assert_eq!(source(&rig), Network(3).gateway_router());
 
-    // The source stays the same if a router with an earlier name joins, and after a restart.
+    // Neither adding a router whose name sorts first nor restarting the agent changes the source.
     rig.lab.move_more_to_uplink(&[1]).unwrap();
     rig.wait_until_status("three routers on the uplink's bridge", |status| {
         bridge(status, UPLINK_BRIDGE).is_some_and(|bridge| bridge["no_flood_ports"] == 2)
@@ -84,7 +85,7 @@ fn a_new_source_is_chosen_when_the_old_one_is_removed_but_not_at_a_restart() {
     assert_eq!(steering["flows_added"], FLOWS, "{steering}");
     assert_eq!(steering["flows_deleted"], 0, "{steering}");
 
-    // If OVN deletes the port first, steering has a gap until the agent receives the database
+    // If OVN deletes the port first, steering is interrupted until the agent receives the database
     // update.
     let gaps = Gaps::watch(&rig.lab, UPLINK_BRIDGE).unwrap();
     rig.lab

@@ -1,4 +1,4 @@
-//! The demo as a user runs it.
+//! Runs `neighsteer-lab demo` end to end and checks its report.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ fn the_demo_succeeds_on_a_small_node_and_prints_json() {
 }
 
 #[test]
-fn the_demo_succeeds_on_the_newest_ovn() {
+fn demo_succeeds_on_newest_ovn() {
     check_demo(OvnVersion::newest());
 }
 
@@ -30,7 +30,7 @@ fn check_demo(ovn: OvnVersion) {
     assert_eq!(report["steered"]["arp_reply"]["routers_that_learn"], 1);
     assert_eq!(report["steered"]["routers_with_binding"], 6);
     assert_eq!(report["steered"]["together"]["connections"], 30);
-    // Progress goes to standard error, line by line if that is not a terminal.
+    // Progress is written to stderr, as plain lines when it is not a terminal.
     assert!(
         stderr.contains(&format!("bringing up OVN {ovn} with 5 UDNs")),
         "{stderr}"
@@ -40,7 +40,7 @@ fn check_demo(ovn: OvnVersion) {
 }
 
 #[test]
-fn a_demo_without_udns_is_refused() {
+fn demo_rejects_zero_udns() {
     let output = Command::new(env!("CARGO_BIN_EXE_neighsteer-lab"))
         .args(["demo", "--udns", "0"])
         .output()

@@ -1,4 +1,5 @@
-//! The lab itself: it comes up, carries pods' packets, and leaves nothing behind.
+//! Tests the lab harness itself: that it starts, forwards pod traffic like a real node and cleans
+//! up after itself.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -27,7 +28,7 @@ fn leftovers(lab_id: &str, directory: &Path, processes: &[u32]) -> Vec<String> {
         .filter(|line| line.contains(lab_id))
         .map(str::to_owned)
         .collect();
-    // A zombie process counts as exited.
+    // Treat zombies as exited.
     let is_running = |pid: &&u32| {
         fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
     };
@@ -51,7 +52,7 @@ fn processes(lab: &Lab) -> Vec<u32> {
 }
 
 #[test]
-fn a_pod_of_the_default_network_reaches_the_outside_over_both_families() {
+fn pods_reach_gateway_over_ipv4_and_ipv6() {
     let lab = Lab::builder().udns(3).pods([0, 3]).start().unwrap();
     for address in [IpAddr::from(GATEWAY_IPV4), IpAddr::from(GATEWAY_IPV6)] {
         for network in [Network::DEFAULT, Network(3)] {
@@ -65,7 +66,7 @@ fn a_pod_of_the_default_network_reaches_the_outside_over_both_families() {
 }
 
 #[test]
-fn a_node_has_masquerade_rows_permanent_entries_and_the_shared_meter_unless_turned_off() {
+fn masquerade_entries_and_meter_exist_unless_disabled() {
     // Returns the masquerade rows, the permanent neighbour entries, and whether the meter exists.
     let counts = |lab: &Lab| {
         let mut neighbours = lab.node_netns().command("ip");
@@ -87,7 +88,7 @@ fn a_node_has_masquerade_rows_permanent_entries_and_the_shared_meter_unless_turn
 }
 
 #[test]
-fn the_manager_removes_the_flows_of_others() {
+fn manager_removes_foreign_flows() {
     let lab = Lab::builder().udns(1).start().unwrap();
     let before = lab.bridge_state().unwrap();
     let mut add = lab.tool("ovs-ofctl");
@@ -109,7 +110,7 @@ fn the_manager_removes_the_flows_of_others() {
 }
 
 #[test]
-fn a_unicast_reply_fans_out_to_all_routers_with_the_legacy_flows_only() {
+fn unicast_reply_fans_out_only_with_legacy_flows() {
     let lab = Lab::builder().udns(3).start().unwrap();
     let legacy = lab.trace(&lab.uplink(), &gateway_reply()).unwrap();
     assert_eq!(
@@ -133,13 +134,13 @@ fn a_unicast_reply_fans_out_to_all_routers_with_the_legacy_flows_only() {
 }
 
 #[test]
-fn two_labs_at_once_do_not_know_of_each_other_and_leave_nothing() {
+fn concurrent_labs_are_isolated_and_cleaned_up() {
     let first = Lab::builder().udns(1).pods([1]).start().unwrap();
     let second = Lab::builder().udns(2).pods([1]).start().unwrap();
-    let learned = first
+    let ping_reply = first
         .ping(Network(1), GATEWAY_IPV4.into(), TIMEOUT)
         .unwrap();
-    assert!(learned.is_some());
+    assert!(ping_reply.is_some());
     // OVN may forward the packet before it has committed the rows.
     wait_until(TIMEOUT, "a binding on both routers", || {
         let rows = first.mac_bindings(GATEWAY_IPV4.into()).unwrap().len();
@@ -157,8 +158,8 @@ fn two_labs_at_once_do_not_know_of_each_other_and_leave_nothing() {
     }
 }
 
-/// Starts the tool that brings a lab up, and signals it once ovs-vswitchd runs. Returns how it
-/// ended, and the lab's ID, directory and that daemon's process.
+/// Runs `neighsteer-lab up` and sends it `signal` once ovs-vswitchd is running. Returns the exit
+/// status, the lab ID, the lab directory and the ovs-vswitchd PID.
 fn signal_while_starting(signal: Signal) -> (ExitStatus, String, PathBuf, u32) {
     let mut owner = Command::new(TOOL)
         .args(["up", "--udns", "1"])
@@ -182,7 +183,7 @@ fn signal_while_starting(signal: Signal) -> (ExitStatus, String, PathBuf, u32) {
 }
 
 #[test]
-fn down_removes_the_lab_of_a_killed_owner() {
+fn down_removes_orphaned_lab() {
     let (_, id, directory, vswitchd) = signal_while_starting(Signal::SIGKILL);
     assert!(directory.exists());
     let down = Command::new(TOOL).args(["down", &id]).output().unwrap();
@@ -194,7 +195,7 @@ fn down_removes_the_lab_of_a_killed_owner() {
 }
 
 #[test]
-fn an_interrupted_owner_leaves_nothing() {
+fn lab_is_cleaned_up_on_sigint() {
     let (status, id, directory, vswitchd) = signal_while_starting(Signal::SIGINT);
     assert_eq!(status.code(), Some(1));
     assert_eq!(
@@ -204,13 +205,13 @@ fn an_interrupted_owner_leaves_nothing() {
 }
 
 #[test]
-fn a_lab_ends_with_the_panic_of_its_owner() {
+fn lab_is_cleaned_up_on_panic() {
     for version in OvnVersion::STABLE {
-        ends_with_the_panic_of_its_owner(version);
+        assert_cleanup_on_panic(version);
     }
 }
 
-fn ends_with_the_panic_of_its_owner(version: OvnVersion) {
+fn assert_cleanup_on_panic(version: OvnVersion) {
     let (sender, receiver) = mpsc::channel();
     let owner = thread::spawn(move || {
         let lab = Lab::builder().version(version).udns(1).start().unwrap();
@@ -220,7 +221,7 @@ fn ends_with_the_panic_of_its_owner(version: OvnVersion) {
             processes(&lab),
         );
         sender.send(found).unwrap();
-        panic!("a test that fails");
+        panic!("simulated test failure");
     });
     assert!(owner.join().is_err());
     let (id, directory, processes) = receiver.recv().unwrap();
@@ -228,7 +229,7 @@ fn ends_with_the_panic_of_its_owner(version: OvnVersion) {
 }
 
 #[test]
-fn a_udn_can_be_added_and_removed_while_the_lab_runs() {
+fn udn_can_be_added_and_removed_at_run_time() {
     let mut lab = Lab::builder().udns(1).start().unwrap();
     let network = lab.add_udn(7).unwrap();
     lab.add_pod(network).unwrap();
@@ -245,7 +246,7 @@ fn a_udn_can_be_added_and_removed_while_the_lab_runs() {
 }
 
 #[test]
-fn a_secondary_localnet_port_appears_beside_the_others() {
+fn secondary_localnet_creates_patch_port() {
     let mut lab = Lab::builder().udns(1).start().unwrap();
     let secondary = lab.add_secondary_localnet("storage-1").unwrap();
     assert_eq!(
@@ -260,7 +261,7 @@ fn a_secondary_localnet_port_appears_beside_the_others() {
 }
 
 #[test]
-fn a_restarted_switch_has_lost_flows_flags_and_static_entries() {
+fn switch_restart_clears_flows_flags_and_fdb() {
     let mut lab = Lab::builder()
         .manager(false)
         .udns(1)
@@ -280,7 +281,7 @@ fn a_restarted_switch_has_lost_flows_flags_and_static_entries() {
 }
 
 #[test]
-fn a_request_for_the_nodes_address_is_answered_by_the_default_router_and_the_host_only() {
+fn only_default_router_and_host_answer_for_node_address() {
     let lab = Lab::builder().udns(3).start().unwrap();
     let is_reply =
         |frame: &[u8]| frame.starts_with(&GATEWAY_MAC.0) && frame.get(20..22) == Some(&[0, 2]);
@@ -302,7 +303,7 @@ fn a_request_for_the_nodes_address_is_answered_by_the_default_router_and_the_hos
 }
 
 #[test]
-fn pods_reach_the_outside_again_after_each_daemon_was_restarted() {
+fn connectivity_recovers_after_restarting_all_daemons() {
     let mut lab = Lab::builder().udns(1).pods([1]).start().unwrap();
     for daemon in Daemon::ALL {
         let before = lab.pid(daemon).unwrap();

@@ -1,4 +1,4 @@
-//! The lab itself, and the demo.
+//! Tests the lab harness that the other integration tests run on, and the demo built on top of it.
 
 mod demo;
 mod lab;

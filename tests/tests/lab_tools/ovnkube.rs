@@ -1,4 +1,5 @@
-//! The lab's stand-in for ovnkube: its releases, a gateway VLAN, churn, and a crowded localnet.
+//! Tests the lab's ovnkube simulation, including per-release behaviour, gateway VLANs, flow churn
+//! and localnets with hundreds of ports.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use neighsteer_tests::lab::{
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
-fn pods_and_the_host_reach_neighbours_on_every_bridge_with_and_without_a_vlan() {
+fn neighbours_are_reachable_on_every_release_and_vlan_setup() {
     for builder in [Lab::builder(), Lab::builder().vlan(100)] {
         let builder = builder.release(Release::V1_1).udns(1).pods([0, 1]);
         let mut lab = builder.start().unwrap();
@@ -40,7 +41,7 @@ fn pods_and_the_host_reach_neighbours_on_every_bridge_with_and_without_a_vlan() 
 }
 
 #[test]
-fn a_release_leaves_a_no_flood_flag_which_costs_the_udn_its_ipv6() {
+fn leftover_no_flood_flag_breaks_ipv6_on_released_ovnkube() {
     let mut lab = Lab::builder().udns(2).pods([1, 2]).start().unwrap();
     lab.set_release(Release::V1_3).unwrap();
     lab.set_no_flood(Network(1), false).unwrap();
@@ -53,7 +54,7 @@ fn a_release_leaves_a_no_flood_flag_which_costs_the_udn_its_ipv6() {
 }
 
 #[test]
-fn master_sets_a_cleared_flag_again() {
+fn master_restores_cleared_no_flood_flag() {
     let lab = Lab::builder().udns(2).start().unwrap();
     let before = lab.no_flood_ports().unwrap();
     lab.set_no_flood(Network(2), false).unwrap();
@@ -69,7 +70,7 @@ fn master_sets_a_cleared_flag_again() {
 }
 
 #[test]
-fn churn_changes_one_flow_at_a_time_and_leaves_the_bridge_as_it_was() {
+fn churn_changes_one_flow_at_a_time_and_restores_bridge() {
     let lab = Lab::builder().manager(false).start().unwrap();
     let before = lab.bridge_state().unwrap();
     let churn = lab.churn(10).unwrap();
@@ -92,7 +93,7 @@ fn churn_changes_one_flow_at_a_time_and_leaves_the_bridge_as_it_was() {
 }
 
 #[test]
-fn a_broadcast_exceeds_the_resubmit_limit_on_the_vlan_of_a_crowded_localnet() {
+fn broadcast_exceeds_resubmit_limit_only_on_crowded_vlan() {
     let request = Arp::request(GATEWAY_MAC, GATEWAY_IPV4, Ipv4Addr::new(172, 18, 0, 77));
     let frames = [
         request.frame(BROADCAST),

@@ -1,5 +1,5 @@
-//! Compares each bridge of the lab with the recording of a real node. Both are copied to a switch with dummy ports,
-//! on which a trace ends at the patch ports.
+//! Checks that the lab's bridges forward frames the same way as bridges recorded on real nodes.
+//! Both are loaded into a switch with dummy ports, so that traces stop at the patch ports.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,7 +16,7 @@ const SERVICE_IPV4: &str = "172.18.0.50";
 const SERVICE_IPV6: &str = "fd00:18::50";
 
 #[test]
-fn frames_reach_the_same_ports_as_beside_v1_1() {
+fn forwarding_matches_recorded_v1_1() {
     let mut lab = Lab::builder()
         .release(Release::V1_1)
         .udns(5)
@@ -28,35 +28,36 @@ fn frames_reach_the_same_ports_as_beside_v1_1() {
 }
 
 #[test]
-fn frames_reach_the_same_ports_as_beside_v1_3() {
+fn forwarding_matches_recorded_v1_3() {
     let mut lab = Lab::builder()
         .release(Release::V1_3)
         .udns(5)
         .start()
         .unwrap();
-    // A service flow names the ports that exist when it is written, and the recorded ones lack the localnet port.
+    // A service flow only outputs to ports that existed when it was written. The recorded flows
+    // omit the localnet port, so add the service first.
     add_service(&lab, Network(1));
     lab.add_secondary_localnet("machines").unwrap();
     compare(&lab, &release("v1.3"));
 }
 
 #[test]
-fn frames_reach_the_same_ports_as_beside_master() {
+fn forwarding_matches_recorded_master() {
     let lab = Lab::builder().udns(5).start().unwrap();
     compare(&lab, &Bridge::recorded("without-agent", None));
 }
 
 #[test]
-fn frames_reach_the_same_ports_as_beside_master_on_a_vlan() {
+fn forwarding_matches_recorded_master_with_vlan() {
     let mut lab = Lab::builder().udns(10).vlan(100).start().unwrap();
-    // The recorded node's service flows lack the localnet port.
+    // Add the service first, because the recorded service flows omit the localnet port.
     add_service(&lab, Network::DEFAULT);
     lab.add_secondary_localnet("machines").unwrap();
     compare(&lab, &Bridge::recorded("vlan", Some(100)));
 }
 
-fn release(folder: &str) -> Bridge {
-    let mut bridge = Bridge::recorded(folder, None);
+fn release(directory: &str) -> Bridge {
+    let mut bridge = Bridge::recorded(directory, None);
     bridge.flows = bridge
         .flows
         .replace("172.18.16.1", SERVICE_IPV4)
@@ -99,25 +100,25 @@ struct Port {
     no_flood: bool,
 }
 
-/// The state of a bridge that decides which ports a frame reaches.
+/// The bridge state that determines which ports a frame reaches.
 struct Bridge {
     flows: String,
     /// All ports except the host's.
     ports: Vec<Port>,
-    /// The tag of the host's port.
+    /// VLAN tag on the host port.
     access_vlan: Option<u16>,
     /// The VLAN of the static FDB entry.
     fdb_vlan: u16,
 }
 
-/// The ports that a frame reaches, and for each copy whether it is tagged.
+/// The ports a frame is delivered to, with one flag per copy that is true if the copy is tagged.
 type Delivery = Vec<(Role, Vec<bool>)>;
 
 impl Bridge {
-    fn recorded(folder: &str, vlan: Option<u16>) -> Self {
+    fn recorded(directory: &str, vlan: Option<u16>) -> Self {
         let recorded =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../userspace/ovn/src/fixtures/recorded");
-        let read = |file| fs::read_to_string(recorded.join(folder).join(file)).unwrap();
+        let read = |file| fs::read_to_string(recorded.join(directory).join(file)).unwrap();
         let port = |line: &str| {
             let words: Vec<_> = line.split(' ').collect();
             let role = match words[1] {
@@ -175,7 +176,8 @@ impl Bridge {
         }
     }
 
-    /// Starts a dummy switch with this bridge. Also returns the roles of its ports by name.
+    /// Recreates this bridge on a dummy switch. Returns the switch and a map from port name to
+    /// role.
     fn build(&self) -> (DummySwitch, BTreeMap<String, Role>) {
         let switch = DummySwitch::start().unwrap();
         let mac = BRIDGE_MAC.to_string();
@@ -235,7 +237,8 @@ impl Bridge {
     }
 }
 
-/// Returns flow matches for every kind of ARP and NDP, to all, to the node and to another host.
+/// Returns flow matches for every ARP and NDP message type, sent as broadcast or multicast, to the
+/// node, and to another host.
 fn frames() -> Vec<String> {
     let node = BRIDGE_MAC.to_string();
     let other = "02:aa:00:00:00:63";

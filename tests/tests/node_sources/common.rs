@@ -78,7 +78,7 @@ pub fn uplink_state(name: &str, bridge: &str) -> Value {
     })
 }
 
-/// Starts a server with these nodes.
+/// Starts a mock API server containing the named nodes.
 pub async fn server_with_nodes(nodes: &[&str]) -> ApiServer {
     let server = ApiServer::start().await.unwrap();
     for (number, name) in nodes.iter().enumerate() {
@@ -87,7 +87,7 @@ pub async fn server_with_nodes(nodes: &[&str]) -> ApiServer {
     server
 }
 
-/// Returns the first address of each node by its name.
+/// Maps each node's name to its first internal IP.
 pub fn addresses(inventory: &Inventory) -> BTreeMap<String, String> {
     let nodes = inventory.nodes.iter();
     nodes
@@ -104,7 +104,7 @@ pub async fn wait_for_inventory(
     what: &str,
     wanted: impl Fn(&Inventory) -> bool,
 ) {
-    let reached = async {
+    let wait = async {
         loop {
             if feed.inventory().is_some_and(|inventory| wanted(&inventory)) {
                 return;
@@ -112,7 +112,7 @@ pub async fn wait_for_inventory(
             feed.changed().await.unwrap();
         }
     };
-    if timeout(DEADLINE, reached).await.is_err() {
+    if timeout(DEADLINE, wait).await.is_err() {
         let inventory = feed.inventory();
         let status = feed.status();
         panic!("wanted {what}, got {inventory:#?} {status:#?}");
@@ -147,17 +147,17 @@ pub async fn wait_until(
     condition: impl Fn() -> bool,
     describe_state: impl Fn() -> String,
 ) {
-    let waited = async {
+    let poll = async {
         while !condition() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    if timeout(DEADLINE, waited).await.is_err() {
+    if timeout(DEADLINE, poll).await.is_err() {
         panic!("wanted {what}, got {}", describe_state());
     }
 }
 
-/// Waits until the server has this many watches: 1 for Nodes only, 2 with UplinkStates.
+/// Waits until `watches` watches are open on the server: 1 for Nodes only, or 2 with UplinkStates.
 pub async fn wait_for_watches(server: &ApiServer, watches: usize) {
     let condition = || server.watches() == watches;
     let describe_state = || format!("{} watches: {:#?}", server.watches(), server.recorded());
@@ -177,7 +177,7 @@ pub fn assert_only_lists_and_watches(server: &ApiServer) {
     }
 }
 
-/// Counts the requests for `path` that have `word` in their query and got this HTTP status.
+/// Counts requests to `path` whose query contains `word` and whose response code was `status`.
 pub fn count_requests(server: &ApiServer, path: &str, word: &str, status: u16) -> usize {
     let recorded = server.recorded();
     let requests = recorded.iter().filter(|request| {

@@ -1,4 +1,4 @@
-//! Events about this node, as the API server gets them.
+//! Tests that the reporter publishes Kubernetes Events for the node to the API server.
 
 use neighsteer::sources::{self, NodeEvent, SourceConfig};
 use neighsteer_tests::apiserver::ApiServer;
@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use crate::common::DEADLINE;
 
 #[tokio::test]
-async fn an_event_about_the_node_is_written_where_kubectl_looks_for_it() {
+async fn reported_event_references_the_node() {
     let server = ApiServer::start().await.unwrap();
     let config = SourceConfig::Kubernetes {
         kubeconfig: Some(server.kubeconfig()),
@@ -20,15 +20,15 @@ async fn an_event_about_the_node_is_written_where_kubectl_looks_for_it() {
         message: "172.18.0.9 is claimed in turn by two hosts".to_owned(),
         is_warning: true,
     });
-    let written = async {
+    let wait_for_event = async {
         while server.events().is_empty() {
             sleep(std::time::Duration::from_millis(5)).await;
         }
     };
-    timeout(DEADLINE, written).await.unwrap();
+    timeout(DEADLINE, wait_for_event).await.unwrap();
     let events = server.events();
     assert_eq!(events[0]["involvedObject"]["name"], "worker1", "{events:?}");
     assert_eq!(events[0]["reason"], "AddressDisputed");
-    let nowhere = SourceConfig::Files("/nowhere".into());
-    assert!(sources::reporter(&nowhere).unwrap().is_none());
+    let file_source = SourceConfig::Files("/nowhere".into());
+    assert!(sources::reporter(&file_source).unwrap().is_none());
 }

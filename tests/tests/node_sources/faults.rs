@@ -1,4 +1,5 @@
-//! The node feed recovers from failures of the API server.
+//! Tests that the node feed recovers from API server outages, malformed responses, timeouts and
+//! authentication failures.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::common::{
 };
 
 #[tokio::test]
-async fn a_server_that_is_down_at_startup_is_retried() {
+async fn server_down_at_startup_is_retried() {
     let mut server = server_with_nodes(&["a"]).await;
     server.stop();
     let mut feed = follow(&server);
@@ -30,7 +31,7 @@ async fn a_server_that_is_down_at_startup_is_retried() {
 }
 
 #[tokio::test]
-async fn the_inventory_is_kept_while_the_server_is_down() {
+async fn inventory_is_kept_while_server_is_down() {
     let mut server = server_with_nodes(&["a", "b"]).await;
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a", "b"]).await;
@@ -47,7 +48,7 @@ async fn the_inventory_is_kept_while_the_server_is_down() {
 }
 
 #[tokio::test]
-async fn connections_that_break_lose_nothing() {
+async fn updates_survive_dropped_connections() {
     let server = server_with_nodes(&["a"]).await;
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
@@ -90,7 +91,7 @@ async fn truncated_responses_are_retried() {
 }
 
 #[tokio::test]
-async fn answers_that_come_in_small_pieces_are_read() {
+async fn fragmented_responses_are_reassembled() {
     let server = server_with_nodes(&["a", "b", "c"]).await;
     server.fail(NODES, Verb::List, Fault::Trickle(7));
     server.fail(NODES, Verb::Watch, Fault::Trickle(5));
@@ -111,7 +112,7 @@ async fn answers_that_come_in_small_pieces_are_read() {
 }
 
 #[tokio::test]
-async fn an_unresponsive_server_times_out() {
+async fn unresponsive_server_times_out() {
     let server = server_with_nodes(&["a"]).await;
     server.fail(NODES, Verb::List, Fault::Silence);
     server.fail(NODES, Verb::Watch, Fault::Silence);
@@ -133,7 +134,7 @@ async fn an_unresponsive_server_times_out() {
 }
 
 #[tokio::test]
-async fn an_unfinished_list_times_out() {
+async fn unfinished_list_times_out() {
     let server = server_with_nodes(&["a"]).await;
     server.fail(NODES, Verb::List, Fault::Silence);
     let timeouts = Timeouts {
@@ -147,13 +148,13 @@ async fn an_unfinished_list_times_out() {
 }
 
 #[tokio::test]
-async fn a_hanging_credential_plugin_times_out() {
+async fn hanging_credential_plugin_times_out() {
     let server = server_with_nodes(&["a"]).await;
     let path = server.kubeconfig();
     let backup = server.kubeconfig().with_extension("kept");
     std::fs::copy(&path, &backup).unwrap();
 
-    // The script exits when the server's folder is removed.
+    // The script exits when the server's temporary directory is removed.
     let script = format!("while [ -e {} ]; do sleep 0.1; done", backup.display());
     let exec = serde_json::json!({"command": "/bin/sh", "args": ["-c", script], "apiVersion": "client.authentication.k8s.io/v1"});
     let config = serde_json::json!({
@@ -178,7 +179,7 @@ async fn a_hanging_credential_plugin_times_out() {
 }
 
 #[tokio::test]
-async fn a_dead_watch_times_out() {
+async fn dead_watch_times_out() {
     let server = server_with_nodes(&["a"]).await;
     server.fail(NODES, Verb::Watch, Fault::SilentWatch);
     let timeouts = Timeouts {
@@ -195,7 +196,7 @@ async fn a_dead_watch_times_out() {
 }
 
 #[tokio::test]
-async fn a_new_token_is_taken_when_the_former_one_is_refused() {
+async fn token_is_reloaded_after_401() {
     let server = server_with_nodes(&["a"]).await;
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
@@ -243,7 +244,7 @@ async fn errors_and_malformed_responses_are_retried() {
 
     server.cut();
     wait_until(
-        "every fault",
+        "all faults to be consumed",
         || server.faults_left() == 0,
         || format!("{:#?}", server.recorded()),
     )
@@ -256,7 +257,7 @@ async fn errors_and_malformed_responses_are_retried() {
 }
 
 #[tokio::test]
-async fn an_empty_node_list_is_always_rejected() {
+async fn empty_node_list_is_always_rejected() {
     let server = server_with_nodes(&["a", "b"]).await;
     server.fail(NODES, Verb::List, Fault::Empty);
     let mut feed = follow(&server);
@@ -277,7 +278,7 @@ async fn an_empty_node_list_is_always_rejected() {
     server.cut();
     wait_for_nodes(&mut feed, &["a", "b", "c"]).await;
     wait_until(
-        "every fault",
+        "all faults to be consumed",
         || server.faults_left() == 0,
         || format!("{:#?}", server.recorded()),
     )
@@ -286,14 +287,14 @@ async fn an_empty_node_list_is_always_rejected() {
 }
 
 #[tokio::test]
-async fn the_last_node_is_never_removed() {
+async fn last_node_is_never_removed() {
     let server = server_with_nodes(&["a", "b"]).await;
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a", "b"]).await;
     server.remove(NODES, "a");
     server.remove(NODES, "b");
     wait_for_nodes(&mut feed, &["b"]).await;
-    wait_for_status(&feed, "no list that can be accepted", |status| {
+    wait_for_status(&feed, "empty lists to be rejected", |status| {
         status.nodes.lists > 2 && !status.nodes.current
     })
     .await;
@@ -304,7 +305,7 @@ async fn the_last_node_is_never_removed() {
 }
 
 #[tokio::test]
-async fn a_server_certificate_from_another_ca_is_rejected() {
+async fn untrusted_server_certificate_is_rejected() {
     let server = server_with_nodes(&["a"]).await;
     let other = server_with_nodes(&["b"]).await;
     let mixed = std::fs::read_to_string(server.kubeconfig()).unwrap();
@@ -323,7 +324,7 @@ async fn a_server_certificate_from_another_ca_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_token_file_with_a_line_break_and_a_relative_path_is_accepted_and_read_again() {
+async fn relative_token_file_is_trimmed_and_reloaded() {
     let server = server_with_nodes(&["a"]).await;
     let path = server.kubeconfig();
     let directory = format!("{}/", path.parent().unwrap().display());

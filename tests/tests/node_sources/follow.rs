@@ -1,4 +1,5 @@
-//! Listing and watching Nodes on a mostly healthy API server.
+//! Tests how the node feed lists and watches Nodes in normal operation, including pagination,
+//! bookmarks and expired watches.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ async fn added_changed_and_removed_nodes_are_tracked() {
     server.put(NODES, node("c", "fd00::3", MAC));
     wait_for_nodes(&mut feed, &["a", "b", "c"]).await;
     server.put(NODES, node("a", "10.0.0.1", "02:00:00:00:00:99"));
-    wait_for_inventory(&mut feed, "another MAC", |inventory| {
+    wait_for_inventory(&mut feed, "the new MAC", |inventory| {
         let gateway = inventory.nodes["a"].gateway.as_ref().unwrap();
         gateway.mac.to_string() == "02:00:00:00:00:99"
     })
@@ -38,7 +39,7 @@ async fn added_changed_and_removed_nodes_are_tracked() {
     .await;
 
     server.put(UPLINK_STATES, uplink_state("u", "br2"));
-    wait_for_inventory(&mut feed, "another bridge", |inventory| {
+    wait_for_inventory(&mut feed, "the new bridge", |inventory| {
         inventory.uplinks["u"].bridge.as_deref() == Some("br2")
     })
     .await;
@@ -60,7 +61,7 @@ async fn added_changed_and_removed_nodes_are_tracked() {
 }
 
 #[tokio::test]
-async fn an_irrelevant_change_causes_no_update() {
+async fn irrelevant_change_is_ignored() {
     let server = server_with_nodes(&["a"]).await;
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
@@ -76,7 +77,7 @@ async fn an_irrelevant_change_causes_no_update() {
 }
 
 #[tokio::test]
-async fn a_watch_resumes_after_its_timeout_without_a_relist() {
+async fn watch_resumes_after_timeout_without_relist() {
     let server = server_with_nodes(&["a"]).await;
     let timeouts = Timeouts {
         watch: Duration::from_secs(1),
@@ -97,7 +98,7 @@ async fn a_watch_resumes_after_its_timeout_without_a_relist() {
 }
 
 #[tokio::test]
-async fn a_bookmark_avoids_a_relist() {
+async fn bookmark_avoids_relist() {
     let server = server_with_nodes(&["a"]).await;
     let timeouts = Timeouts {
         watch: Duration::from_secs(1),
@@ -113,7 +114,7 @@ async fn a_bookmark_avoids_a_relist() {
     wait_for_watches(&server, 1).await;
     server.bookmark();
 
-    // The next watch starts from the bookmark: 1 + 3.
+    // The next watch resumes from the bookmark at version 4 (one node plus three updates).
     wait_until(
         "a watch from the bookmark's version",
         || count_requests(&server, NODES, "resourceVersion=4", 200) > 0,
@@ -132,7 +133,7 @@ async fn a_bookmark_avoids_a_relist() {
 }
 
 #[tokio::test]
-async fn an_expired_watch_causes_a_relist() {
+async fn expired_watch_triggers_relist() {
     let server = server_with_nodes(&["a", "b", "c"]).await;
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a", "b", "c"]).await;
@@ -156,7 +157,7 @@ async fn an_expired_watch_causes_a_relist() {
 }
 
 #[tokio::test]
-async fn a_long_list_is_taken_page_by_page() {
+async fn long_list_is_paginated() {
     let server = ApiServer::start().await.unwrap();
     for number in 0..250 {
         let address = format!("10.0.{}.{}", number / 200, number % 200 + 1);
@@ -168,12 +169,12 @@ async fn a_long_list_is_taken_page_by_page() {
     })
     .await;
 
-    // The first list comes from the server's cache, at once.
+    // The initial list is served from the server's cache in a single response.
     assert_eq!(count_requests(&server, NODES, "resourceVersion=0", 200), 1);
     wait_for_watches(&server, 1).await;
     server.forget(NODES, "n249");
     server.compact();
-    wait_for_inventory(&mut feed, "one less", |inventory| {
+    wait_for_inventory(&mut feed, "one node to be removed", |inventory| {
         inventory.nodes.len() == 249
     })
     .await;
@@ -185,7 +186,7 @@ async fn a_long_list_is_taken_page_by_page() {
 }
 
 #[tokio::test]
-async fn an_object_without_a_name_is_skipped() {
+async fn unnamed_object_is_skipped() {
     let server = server_with_nodes(&["a"]).await;
     server.put(NODES, node("", "10.0.0.7", MAC));
     let mut feed = follow(&server);

@@ -1,4 +1,5 @@
-//! The memory cost of watching a large cluster. The client and the API server each run in their own process.
+//! Measures how much memory it takes to watch a large cluster. The client and the API server run in
+//! separate processes.
 
 use std::{
     env,
@@ -24,7 +25,7 @@ const IS_SERVER: &str = "NEIGHSTEER_TEST_API_SERVER";
 const TEST: &str = "memory::five_hundred_nodes_cost_less_than_eight_megabytes";
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Returns a memory field of this process's `/proc` status, in bytes.
+/// Reads a memory field from `/proc/self/status`, in bytes.
 fn memory(line: &str) -> u64 {
     memory_bytes(std::process::id(), line).unwrap()
 }
@@ -65,7 +66,7 @@ fn node(number: usize, mac: u8) -> Value {
     })
 }
 
-/// Runs the API server until standard input closes. Each newline on it changes every node.
+/// Runs the API server until stdin is closed, updating every node each time it reads a newline.
 async fn serve() {
     let server = ApiServer::start().await.unwrap();
     let mut mac = 0;
@@ -133,7 +134,10 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
     if own_process::run(TEST) {
         return;
     }
-    println!("{} bytes a node on the wire", node(1, 0).to_string().len());
+    println!(
+        "{} bytes per node on the wire",
+        node(1, 0).to_string().len()
+    );
     let (mut child, kubeconfig) = server();
     let before = memory("RssAnon");
     let config = SourceConfig::Kubernetes {
@@ -145,7 +149,7 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
 
     let after_list = memory("RssAnon").saturating_sub(before);
     let peak = memory("VmHWM").saturating_sub(memory("VmRSS"));
-    println!("after the list {after_list} bytes, {peak} more for a moment");
+    println!("{after_list} bytes after listing, {peak} more at peak");
     child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
     wait_for_mac(&mut feed, 1).await;
 
@@ -155,7 +159,7 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
         "{} of processor time",
         usage.user_time() + usage.system_time()
     );
-    println!("after a change of every node {after_update} bytes");
+    println!("{after_update} bytes after updating every node");
     assert_eq!(feed.inventory().unwrap().nodes.len(), NODE_COUNT);
 
     let status = feed.status();

@@ -1,4 +1,5 @@
-//! An API server that is starting responds with 503 or 429 for a while.
+//! Tests retries and logging while the API server is still starting up and responds with 503
+//! or 429.
 
 use std::{
     fs::{self, File},
@@ -17,12 +18,13 @@ use crate::common::{
     wait_for_watches,
 };
 
-/// The warnings of this test, whose tasks all run on its own thread.
+/// Captures the warnings logged by one test. This works because all of a test's tasks run on its
+/// thread.
 struct Warnings {
     directory: TempDir,
     _guard: DefaultGuard,
-    /// With a single subscriber, tracing caches the interest of the first thread that reaches a `warn!`, which may
-    /// belong to another test.
+    /// A dummy second subscriber. With only one, tracing caches callsite interest from whichever
+    /// thread first hits a `warn!`, and that thread may belong to another test.
     _second: tracing::Dispatch,
 }
 
@@ -54,7 +56,7 @@ fn path(directory: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_server_that_starts_is_waited_for_without_a_warning() {
+async fn server_startup_logs_no_warning() {
     let warnings = Warnings::start();
     let server = server_with_nodes(&["a"]).await;
     for status in [503, 429, 503, 503, 503, 429] {
@@ -71,7 +73,7 @@ async fn a_server_that_starts_is_waited_for_without_a_warning() {
 }
 
 #[tokio::test]
-async fn a_lasting_failure_logs_one_warning() {
+async fn persistent_failure_logs_one_warning() {
     let warnings = Warnings::start();
     let server = server_with_nodes(&["a"]).await;
     for status in [503, 429, 500].repeat(4) {
@@ -81,7 +83,7 @@ async fn a_lasting_failure_logs_one_warning() {
         busy: Duration::ZERO,
         ..timeouts()
     };
-    // A successful list between the failures does not count as recovery until a watch works.
+    // A successful list is not enough: the feed has only recovered once a watch succeeds too.
     for _ in 0..3 {
         server.fail(NODES, Verb::Watch, Fault::Close);
     }
@@ -95,12 +97,12 @@ async fn a_lasting_failure_logs_one_warning() {
 }
 
 #[tokio::test]
-async fn the_retry_delay_of_the_server_is_respected() {
+async fn retry_after_is_respected() {
     let server = server_with_nodes(&["a"]).await;
     server.fail(NODES, Verb::List, Fault::RetryAfter(1));
-    let since = Instant::now();
+    let started_at = Instant::now();
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
     // The normal backoff would have retried after a few milliseconds.
-    assert!(since.elapsed() >= Duration::from_secs(1));
+    assert!(started_at.elapsed() >= Duration::from_secs(1));
 }

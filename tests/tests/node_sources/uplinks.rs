@@ -1,4 +1,5 @@
-//! Watching `UplinkState` objects, whose CRD may not be installed.
+//! Tests watching `UplinkState` objects, including on clusters where the CRD is missing or access
+//! to it is forbidden.
 
 use neighsteer_tests::apiserver::{Fault, NODES, UPLINK_STATES, Verb};
 
@@ -9,7 +10,7 @@ use crate::common::{
 };
 
 #[tokio::test]
-async fn a_missing_crd_is_retried() {
+async fn missing_crd_is_retried() {
     let server = server_with_nodes(&["a"]).await;
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
@@ -50,7 +51,7 @@ async fn uplinks_are_dropped_after_the_third_404() {
         inventory.uplinks.is_empty()
     })
     .await;
-    // The watch gets a 404, and so do three lists.
+    // The watch fails with 404, followed by three list requests.
     assert!(count_requests(&server, UPLINK_STATES, "", 404) >= before + 3);
     wait_for_nodes(&mut feed, &["a"]).await;
 }
@@ -73,7 +74,7 @@ async fn uplinks_are_dropped_after_the_third_empty_list() {
     server.fail(UPLINK_STATES, Verb::Watch, Fault::Status(410));
     server.cut();
     wait_until(
-        "every fault",
+        "all faults to be consumed",
         || server.faults_left() == 0,
         || format!("{:#?}", server.recorded()),
     )
@@ -91,7 +92,7 @@ async fn uplinks_are_dropped_after_the_third_empty_list() {
 }
 
 #[tokio::test]
-async fn a_forbidden_list_counts_as_no_uplinks() {
+async fn forbidden_list_is_treated_as_empty() {
     let server = server_with_nodes(&["a"]).await;
     server.serve(UPLINK_STATES, true);
     server.fail(UPLINK_STATES, Verb::List, Fault::Status(403));
@@ -105,7 +106,7 @@ async fn a_forbidden_list_counts_as_no_uplinks() {
 }
 
 #[tokio::test]
-async fn the_first_inventory_waits_for_the_list_of_uplinks() {
+async fn first_inventory_waits_for_uplink_list() {
     let server = server_with_nodes(&["a"]).await;
     server.put(UPLINK_STATES, uplink_state("u", "br1"));
     server.serve(UPLINK_STATES, true);

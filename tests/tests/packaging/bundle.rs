@@ -1,4 +1,5 @@
-//! Committed bundles, which every later release must read. See docs/contributing/compatibility.md.
+//! Runs the diagnostic commands against checked-in bundles, which all future releases must be able
+//! to read. See docs/contributing/compatibility.md.
 
 use std::{
     fs::{self, File},
@@ -19,7 +20,7 @@ fn command(line: &str, file: &Path) -> Command {
     command
 }
 
-fn read(line: &str) -> Value {
+fn run_json(line: &str) -> Value {
     let output = command(line, &fixture()).arg("-ojson").output().unwrap();
     assert!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
     let note = String::from_utf8(output.stderr).unwrap();
@@ -29,17 +30,17 @@ fn read(line: &str) -> Value {
 }
 
 #[test]
-fn a_bundle_of_format_1_answers_every_command() {
-    let topology = read("topology");
+fn every_command_reads_format_1() {
+    let topology = run_json("topology");
     assert_eq!(topology["node"], "worker-7");
     let followers = topology["groups"][0]["followers"].as_array().unwrap();
     assert_eq!(followers.len(), 2);
 
-    let audit = &read("audit")[0];
+    let audit = &run_json("audit")[0];
     assert_eq!(audit["steered"], true);
     assert_eq!(audit["lookups"][0]["routers"], 1, "{audit}");
 
-    let bindings = read("bindings");
+    let bindings = run_json("bindings");
     let mut bindings = bindings[0]["bindings"].as_array().unwrap().iter();
     let gateway = bindings
         .find(|binding| binding["ip"] == "172.18.0.1")
@@ -47,7 +48,10 @@ fn a_bundle_of_format_1_answers_every_command() {
     assert_eq!(gateway["followers"]["right"], 2);
     assert!((0..60_000).contains(&gateway["age_ms"].as_i64().unwrap()));
 
-    assert_eq!(read("incidents")["open"][0]["cause"], "address-disputed");
+    assert_eq!(
+        run_json("incidents")["open"][0]["cause"],
+        "address-disputed"
+    );
 
     for (line, expected) in [
         ("why tenant-1 8.8.8.8", json!(["unknown", "answer", "ok"])),
@@ -56,7 +60,7 @@ fn a_bundle_of_format_1_answers_every_command() {
             json!(["wrong", "incident", "wrong"]),
         ),
     ] {
-        let why = read(line);
+        let why = run_json(line);
         let last = why["steps"].as_array().unwrap().last().unwrap();
         let found = json!([why["verdict"], last["part"], last["outcome"]]);
         assert_eq!(found, expected, "{why}");
@@ -64,56 +68,56 @@ fn a_bundle_of_format_1_answers_every_command() {
 }
 
 #[test]
-fn a_bundle_is_read_from_standard_input() {
+fn bundle_can_be_read_from_stdin() {
     let mut topology = command("topology", Path::new("-"));
     let output = topology.stdin(File::open(fixture()).unwrap()).output();
     assert!(String::from_utf8_lossy(&output.unwrap().stdout).contains("bridge br-ex"));
 }
 
 #[test]
-fn a_bundle_gives_its_own_answer_in_every_form_in_which_it_arrives() {
-    let folder = tempfile::tempdir().unwrap();
+fn repackaged_bundle_produces_same_output() {
+    let directory = tempfile::tempdir().unwrap();
     let script = "mkdir unpacked case-1234 && cp \"$0\" case-1234/node.tar.gz && tar xzf \"$0\" --no-same-owner -C unpacked \
                   && gzip <\"$0\" >twice.tar.gz.gz && tar czf case-1234.tgz case-1234";
     let mut wrap = Command::new("sh");
     let wrap = wrap.args(["-c", script]).arg(fixture());
-    assert!(wrap.current_dir(&folder).status().unwrap().success());
-    let path = |name: &str| folder.path().join(name);
+    assert!(wrap.current_dir(&directory).status().unwrap().success());
+    let path = |name: &str| directory.path().join(name);
     let unpacked = fs::read_dir(path("unpacked")).unwrap().next().unwrap();
-    let answer = |path: &Path| command("incidents", path).output().unwrap();
-    let expected = answer(&fixture());
+    let incidents = |path: &Path| command("incidents", path).output().unwrap();
+    let expected = incidents(&fixture());
     assert_eq!(expected.status.code(), Some(1));
     for form in [
         fixture().with_file_name("format-1.zip"),
         unpacked.unwrap().path(),
         path("twice.tar.gz.gz"),
         path("case-1234.tgz"),
-        // The copies of one recording count once.
+        // A directory with several copies of the same bundle is treated as one bundle.
         path(""),
     ] {
-        assert_eq!(answer(&form), expected, "{form:?}");
+        assert_eq!(incidents(&form), expected, "{form:?}");
     }
 }
 
 #[test]
-fn the_path_of_each_listed_bundle_can_be_pasted_into_a_shell() {
-    let folder = tempfile::tempdir().unwrap();
+fn listed_bundle_paths_are_shell_quoted() {
+    let directory = tempfile::tempdir().unwrap();
     let shell = |script: &str, argument: &Path| {
         let mut shell = Command::new("sh");
         shell.args(["-c", script]).arg(argument);
-        let output = shell.current_dir(&folder).output().unwrap();
+        let output = shell.current_dir(&directory).output().unwrap();
         assert!(output.status.success(), "{script}: {output:?}");
     };
     let two_nodes = r#"mkdir "it's (1)" && cd "it's (1)" && cp "$0" '$node.tgz' && tar xzf "$0" --no-same-owner &&
                        sed -i s/worker-7/worker-8/ */manifest.json"#;
     shell(two_nodes, &fixture());
-    let listed = command("topology", folder.path()).output().unwrap();
-    let listed = String::from_utf8(listed.stderr).unwrap();
-    let paths: Vec<_> = listed
+    let listing = command("topology", directory.path()).output().unwrap();
+    let listing = String::from_utf8(listing.stderr).unwrap();
+    let paths: Vec<_> = listing
         .lines()
         .filter_map(|line| line.split_once("--from="))
         .collect();
-    assert_eq!(paths.len(), 2, "{listed}");
+    assert_eq!(paths.len(), 2, "{listing}");
     for (_, path) in paths {
         shell(
             &format!("\"$0\" topology --from={path}"),
@@ -122,11 +126,12 @@ fn the_path_of_each_listed_bundle_can_be_pasted_into_a_shell() {
     }
 }
 
-/// Runs a command on the fixture after `tar` has packed it again, with a text replaced in these parts.
+/// Unpacks the fixture, replaces `from` with `to` in each file in `parts`, repacks it with `tar`
+/// and runs the command on the result.
 fn run_on_modified_bundle(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
-    let folder = tempfile::tempdir().unwrap();
-    let unpacked = folder.path().join("a");
-    let file = folder.path().join("a.tar.gz");
+    let directory = tempfile::tempdir().unwrap();
+    let unpacked = directory.path().join("a");
+    let file = directory.path().join("a.tar.gz");
     let tar = |arguments: &[&str], file: &Path| {
         let mut tar = Command::new("tar");
         tar.args(arguments).arg(file).current_dir(&unpacked);
@@ -153,7 +158,7 @@ fn run_on_modified_bundle(line: &str, parts: &[&str], (from, to): (&str, &str)) 
 }
 
 #[test]
-fn names_from_a_bundle_are_printed_as_text() {
+fn control_characters_in_names_are_escaped() {
     let control_characters = r"x\u001b[2J\ny";
     for (line, part, name) in [
         ("topology", "manifest.json", "worker-7"),
@@ -168,8 +173,8 @@ fn names_from_a_bundle_are_printed_as_text() {
 }
 
 #[test]
-fn a_newer_format_and_a_damaged_part_end_with_exit_code_2_and_the_reason() {
-    for (part, replaced, expected) in [
+fn newer_or_damaged_bundle_is_rejected_with_reason() {
+    for (part, replacement, expected) in [
         (
             "manifest.json",
             (r#""format": 1"#, r#""format": 2"#),
@@ -186,7 +191,7 @@ fn a_newer_format_and_a_damaged_part_end_with_exit_code_2_and_the_reason() {
             "part switch/br-ex.flows is damaged",
         ),
     ] {
-        let output = run_on_modified_bundle("audit", &[part], replaced);
+        let output = run_on_modified_bundle("audit", &[part], replacement);
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(error.contains(expected), "{error}");
         assert_eq!((output.status.code(), &*output.stdout), (Some(2), &[][..]));
@@ -194,7 +199,7 @@ fn a_newer_format_and_a_damaged_part_end_with_exit_code_2_and_the_reason() {
 }
 
 #[test]
-fn the_fan_out_of_the_hosts_replies_beside_an_agent_of_0_1_0_is_explained_and_no_fault() {
+fn audit_accepts_and_explains_host_reply_fan_out_from_0_1_0() {
     let last = "cookie=0x0, priority=0, table=0, actions=NORMAL";
     let fan_out = "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=output:4,output:2,output:3,NORMAL";
     let both = format!("{last}\nn_packets=0, n_bytes=0, {fan_out}");

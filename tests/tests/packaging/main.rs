@@ -1,5 +1,5 @@
-//! What comes with the program: the chart, alert rules, the format of bundles, the performance page, and the
-//! programs that the tests run.
+//! Tests the artefacts that ship with the binary: the Helm chart, alert rules, bundle format and
+//! performance page. Also checks where the external tools used by the tests come from.
 
 mod bundle;
 mod manifests;

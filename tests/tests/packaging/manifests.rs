@@ -1,4 +1,5 @@
-//! Kubernetes and the agent accept the manifests that the Helm chart renders.
+//! Tests that the manifests rendered from the Helm chart are valid Kubernetes objects and contain
+//! settings the agent accepts.
 
 use std::{
     collections::BTreeSet,
@@ -18,14 +19,14 @@ use neighsteer_tests::{apiserver::ApiServer, lab::binary};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-/// Returns the manifest files: one for each profile, and one with the objects that suit any profile.
+/// Returns the manifest files: one per profile, plus one with objects that work with any profile.
 fn files() -> impl Iterator<Item = PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/manifests");
-    let entries = fs::read_dir(folder).unwrap();
+    let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/manifests");
+    let entries = fs::read_dir(manifest_dir).unwrap();
     entries.map(|entry| entry.unwrap().path())
 }
 
-/// Returns the objects of all profiles, each with its file's name.
+/// Returns every object in the manifests as a `(file name, object)` pair.
 fn objects() -> Vec<(String, Value)> {
     let mut objects = Vec::new();
     for file in files() {
@@ -44,7 +45,7 @@ fn round_trip<T: DeserializeOwned + Serialize>(object: &Value) -> Value {
 }
 
 #[test]
-fn kubernetes_knows_every_field_of_every_object() {
+fn manifests_contain_no_unknown_fields() {
     let mut kinds = BTreeSet::new();
     for (file, object) in objects() {
         let kind = object["kind"].as_str().unwrap();
@@ -59,7 +60,7 @@ fn kubernetes_knows_every_field_of_every_object() {
             "RoleBinding" => round_trip::<RoleBinding>(&object),
             "Service" => round_trip::<Service>(&object),
             "ServiceAccount" => round_trip::<ServiceAccount>(&object),
-            // Custom resources of the Prometheus operator.
+            // Skip the Prometheus operator's custom resources.
             "PrometheusRule" | "ServiceMonitor" => continue,
             other => panic!("{file}: {other}"),
         };
@@ -70,7 +71,7 @@ fn kubernetes_knows_every_field_of_every_object() {
 }
 
 #[test]
-fn the_agent_takes_the_settings_of_every_profile() {
+fn agent_accepts_settings_from_every_profile() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("config.toml");
     let mut modes = BTreeSet::new();
@@ -87,8 +88,8 @@ fn the_agent_takes_the_settings_of_every_profile() {
             .unwrap();
         let printed = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{name}: {printed}");
-        let shown: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
-        let mode = shown
+        let effective_settings: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+        let mode = effective_settings
             .iter()
             .find(|setting| setting["name"] == "mode")
             .unwrap();
@@ -97,7 +98,7 @@ fn the_agent_takes_the_settings_of_every_profile() {
     assert_eq!(modes.len(), 3, "{modes:?}");
 }
 
-/// Runs `kubectl` on a file, and returns its output line for each object.
+/// Runs `kubectl` on `file` and returns its output, one line per object.
 async fn kubectl(server: &ApiServer, verb: &[&str], file: &Path) -> Vec<String> {
     let mut kubectl = tokio::process::Command::new("kubectl");
     kubectl
@@ -113,7 +114,7 @@ async fn kubectl(server: &ApiServer, verb: &[&str], file: &Path) -> Vec<String> 
 }
 
 #[tokio::test]
-async fn kubectl_applies_every_profile_finds_nothing_to_change_and_deletes_it() {
+async fn every_profile_applies_idempotently_and_deletes_cleanly() {
     let server = ApiServer::start().await.unwrap();
     let mut applied = 0;
     for file in files() {

@@ -1,4 +1,5 @@
-//! Alert rules and the dashboard: checked and tested by promtool, and their queries name metrics that exist.
+//! Validates the Prometheus alert rules with promtool, and checks that the rules and the dashboard
+//! only query metrics that the agent exports.
 
 use std::process::Command;
 
@@ -20,7 +21,7 @@ fn promtool(arguments: &[&str]) {
 }
 
 #[test]
-fn the_alert_rules_pass_their_promtool_tests() {
+fn alert_rules_pass_promtool_tests() {
     promtool(&["check", "rules", "--lint-fatal", "rules.yaml"]);
     promtool(&["test", "rules", "rules-test.yaml"]);
 }
@@ -51,7 +52,7 @@ fn rules_and_dashboard_query_only_metrics_that_exist() {
 }
 
 #[test]
-fn each_alert_links_to_a_section_of_the_troubleshooting_page() {
+fn alerts_link_to_troubleshooting_page() {
     let page = include_str!("../../../docs/troubleshooting.md");
     let rules = std::fs::read_to_string(folder().join("rules.yaml")).unwrap();
     let alerts: Vec<_> = rules.split("- alert: ").skip(1).collect();
@@ -69,7 +70,7 @@ fn each_alert_links_to_a_section_of_the_troubleshooting_page() {
 }
 
 #[test]
-fn each_alert_names_its_node_and_the_dashboard_selects_by_node() {
+fn alerts_include_node_and_dashboard_filters_by_node() {
     let rules = std::fs::read_to_string(folder().join("rules.yaml")).unwrap();
     for alert in rules.split("- alert: ").skip(1) {
         let summary = "summary: \"{{ or $labels.node $labels.instance }}: ";
@@ -80,7 +81,7 @@ fn each_alert_names_its_node_and_the_dashboard_selects_by_node() {
     let node = &dashboard["templating"]["list"][1];
     let instance = &dashboard["templating"]["list"][2];
     assert_eq!(node["query"], "label_values(neighsteer_build_info, node)");
-    // This pattern also matches the series of a Prometheus that adds no such label.
+    // `.*` also matches series without a `node` label, in case Prometheus does not add one.
     assert_eq!(node["allValue"], ".*");
     let instances = instance["query"].as_str().unwrap();
     assert!(instances.contains("{node=~\"$node\"}"), "{instances}");

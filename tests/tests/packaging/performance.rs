@@ -1,10 +1,12 @@
-//! The benchmark suite's reports and its choice of scenarios.
+//! Tests report generation and scenario selection in the benchmark suite, and checks that the
+//! published figures match the committed results.
 
 use std::{fs, path::Path, process::Command};
 
 use neighsteer_tests::performance::{DATA, FOLDER, Figure, Run, SCENARIOS, X, select, variant};
 
-/// A small run with everything that a report can show, and the labels of an earlier commit.
+/// A small benchmark run that exercises every report feature. It uses labels written by an older
+/// version.
 const SMALL: &str = r#"{
   "machine": {
     "date": "2026-12-31", "commit": "abc1234", "processor": "Some <processor>", "processors": 2, "memory_gb": 24,
@@ -42,7 +44,7 @@ fn a_run_always_gives_the_same_tables() {
 }
 
 #[test]
-fn the_page_has_its_charts_inline_and_shows_a_runs_text_as_text() {
+fn html_report_inlines_charts_and_escapes_text() {
     let hostile = SMALL.replace(r#""empty""#, r#""a\n\n<script>""#);
     let page = Run::parse(&hostile).unwrap().html().unwrap();
     assert_eq!(page.matches("<div><svg").count(), 3);
@@ -52,7 +54,7 @@ fn the_page_has_its_charts_inline_and_shows_a_runs_text_as_text() {
 }
 
 #[test]
-fn the_manual_leaves_some_tables_to_the_html_report_but_no_failure() {
+fn manual_omits_some_tables_but_lists_failures() {
     let run = Run::parse(SMALL).unwrap();
     let manual = &run.documents().unwrap()["docs/reference/performance.md"];
     let table = "tc program, time per frame";
@@ -61,7 +63,7 @@ fn the_manual_leaves_some_tables_to_the_html_report_but_no_failure() {
 }
 
 #[test]
-fn every_colour_of_a_chart_has_a_replacement_for_dark_themes() {
+fn every_chart_colour_has_dark_theme_override() {
     let documents = Run::parse(SMALL).unwrap().documents().unwrap();
     for (file, svg) in documents.iter().filter(|(file, _)| file.ends_with(".svg")) {
         for property in ["fill", "stroke"] {
@@ -74,9 +76,9 @@ fn every_colour_of_a_chart_has_a_replacement_for_dark_themes() {
 }
 
 #[test]
-fn json_output_has_ratios_to_the_baseline_and_is_read_back_the_same() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join(DATA);
+fn json_output_includes_ratios_and_round_trips() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join(DATA);
     fs::write(&file, SMALL).unwrap();
     let output = bench(&["--output", "json", "--from", file.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(1), "the run has a failure");
@@ -91,7 +93,7 @@ fn json_output_has_ratios_to_the_baseline_and_is_read_back_the_same() {
 }
 
 #[test]
-fn a_failover_is_compared_with_rows_alone_and_is_in_the_readmes_chart() {
+fn failover_uses_reference_baseline_and_appears_in_readme_chart() {
     let mut run = Run::parse(SMALL).unwrap();
     run.figures = [
         (variant::LEGACY, 900.0),
@@ -108,7 +110,7 @@ fn a_failover_is_compared_with_rows_alone_and_is_in_the_readmes_chart() {
 }
 
 #[test]
-fn a_scenario_that_is_kept_from_an_earlier_run_names_that_run() {
+fn carried_over_scenario_shows_original_commit() {
     let mut run = Run::parse(SMALL).unwrap();
     for commit in ["second", "third"] {
         let earlier = run.clone();
@@ -133,7 +135,7 @@ fn a_scenario_that_is_kept_from_an_earlier_run_names_that_run() {
 }
 
 #[test]
-fn a_name_a_part_of_it_or_a_former_benchs_name_selects_a_scenario() {
+fn scenario_is_selected_by_full_partial_or_legacy_name() {
     let selected = |name: &str| {
         select(&[name.to_owned()])
             .unwrap()
@@ -160,7 +162,7 @@ fn a_name_a_part_of_it_or_a_former_benchs_name_selects_a_scenario() {
 }
 
 #[test]
-fn an_unknown_name_is_refused_with_the_list_of_scenarios() {
+fn unknown_scenario_error_lists_valid_names() {
     let output = bench(&["frames,typo"]);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success());
@@ -171,7 +173,7 @@ fn an_unknown_name_is_refused_with_the_list_of_scenarios() {
 }
 
 #[test]
-fn the_documents_show_the_committed_run_and_nothing_else() {
+fn generated_docs_match_committed_run() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let data = fs::read_to_string(root.join(FOLDER).join(DATA)).unwrap();
     let documents = Run::parse(&data).unwrap().documents().unwrap();
@@ -179,7 +181,7 @@ fn the_documents_show_the_committed_run_and_nothing_else() {
         let committed = fs::read_to_string(root.join(file)).unwrap_or_default();
         assert!(
             committed == *text,
-            "{file} is not what {FOLDER}/{DATA} says: \
+            "{file} does not match {FOLDER}/{DATA}: \
              run `cargo xtask bench --report --docs --from {FOLDER}/{DATA}`, and commit the result"
         );
     }
@@ -194,7 +196,7 @@ fn the_documents_show_the_committed_run_and_nothing_else() {
 }
 
 #[test]
-fn every_figure_of_the_committed_run_is_in_a_chart() {
+fn every_committed_figure_is_charted() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("..")
         .join(FOLDER)
@@ -211,7 +213,7 @@ fn every_figure_of_the_committed_run_is_in_a_chart() {
 }
 
 #[test]
-fn the_readme_has_the_figures_of_the_committed_run() {
+fn readme_figures_match_committed_run() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |file: &str| fs::read_to_string(root.join(file)).unwrap();
     let run = Run::parse(&read(&format!("{FOLDER}/{DATA}"))).unwrap();
@@ -262,5 +264,5 @@ fn the_readme_has_the_figures_of_the_committed_run() {
         let cell = |x: &X| format!("{:.digits$}", median(chart, variant, x).unwrap());
         expect(chart, &sizes.each_ref().map(cell));
     }
-    assert!(missing.is_empty(), "the README lacks {missing:#?}");
+    assert!(missing.is_empty(), "the README is missing {missing:#?}");
 }

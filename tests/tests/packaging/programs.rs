@@ -1,15 +1,16 @@
-//! Programs that tests start by name come from the trees of `cargo xtask`, not from the machine's own packages.
+//! Checks that the external tools used by the tests resolve to the copies installed by
+//! `cargo xtask` rather than to system packages.
 
 use std::{env, path::PathBuf};
 
 fn find(program: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap();
-    let mut files = env::split_paths(&path).map(|folder| folder.join(program));
+    let mut files = env::split_paths(&path).map(|directory| directory.join(program));
     files.find(|file| file.is_file())
 }
 
 #[test]
-fn a_program_that_tests_start_by_name_is_not_the_machines() {
+fn external_tools_resolve_to_xtask_wrappers() {
     let programs = [
         "arping",
         "bpftool",
@@ -31,10 +32,11 @@ fn a_program_that_tests_start_by_name_is_not_the_machines() {
     ];
 
     for program in programs {
-        let found = find(program).unwrap_or_else(|| panic!("no {program}: cargo xtask setup"));
-        let folder = found.parent().unwrap();
+        let found =
+            find(program).unwrap_or_else(|| panic!("{program} not found; run `cargo xtask setup`"));
+        let directory = found.parent().unwrap();
         assert!(
-            folder.ends_with("trees/bookworm/wrappers"),
+            directory.ends_with("trees/bookworm/wrappers"),
             "{}",
             found.display()
         );

@@ -1,4 +1,4 @@
-//! The values of the Helm chart.
+//! Tests that the current Helm chart still accepts the values that earlier releases accepted.
 
 use std::{collections::BTreeMap, fs, io::ErrorKind, process::Command};
 
@@ -44,7 +44,7 @@ fn render(values: &str, is_upgrade: bool) -> Option<(Value, String)> {
 }
 
 #[test]
-fn values_that_a_release_accepted_take_effect_or_are_named_in_a_warning() {
+fn released_values_take_effect_or_warn() {
     #[derive(Default, Deserialize)]
     #[serde(default, deny_unknown_fields)]
     struct Case {
@@ -59,9 +59,9 @@ fn values_that_a_release_accepted_take_effect_or_are_named_in_a_warning() {
         let Some((daemon_set, warnings)) = render(values, case.upgrade) else {
             return;
         };
-        let is_right =
+        let warnings_match =
             warnings.contains(&case.warns) && warnings.is_empty() == case.warns.is_empty();
-        assert!(is_right, "{values}: {warnings}");
+        assert!(warnings_match, "{values}: {warnings}");
         for (field, wanted) in &case.gives {
             let found = daemon_set.pointer(field).unwrap_or(&Value::Null);
             assert_eq!(found, wanted, "{values}: {field}");
@@ -70,7 +70,7 @@ fn values_that_a_release_accepted_take_effect_or_are_named_in_a_warning() {
 }
 
 #[test]
-fn a_key_that_a_release_did_not_know_may_have_a_value_of_any_type() {
+fn keys_added_since_release_accept_any_type() {
     let released: Value =
         serde_json::from_str(include_str!("5ecc4e67/values.schema.json")).unwrap();
     let known = schema("known-values.json");
@@ -88,16 +88,16 @@ fn a_key_that_a_release_did_not_know_may_have_a_value_of_any_type() {
 }
 
 #[test]
-fn each_value_of_a_released_chart_still_exists() {
+fn released_values_still_exist() {
     let read = |text: &str| serde_saphyr::from_str::<Value>(text).unwrap();
-    let present = read(include_str!("../../../deploy/helm/neighsteer/values.yaml"));
-    for former in fixtures::read("values.yaml") {
-        assert_eq!(lost(&read(&former), &present, |_| false), [""; 0]);
+    let current = read(include_str!("../../../deploy/helm/neighsteer/values.yaml"));
+    for old in fixtures::read("values.yaml") {
+        assert_eq!(lost(&read(&old), &current, |_| false), [""; 0]);
     }
 }
 
 #[test]
-fn the_schema_has_each_released_key_with_its_types_and_choices() {
+fn schema_keeps_released_keys_types_and_choices() {
     let read = |text: &str| serde_json::from_str::<Value>(text).unwrap();
     let enforced = schema("values.schema.json");
     let known = schema("known-values.json");
@@ -106,10 +106,10 @@ fn the_schema_has_each_released_key_with_its_types_and_choices() {
             .iter()
             .any(|suffix| path.ends_with(suffix))
     };
-    for former in fixtures::read("values.schema.json") {
-        let unknown = lost(&read(&former), &known, is_choice);
-        let mut missing = lost(&read(&former), &enforced, is_choice);
-        // Without a `const`, a key has more choices.
+    for old in fixtures::read("values.schema.json") {
+        let unknown = lost(&read(&old), &known, is_choice);
+        let mut missing = lost(&read(&old), &enforced, is_choice);
+        // Dropping a `const` only allows more values, so it is not a breaking change.
         missing.retain(|key| unknown.contains(key) && !key.contains("Override.const"));
         assert_eq!(missing, [""; 0]);
     }

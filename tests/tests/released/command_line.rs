@@ -1,5 +1,8 @@
-//! Commands, flags, settings and variables. A line of `flags.txt` has a flag with a value, its variable or `-`, and
-//! the commands that have the flag.
+//! Tests that the commands, flags, settings and environment variables from earlier releases still
+//! work.
+//!
+//! Each line in the `flags.txt` fixture lists a flag with an example value, its environment
+//! variable (or `-`), and the commands that accept it.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +25,7 @@ fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Returns the flags of all releases: flag with value, variable, commands.
+/// Returns every released flag as `(flag and value, environment variable, commands)`.
 fn released() -> Vec<(String, Option<String>, Vec<String>)> {
     let read = |line: String| {
         let mut words = line.split(' ').map(str::to_owned);
@@ -36,13 +39,14 @@ fn released() -> Vec<(String, Option<String>, Vec<String>)> {
 }
 
 #[test]
-fn each_command_accepts_its_released_flags_and_values() {
-    if let Some(folder) = fixtures::recording() {
-        return fixtures::write_lines(&folder.join("flags.txt"), flags_in_the_help());
+fn commands_accept_released_flags_and_values() {
+    if let Some(fixture_dir) = fixtures::recording() {
+        return fixtures::write_lines(&fixture_dir.join("flags.txt"), flags_from_help());
     }
     for (flag, _, commands) in released() {
         for command in commands {
-            // clap validates the arguments before `--help`, and runs nothing.
+            // With a trailing `--help`, clap validates the other arguments but the command does not
+            // run.
             let arguments = command.split('/').chain([&*flag, "--help"]);
             let output = neighsteer(arguments).output().unwrap();
             assert!(
@@ -55,7 +59,7 @@ fn each_command_accepts_its_released_flags_and_values() {
 }
 
 #[test]
-fn a_released_setting_is_the_same_as_a_flag_as_a_variable_and_in_the_file() {
+fn released_settings_work_as_flag_env_var_and_config_key() {
     if fixtures::recording().is_some() {
         return;
     }
@@ -121,7 +125,7 @@ fn a_released_setting_is_the_same_as_a_flag_as_a_variable_and_in_the_file() {
     }
 }
 
-/// Returns the flags without which the agent refuses a setting.
+/// Returns the other flags that must be set for the agent to accept setting `name`.
 fn required_by(name: &str) -> &'static [&'static str] {
     match name {
         "disable-udn-arp-ndp-flood" => &["--enable-network-segmentation"],
@@ -135,8 +139,8 @@ fn required_by(name: &str) -> &'static [&'static str] {
     }
 }
 
-/// Generates the lines of `flags.txt` for the binary.
-fn flags_in_the_help() -> Vec<String> {
+/// Generates the contents of `flags.txt` by parsing the binary's `--help` output.
+fn flags_from_help() -> Vec<String> {
     let help = |command: &str| {
         let arguments = command.split_terminator('/').chain(["--help"]);
         let output = neighsteer(arguments)
@@ -159,17 +163,18 @@ fn flags_in_the_help() -> Vec<String> {
 
     for command in commands.map(|name| name.replace("config", "config/show")) {
         for entry in help(&command).split("\n      --").skip(1) {
-            // A flag with a short name, such as `-o, --output`, may follow: its values are not this one's.
+            // Stop at the next flag with a short name, such as `-o, --output`, to avoid picking up
+            // its values.
             let entry = entry.split("\n  -").next().unwrap();
             let entry = entry.lines().take_while(|line| {
                 line.is_empty() || !line.ends_with(':') || line.starts_with(' ')
             });
             let lines: Vec<_> = entry.map(str::trim).collect();
-            // Values with a help of their own have a line each: `- tc: …`.
-            let listed = lines
+            // Documented values are listed one per line, as in `- tc: …`.
+            let documented_values = lines
                 .iter()
                 .filter_map(|line| line.strip_prefix("- ")?.split(':').next());
-            let listed = listed.collect::<Vec<_>>().join("|");
+            let documented_values = documented_values.collect::<Vec<_>>().join("|");
             let entry = lines.join(" ");
             let note = |name: &str| {
                 entry
@@ -187,7 +192,7 @@ fn flags_in_the_help() -> Vec<String> {
                 Some(placeholder) => {
                     let choices = match note("possible values") {
                         Some(choices) => choices,
-                        None if !listed.is_empty() => &listed,
+                        None if !documented_values.is_empty() => &documented_values,
                         None => examples(placeholder.trim_end_matches('>')),
                     };
                     choices
@@ -210,7 +215,7 @@ fn flags_in_the_help() -> Vec<String> {
         .collect()
 }
 
-/// Returns example values for a placeholder of the help, with `|` between them.
+/// Returns `|`-separated example values for a placeholder in the help text.
 fn examples(placeholder: &str) -> &str {
     match placeholder {
         "ADDRESS:PORT" => "127.0.0.1:9477",
@@ -229,6 +234,6 @@ fn examples(placeholder: &str) -> &str {
         "SET" => "overlay|complete",
         "kubernetes|PATH" => "kubernetes|/etc/nodes",
         choices if choices.contains('|') => choices,
-        other => panic!("no example of {other}"),
+        other => panic!("no example value for {other}"),
     }
 }

@@ -1,4 +1,5 @@
-//! Reads, records and compares the fixtures of each release.
+//! Helpers for reading and recording the per-release fixtures, and for comparing them with the
+//! current build's output.
 
 use std::{
     collections::BTreeSet,
@@ -12,26 +13,26 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
 }
 
-/// Returns the folder to record into, if the tests run a release's binary in order to make its fixtures.
+/// Returns the output directory if the tests are recording fixtures from a released binary.
 pub fn recording() -> Option<PathBuf> {
-    let folder = root().join(env::var_os("NEIGHSTEER_TEST_RECORD")?);
-    fs::create_dir_all(&folder).unwrap();
-    Some(folder)
+    let directory = root().join(env::var_os("NEIGHSTEER_TEST_RECORD")?);
+    fs::create_dir_all(&directory).unwrap();
+    Some(directory)
 }
 
-/// Returns the content of this file in each release that has it.
+/// Reads fixture `name` from every release that includes it.
 pub fn read(name: &str) -> Vec<String> {
-    let texts: Vec<String> = fs::read_dir(root())
+    let contents: Vec<String> = fs::read_dir(root())
         .unwrap()
         .map(|entry| entry.unwrap().path().join(name))
         .filter(|file| file.exists())
         .map(|file| fs::read_to_string(file).unwrap())
         .collect();
-    assert!(!texts.is_empty(), "no release has {name}");
-    texts
+    assert!(!contents.is_empty(), "no release has {name}");
+    contents
 }
 
-/// Returns the lines of this file in all releases.
+/// Returns the distinct lines in fixture `name` across all releases.
 pub fn lines(name: &str) -> BTreeSet<String> {
     read(name)
         .iter()
@@ -45,7 +46,8 @@ pub fn write_lines(file: &Path, lines: impl IntoIterator<Item = String>) {
     fs::write(file, text).unwrap();
 }
 
-/// Returns a document and each value in it, with its path, such as `.groups[].bridge`.
+/// Flattens a JSON document into `(path, value)` pairs, including the root. Paths look like
+/// `.groups[].bridge`.
 pub fn values(document: &Value) -> Vec<(String, &Value)> {
     let children: Vec<(String, &Value)> = match document {
         Value::Object(fields) => fields
@@ -65,16 +67,17 @@ pub fn values(document: &Value) -> Vec<(String, &Value)> {
     found
 }
 
-/// Returns the paths of `former` that `present` lacks. If `compares` accepts a path, a changed value counts too.
-pub fn lost(former: &Value, present: &Value, compares: impl Fn(&str) -> bool) -> Vec<String> {
-    let present = values(present);
+/// Returns the paths in `old` that are missing from `current`. Where `should_compare` returns true,
+/// a path whose value has changed is reported too.
+pub fn lost(old: &Value, current: &Value, should_compare: impl Fn(&str) -> bool) -> Vec<String> {
+    let current = values(current);
     let is_kept = |path: &str, value: &Value| {
-        let is_compared = compares(path) && !value.is_object() && !value.is_array();
-        present
+        let is_compared = should_compare(path) && !value.is_object() && !value.is_array();
+        current
             .iter()
             .any(|(new_path, new_value)| new_path == path && (!is_compared || *new_value == value))
     };
-    let lost = values(former)
+    let lost = values(old)
         .into_iter()
         .filter(|(path, value)| !is_kept(path, value));
     lost.map(|(path, value)| format!("{path} = {value}"))

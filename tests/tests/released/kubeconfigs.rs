@@ -1,4 +1,5 @@
-//! Kubeconfigs and variables with which 0.1.0 connected, and which 0.2.0 refused or read differently.
+//! Regression tests for kubeconfigs and environment variables that worked in 0.1.0 but that 0.2.0
+//! rejected or interpreted differently.
 
 use std::{fs, net::TcpListener, process::Command};
 
@@ -22,7 +23,8 @@ fn network() -> (Network, u16) {
     (network, port)
 }
 
-/// Asserts that the plugin and the agent send the expected requests, print `text` once, and print no secret.
+/// Asserts that both the plugin and the agent send the expected requests, print `text` exactly once
+/// and do not leak secrets.
 #[track_caller]
 fn expect(network: &Network, expected: &[&str], text: &str) {
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
@@ -33,7 +35,7 @@ fn expect(network: &Network, expected: &[&str], text: &str) {
 }
 
 #[test]
-fn the_kubeconfigs_of_0_1_0_connect_with_a_warning() {
+fn kubeconfigs_from_0_1_0_connect_with_warning() {
     let (network, port) = network();
     for (name, warning) in [
         (
@@ -55,7 +57,7 @@ fn the_kubeconfigs_of_0_1_0_connect_with_a_warning() {
 }
 
 #[test]
-fn of_two_settings_that_exclude_each_other_the_same_one_wins_as_in_0_1_0() {
+fn conflicting_settings_keep_0_1_0_precedence() {
     let (network, port) = network();
     let encode = |name: &str| {
         let output = Command::new("base64")
@@ -114,7 +116,7 @@ fn of_two_settings_that_exclude_each_other_the_same_one_wins_as_in_0_1_0() {
 }
 
 #[test]
-fn a_user_has_the_credentials_of_0_1_0_or_a_warning_says_how_to_get_them() {
+fn credentials_match_0_1_0_or_warning_explains_fix() {
     let (network, port) = network();
     network.write("token", "invented-token");
     network.write("login", r#"{"status": {"token": "invented-token"}}"#);
@@ -141,7 +143,7 @@ fn a_user_has_the_credentials_of_0_1_0_or_a_warning_says_how_to_get_them() {
             "exec gave no token",
         ),
         ("username: a, password: ''", &["login a:"], "empty password"),
-        // 0.1.0 and 0.2.0 differ in these two cases. The behaviour of 0.2.0 applies.
+        // 0.1.0 and 0.2.0 disagree on these two cases. We keep the 0.2.0 behaviour.
         (
             "token: old, tokenFile: token",
             &[SERVED],
@@ -165,7 +167,7 @@ fn a_user_has_the_credentials_of_0_1_0_or_a_warning_says_how_to_get_them() {
 }
 
 #[test]
-fn a_pod_connects_directly_if_the_proxy_does_not_reach_the_server() {
+fn in_cluster_client_connects_directly_when_proxy_fails() {
     let (mut network, port) = network();
     network.write("token", "invented-token");
     network.write("namespace", "default");
@@ -187,7 +189,7 @@ fn a_pod_connects_directly_if_the_proxy_does_not_reach_the_server() {
         pod.args(["--mount", "sh", "-c", account, "sh"]);
         pod.arg(agent.get_program()).args(agent.get_args());
         let variables = [
-            // 0.0.0.0 connects to 127.0.0.1, but does not count as loopback.
+            // 0.0.0.0 connects to 127.0.0.1 but is not treated as a loopback address.
             ("KUBERNETES_SERVICE_HOST", "0.0.0.0"),
             ("KUBERNETES_SERVICE_PORT", &port.to_string()),
             ("HTTPS_PROXY", &format!("{scheme}://127.0.0.1:{proxy}")),
@@ -201,7 +203,7 @@ fn a_pod_connects_directly_if_the_proxy_does_not_reach_the_server() {
 }
 
 #[test]
-fn with_a_kubeconfig_the_error_of_a_proxy_says_how_to_connect_directly() {
+fn proxy_error_suggests_no_proxy_when_using_kubeconfig() {
     let (mut network, port) = network();
     let proxy = format!("http://a:invented@127.0.0.1:{}", network.refusing_proxy());
     network.write_config(

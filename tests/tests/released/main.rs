@@ -1,5 +1,6 @@
-//! Checks that this build is compatible with the input, output and stored state of each release. Each release has a
-//! folder of fixtures, which these tests recorded from its binary: see docs/contributing/compatibility.md.
+//! Checks that this build is backwards compatible with every release's input, output and stored
+//! state. Each release has a fixture directory, recorded by running these tests against its binary.
+//! See docs/contributing/compatibility.md.
 
 mod chart;
 mod command_line;

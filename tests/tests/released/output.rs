@@ -1,5 +1,9 @@
-//! JSON fields, exit codes, routes, metrics and log filters. In `output.txt` a line that is not indented names a step,
-//! and each line below it is a fact of that step's output, or a `#` comment on a fact that was taken out.
+//! Tests that the JSON fields, exit codes, HTTP routes, metrics and log filters from earlier
+//! releases still work.
+//!
+//! Output is reduced to "facts", such as a JSON path and its type. In the `output.txt` fixture,
+//! each unindented line starts a step. The indented lines below it are the facts expected from that
+//! step, or `#` comments about facts that were removed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,12 +33,12 @@ const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 
 type Facts = BTreeSet<String>;
 
-/// The steps of one run of the scenario.
+/// Checks or records the output from each step in the scenario.
 struct Steps<'a> {
     rig: &'a Rig,
-    /// The facts of the releases by step or, while recording, those of this binary.
+    /// Expected facts, keyed by step. When recording, this collects the observed facts instead.
     facts: BTreeMap<String, Facts>,
-    /// An error for each step whose output lacks a released fact.
+    /// One error per step that was missing an expected fact.
     lost: Vec<String>,
 }
 
@@ -64,10 +68,10 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Waits until the output has all facts of the releases.
+    /// Polls `observe` until it returns every fact expected for `step`.
     fn expect(&mut self, step: &str, observe: impl Fn() -> Facts) {
         if fixtures::recording().is_some() {
-            // Skip objects and arrays that have content, because the content implies them.
+            // Skip non-empty objects and arrays, since their children imply that they exist.
             let observed = observe();
             let has_content = |fact: &String| {
                 let prefix = match fact.rsplit_once(' ') {
@@ -87,16 +91,17 @@ impl<'a> Steps<'a> {
         }
         let released = self.facts.remove(step).unwrap_or_default();
         let timeout = if self.lost.is_empty() {
-            // An incident opens only after its cause has lasted.
+            // Allow extra time, because an incident only opens once the problem has persisted for a
+            // while.
             TIMEOUT * 3
         } else {
             TIMEOUT / 2
         };
         let result = wait_until(timeout, step, || {
-            let present = observe();
+            let current = observe();
             let is_kept = |fact: &&String| match fact.strip_suffix("null") {
-                Some(path) => present.iter().any(|other| other.starts_with(path)),
-                None => present.contains(*fact),
+                Some(path) => current.iter().any(|other| other.starts_with(path)),
+                None => current.contains(*fact),
             };
             let lost: String = released
                 .iter()
@@ -110,7 +115,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Checks the output of a command line, in which `$NAME` stands for a value of this lab.
+    /// Runs a command line and checks its output. `$UPLINK` and `$LAB` expand to the lab's uplink
+    /// and directory.
     fn command(&mut self, when: &str, line: &str) {
         let lab = &self.rig.lab;
         let expanded = line
@@ -124,7 +130,7 @@ impl<'a> Steps<'a> {
                 .env("NEIGHSTEER_BPFFS", bpffs);
             let output = command.args(expanded.split(' ')).output().unwrap();
             let mut facts = fields(&String::from_utf8_lossy(&output.stdout));
-            // What `doctor` finds depends on the machine.
+            // Ignore the exit code from `doctor`, which depends on the machine.
             if !facts.is_empty() && line != "doctor" {
                 facts.insert(format!("exit code {}", output.status.code().unwrap()));
             }
@@ -135,8 +141,8 @@ impl<'a> Steps<'a> {
     fn route(&mut self, path: &str) {
         let node = self.rig.lab.node_netns();
         self.expect(&format!("GET {path}"), || {
-            let answer = http_get(node, HTTP, path).unwrap_or_default();
-            let Some((head, body)) = answer.split_once("\r\n\r\n") else {
+            let response = http_get(node, HTTP, path).unwrap_or_default();
+            let Some((head, body)) = response.split_once("\r\n\r\n") else {
                 return Facts::new();
             };
             let head = head
@@ -152,7 +158,7 @@ impl<'a> Steps<'a> {
     }
 
     fn finish(self) {
-        if let Some(folder) = fixtures::recording() {
+        if let Some(fixture_dir) = fixtures::recording() {
             let steps = self
                 .facts
                 .into_iter()
@@ -162,7 +168,7 @@ impl<'a> Steps<'a> {
                     .into_iter()
                     .chain(facts.into_iter().map(|fact| format!("  {fact}")))
             });
-            return fixtures::write_lines(&folder.join("output.txt"), lines);
+            return fixtures::write_lines(&fixture_dir.join("output.txt"), lines);
         }
         assert!(self.lost.is_empty(), "{}", self.lost.join("\n"));
         assert!(self.facts.is_empty(), "not run: {:?}", self.facts.keys());
@@ -191,7 +197,7 @@ fn fields(text: &str) -> Facts {
         .collect()
 }
 
-/// Returns the name and type of each metric, and the names of its labels.
+/// Returns each metric's name, type and label names.
 fn metrics(text: &str) -> Facts {
     let mut facts = Facts::new();
     for line in text.lines() {
@@ -208,7 +214,7 @@ fn metrics(text: &str) -> Facts {
 }
 
 #[test]
-fn commands_and_routes_print_all_that_the_releases_printed() {
+fn commands_and_routes_keep_released_output() {
     let rig = Rig::start(2, &[1]);
     let lab = &rig.lab;
     let manifests = lab.manifests().unwrap();
@@ -217,7 +223,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     lab.add_host_neighbours(BRIDGE, peer.addresses(), peer.mac())
         .unwrap();
 
-    // `neighbors` prints the host's entry for the gateway, which the host otherwise has only by chance.
+    // `neighbors` prints the host's entry for the gateway, so make sure that one exists.
     let gateway = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     lab.add_host_neighbours(BRIDGE, gateway, GATEWAY_MAC)
         .unwrap();
@@ -228,7 +234,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
         .display()
         .to_string();
 
-    // Requests for a third host, so that no gateway router learns from them.
+    // Target an unrelated address so that the gateway routers do not learn from these requests.
     let claims =
         [0xa, 0xb].map(|host| frames::who_has(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED, UNUSED_IP));
     fs::write(lab.directory().join("frame.hex"), frames::hex(&claims[0])).unwrap();
@@ -258,7 +264,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     ]
     .concat();
 
-    // The first release has no HTTP port.
+    // The first release did not support `--http`.
     let help = lab
         .neighsteer(&["agent", "--help"])
         .unwrap()
@@ -275,7 +281,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
             .unwrap()
             .ok_or("no reply")
     };
-    wait_until(TIMEOUT, "a reply of the gateway", ping).unwrap();
+    wait_until(TIMEOUT, "a reply from the gateway", ping).unwrap();
 
     let mut watch = lab
         .neighsteer(&["bindings", "--watch", "--output=json"])
@@ -299,10 +305,10 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
         }
     };
     settle();
-    if let Some(folder) = fixtures::recording() {
+    if let Some(fixture_dir) = fixtures::recording() {
         fs::copy(
             lab.state_directory().join("state.json"),
-            folder.join("state.json"),
+            fixture_dir.join("state.json"),
         )
         .unwrap();
     }
@@ -320,7 +326,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     }
 
     thread::scope(|scope| {
-        // Two hosts claim one address until this closure ends.
+        // Keep two hosts claiming the same address until this closure returns.
         let (_running, ended) = mpsc::channel::<()>();
         scope.spawn(move || {
             while ended.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
@@ -331,7 +337,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
         for line in ["neighbors", "incidents", "events --recent"] {
             steps.command("with an incident", line);
         }
-        // A healthy node gets no advice.
+        // Run `doctor` during the incident, since it prints no advice on a healthy node.
         steps.command("with an agent", "doctor");
         for path in [
             "/",
@@ -359,7 +365,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
 }
 
 #[test]
-fn a_log_filter_by_the_module_paths_of_a_release_selects_their_messages() {
+fn released_module_paths_still_work_as_log_filters() {
     if fixtures::recording().is_some() {
         return;
     }

@@ -1,5 +1,8 @@
-//! What a release leaves on a node: `state.json`, and pinned maps. A line of `pins.txt` has the ABI version's folder, a
-//! map's name, its type, the sizes of key and value, and the number of entries.
+//! Tests that this build can take over the `state.json` and pinned eBPF maps that an earlier
+//! release left on the node.
+//!
+//! Each line in the `pins.txt` fixture describes one map: ABI version directory, name, type, key
+//! size, value size and maximum entries.
 
 use std::{
     fs,
@@ -22,7 +25,7 @@ use crate::{
 };
 
 #[test]
-fn a_released_state_file_is_read_whole_and_written_back_whole() {
+fn released_state_file_round_trips() {
     if fixtures::recording().is_some() {
         return;
     }
@@ -42,7 +45,8 @@ fn a_released_state_file_is_read_whole_and_written_back_whole() {
             fixtures::lost(&released, &written, |_| true),
             [".paused = false"]
         );
-        // After a rollback, a release would refuse a field that it does not know.
+        // We must not write new fields, because an older release would reject them after a
+        // rollback.
         let all_releases = fixtures::read("state.json");
         let all_releases: Vec<Value> = all_releases
             .iter()
@@ -53,8 +57,8 @@ fn a_released_state_file_is_read_whole_and_written_back_whole() {
     }
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    let mut entries: Vec<_> = fs::read_dir(folder)
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    let mut entries: Vec<_> = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .collect();
@@ -66,7 +70,8 @@ fn name(path: &Path) -> &str {
     path.file_name().unwrap().to_str().unwrap()
 }
 
-/// Attaches to the uplink. Returns the command's output and the pin folders of the ABI version and the interface.
+/// Attaches to the uplink. Returns the command's output, the ABI version's pin directory and the
+/// interface's pin directory.
 fn attach(rig: &Rig) -> (Value, PathBuf, PathBuf) {
     let mac = BRIDGE_MAC.to_string();
     let output = rig.datapath(&[
@@ -106,15 +111,15 @@ fn layout(pin: &Path) -> Option<String> {
 }
 
 #[test]
-fn released_maps_have_todays_layout_and_their_counters_are_taken_over() {
+fn released_maps_keep_their_layout_and_counters() {
     let rig = Rig::start(1, &[]);
-    if let Some(folder) = fixtures::recording() {
+    if let Some(dir) = fixtures::recording() {
         let (_, version, interface) = attach(&rig);
         let maps = entries(&interface)
             .into_iter()
             .filter_map(|pin| layout(&pin));
         return fixtures::write_lines(
-            &folder.join("pins.txt"),
+            &dir.join("pins.txt"),
             maps.map(|line| format!("{} {line}", name(&version))),
         );
     }
@@ -124,14 +129,14 @@ fn released_maps_have_todays_layout_and_their_counters_are_taken_over() {
         BRIDGE_MAC,
         NODE_IPV4,
     )];
-    let counted = || packets(&rig, "arp-reply", "steer-arp");
+    let reply_count = || packets(&rig, "arp-reply", "steer-arp");
 
     for pins in fixtures::read("pins.txt") {
         let (_, version, interface) = attach(&rig);
-        let before = counted();
+        let before = reply_count();
         rig.lab.send_from_outside(&reply, Duration::ZERO).unwrap();
         wait_until(TIMEOUT, "a counted frame", || {
-            if counted() > before {
+            if reply_count() > before {
                 Ok(())
             } else {
                 Err(before)
@@ -139,8 +144,9 @@ fn released_maps_have_todays_layout_and_their_counters_are_taken_over() {
         })
         .unwrap();
 
-        // Simulate the release's pins: keep only its maps, and move them to its folder.
-        let (folders, mut released): (Vec<_>, Vec<_>) = pins
+        // Recreate the old release's pins: delete the maps it did not have and rename the directory
+        // to its ABI version.
+        let (version_dirs, mut released): (Vec<_>, Vec<_>) = pins
             .lines()
             .map(|line| line.split_once(' ').unwrap())
             .unzip();
@@ -150,12 +156,12 @@ fn released_maps_have_todays_layout_and_their_counters_are_taken_over() {
                 fs::remove_file(pin).unwrap();
             }
         }
-        assert_eq!(released, [""; 0], "these maps have another layout now");
-        fs::rename(&version, version.with_file_name(folders[0])).unwrap();
+        assert_eq!(released, [""; 0], "map layouts have changed");
+        fs::rename(&version, version.with_file_name(version_dirs[0])).unwrap();
 
         let (attached, version, _) = attach(&rig);
         assert_eq!(name(&version), format!("v{}", abi::VERSION));
         assert_eq!(attached["counters_kept"], true, "{attached}");
-        assert!(counted() > before);
+        assert!(reply_count() > before);
     }
 }

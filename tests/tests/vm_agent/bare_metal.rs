@@ -1,4 +1,5 @@
-//! A node with a bond, VLANs of the host and a second card.
+//! Tests that a bare-metal setup with a bonded uplink, host VLANs and a second NIC does not trigger
+//! false incidents.
 
 use std::{
     env,
@@ -19,10 +20,10 @@ use serde_json::{Value, json};
 
 use super::{agent, query};
 
-/// The environment variable for the traffic's duration in seconds. The default is twice the time
-/// that a false incident needs to open.
+/// Environment variable that sets how many seconds to send traffic for. The default is twice as
+/// long as a false incident would take to open.
 const DURATION_VARIABLE: &str = "NEIGHSTEER_LAB_SECONDS";
-/// The time between two rounds of traffic.
+/// Delay between rounds of traffic.
 const ROUND: Duration = Duration::from_secs(2);
 
 fn ip(namespace: &Namespace, arguments: &str) -> String {
@@ -70,11 +71,11 @@ fn assert_no_incident(steers: bool, duration: Duration) {
     };
     eventually("the gateway's frames to be read", || {
         send_traffic(&rig);
-        let listed = query(&rig, &["neighbors", &GATEWAY_IPV4.to_string()]);
-        if listed[0]["claims"][0].is_object() {
+        let neighbours = query(&rig, &["neighbors", &GATEWAY_IPV4.to_string()]);
+        if neighbours[0]["claims"][0].is_object() {
             Ok(())
         } else {
-            Err(listed)
+            Err(neighbours)
         }
     });
     let bond = || ip(lab.node_netns(), &format!("-d link show {}", lab.uplink()));
@@ -98,35 +99,36 @@ fn assert_no_incident(steers: bool, duration: Duration) {
     }
 
     for vlan in HOST_VLANS {
-        let known = ip(lab.node_netns(), &format!("neigh show dev vlan{vlan}"));
+        let entries = ip(lab.node_netns(), &format!("neigh show dev vlan{vlan}"));
         assert!(
-            known.contains(&format!("{} lladdr", vlan_host(vlan, 2))),
-            "{known}"
+            entries.contains(&format!("{} lladdr", vlan_host(vlan, 2))),
+            "{entries}"
         );
     }
 
     let incidents = query(&rig, &["incidents", "--all"]);
     let none = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(incidents, none, "steers: {steers}");
-    let listed = query(&rig, &["neighbors"]);
+    let neighbours = query(&rig, &["neighbors"]);
     assert!(
-        listed
+        neighbours
             .as_array()
             .unwrap()
             .iter()
             .all(|neighbor| neighbor["vlan"] == 0),
-        "{listed}"
+        "{neighbours}"
     );
     if !steers {
-        second_card_is_named_once_it_answers_for_the_node(&rig);
+        assert_second_nic_is_reported(&rig);
     }
 }
 
-fn second_card_is_named_once_it_answers_for_the_node(rig: &Rig) {
+fn assert_second_nic_is_reported(rig: &Rig) {
     let lab = &rig.lab;
     let key = format!("net/ipv4/conf/{SECOND_CARD}/arp_ignore");
     lab.node_netns().sysctl(&key, "0").unwrap();
-    // The card's reply wins the race, and no later request of the node corrects that.
+    // Simulate the second NIC's reply winning the race. The entry is permanent so that later
+    // requests from the node cannot correct it.
     let entry =
         format!("neigh replace {NODE_IPV4} lladdr {SECOND_CARD_MAC} dev ext0 nud permanent");
     ip(lab.external_netns(), &entry);
@@ -143,13 +145,13 @@ fn second_card_is_named_once_it_answers_for_the_node(rig: &Rig) {
             Ok(open)
         }
     });
-    let names_card = |incident: &Value| incident["what"].as_str().unwrap().contains(SECOND_CARD);
-    assert!(open.iter().all(names_card), "{open:?}");
+    let mentions_nic = |incident: &Value| incident["what"].as_str().unwrap().contains(SECOND_CARD);
+    assert!(open.iter().all(mentions_nic), "{open:?}");
 }
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn traffic_on_all_vlans_and_failovers_of_the_bond_are_no_incident_observing_or_steering() {
+fn vlan_traffic_and_bond_failovers_raise_no_incident() {
     if vm::skip_outside_vm() {
         return;
     }

@@ -1,4 +1,5 @@
-//! Failovers of Linux bonds, which only the kernels of the virtual machines support.
+//! Tests that routers track a neighbour whose Linux bond fails over. This has to run in a VM
+//! because only the VM kernels support bonding.
 
 use std::{net::Ipv4Addr, process::Command, time::Duration};
 
@@ -11,32 +12,33 @@ use serde_json::json;
 use super::{agent, query, start};
 
 const PING: Duration = Duration::from_secs(5);
-/// How often a bond sends an ARP request for this node.
+/// Number of ARP requests that each bond sends for this node.
 const REQUESTS: u64 = 3;
 /// The MAC addresses of the bond's ports.
-const FIRST: &str = "02:aa:00:00:00:01";
-const SECOND: &str = "02:aa:00:00:00:02";
-/// Each bond's address, its mode, and its possible MACs while the first or the second port is down.
+const FIRST_MAC: &str = "02:aa:00:00:00:01";
+const SECOND_MAC: &str = "02:aa:00:00:00:02";
+/// Bonds under test, as `(address, mode, [valid MACs with the first port down, with the second port
+/// down])`.
 const MODES: [(Ipv4Addr, &str, [&[&str]; 2]); 3] = [
     (
         Ipv4Addr::new(172, 18, 3, 1),
         "active-backup",
-        [&[FIRST], &[FIRST]],
+        [&[FIRST_MAC], &[FIRST_MAC]],
     ),
     (
         Ipv4Addr::new(172, 18, 3, 2),
         "active-backup fail_over_mac active",
-        [&[SECOND], &[FIRST]],
+        [&[SECOND_MAC], &[FIRST_MAC]],
     ),
-    // Each port answers with its own MAC address, and sends requests with the bond's.
+    // In this mode, replies use the port's own MAC while requests use the bond's MAC.
     (
         Ipv4Addr::new(172, 18, 3, 3),
         "balance-alb",
-        [&[FIRST, SECOND], &[FIRST, SECOND]],
+        [&[FIRST_MAC, SECOND_MAC], &[FIRST_MAC, SECOND_MAC]],
     ),
 ];
 
-/// Runs lines of `ip` commands in a namespace.
+/// Runs each line as an `ip` command in `namespace`.
 fn ip(namespace: &str, lines: &str) {
     for line in lines.lines() {
         let mut ip = Command::new("ip");
@@ -45,7 +47,7 @@ fn ip(namespace: &str, lines: &str) {
     }
 }
 
-/// Waits until a pod reaches the bond, and all routers have the same MAC out of `macs`.
+/// Waits until a pod can reach the bond and all routers agree on one of `macs`.
 fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
     let mut routers: Vec<String> = lab
         .networks()
@@ -55,9 +57,9 @@ fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
     eventually("a binding on every router", || {
         let time = lab.ping(Network(1), bond.into(), PING).unwrap();
         let rows = lab.mac_bindings(bond.into()).unwrap();
-        let known: Vec<_> = rows.iter().map(|row| row.logical_port.clone()).collect();
+        let ports_with_row: Vec<_> = rows.iter().map(|row| row.logical_port.clone()).collect();
         let is_in_all_rows = |mac: &&str| rows.iter().all(|row| row.mac == *mac);
-        if known == routers && macs.iter().any(is_in_all_rows) && time.is_some() {
+        if ports_with_row == routers && macs.iter().any(is_in_all_rows) && time.is_some() {
             Ok(())
         } else {
             Err(format!("{time:?} {rows:?}"))
@@ -67,7 +69,7 @@ fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
+fn bond_failover_updates_all_routers_without_incident() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;
     let _agent = agent(&rig, &["--mirror=all"]);
@@ -85,8 +87,8 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
              addr flush dev ext0
              addr add {GATEWAY_IPV4}/16 dev switch
              link set switch up
-             link add one type veth peer name eth0 address {FIRST} netns bond
-             link add two type veth peer name eth1 address {SECOND} netns bond
+             link add one type veth peer name eth0 address {FIRST_MAC} netns bond
+             link add two type veth peer name eth1 address {SECOND_MAC} netns bond
              link set one master switch up
              link set two master switch up"
         ),
@@ -105,7 +107,7 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
                  addr add {bond}/16 dev bond0"
             ),
         );
-        wait_for_bond(lab, bond, &[FIRST, SECOND]);
+        wait_for_bond(lab, bond, &[FIRST_MAC, SECOND_MAC]);
         for (port, macs) in ["one", "two"].into_iter().zip(macs) {
             ip(outside, &format!("link set {port} down"));
             wait_for_bond(lab, bond, macs);
@@ -113,16 +115,16 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
         }
         for _ in 0..REQUESTS {
             ip("bond", "neigh flush all");
-            wait_for_bond(lab, bond, &[FIRST, SECOND]);
+            wait_for_bond(lab, bond, &[FIRST_MAC, SECOND_MAC]);
         }
         eventually("the bond's last request to be read", || {
-            let listed = query(&rig, &["neighbors", &bond.to_string()]);
-            let claims = listed[0]["claims"].as_array().into_iter().flatten();
+            let neighbours = query(&rig, &["neighbors", &bond.to_string()]);
+            let claims = neighbours[0]["claims"].as_array().into_iter().flatten();
             let requests: u64 = claims.filter_map(|claim| claim["asked"].as_u64()).sum();
             if requests >= REQUESTS {
                 Ok(())
             } else {
-                Err(listed)
+                Err(neighbours)
             }
         });
         ip("bond", "link del bond0");

@@ -1,4 +1,4 @@
-//! Stale MACs heal on the kernel's datapath, behind a Linux bond.
+//! Tests that healing repairs stale MACs on the kernel datapath when the uplink is a Linux bond.
 
 use neighsteer_tests::{
     healing::{heal_each_fault, healing_agent},
@@ -7,10 +7,11 @@ use neighsteer_tests::{
     vm,
 };
 
-/// One kernel gets a steering agent, and the other an agent that only heals.
+/// To cover both modes, the agent runs with `--heal` on Linux 6.1 and with `--steer` on the other
+/// kernel.
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn each_stale_mac_heals_behind_a_bond() {
+fn stale_macs_are_healed_behind_bond() {
     if vm::skip_outside_vm() {
         return;
     }

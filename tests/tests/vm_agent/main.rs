@@ -1,5 +1,5 @@
-//! Tests the agent on Open vSwitch's kernel datapath, in the virtual machines of `cargo xtask vm
-//! run`.
+//! Tests the agent on the Open vSwitch kernel datapath. These tests only run in the VMs started by
+//! `cargo xtask vm run`.
 
 mod bare_metal;
 mod bond;
@@ -28,12 +28,13 @@ fn start() -> Option<Rig> {
     if vm::skip_outside_vm() {
         return None;
     }
-    // These tests count the frames that take our flows, with and without an agent.
+    // Disable the manager, because these tests read our flows' packet counters even while the agent
+    // is down.
     let builder = Lab::builder().manager(false).kernel_datapath();
     Some(Rig::build(builder, 3, &[1]))
 }
 
-/// Starts an agent with extra flags, and waits until it steers.
+/// Starts an agent with `extra_flags` and waits until it is steering.
 fn agent(rig: &Rig, extra_flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER, extra_flags].concat());
     eventually("steering flows and a program", || {
@@ -56,7 +57,7 @@ fn status(lab: &Lab) -> Value {
     eventually("the agent's status", || lab.status())
 }
 
-/// Runs a subcommand that queries the agent until it prints JSON, and returns the JSON.
+/// Retries a query subcommand until it prints valid JSON, and returns the result.
 fn query(rig: &Rig, command: &[&str]) -> Value {
     let mut command = rig.query(&[command, &["--output", "json"]].concat());
     eventually("the agent's answer", || {
@@ -65,7 +66,8 @@ fn query(rig: &Rig, command: &[&str]) -> Value {
     })
 }
 
-/// Builds a host's unicast Router Advertisement, which nothing else on the link sends.
+/// Builds a unicast Router Advertisement. Nothing else on the link sends these, so they can be
+/// counted exactly.
 fn advertisement() -> Vec<u8> {
     Ndp::router_advertisement(GATEWAY_MAC)
         .packet(GATEWAY_IPV6, NODE_IPV6)
@@ -74,7 +76,7 @@ fn advertisement() -> Vec<u8> {
 }
 
 /// Returns the eBPF program's count of steered Router Advertisements.
-fn counted(rig: &Rig) -> u64 {
+fn steered_ra_count(rig: &Rig) -> u64 {
     let stats = rig.stats().unwrap();
     let uplink = rig.lab.uplink();
     packets_on(&stats, &uplink, "router-advertisement", "steer-ra")
@@ -82,7 +84,7 @@ fn counted(rig: &Rig) -> u64 {
 
 /// Waits until our flow for Router Advertisements has matched exactly `frames` frames.
 fn wait_until_steered(lab: &Lab, frames: u64) {
-    eventually("every frame to take the flow", || {
+    eventually("every frame to match the flow", || {
         match lab.flow_counters(&[COOKIE, "icmp_type=134"]).unwrap() {
             (packets, 1) if packets == frames => Ok(()),
             seen => Err(format!("{seen:?}, not {frames}")),
@@ -90,8 +92,8 @@ fn wait_until_steered(lab: &Lab, frames: u64) {
     });
 }
 
-/// Turns `accept_ra` off, so that the test's advertisements give the host no routes.
-fn accept_no_routes(lab: &Lab) {
+/// Disables `accept_ra` so that the host does not install routes from the test's advertisements.
+fn disable_accept_ra(lab: &Lab) {
     let accept = format!("/proc/sys/net/ipv6/conf/{BRIDGE}/accept_ra");
     lab.node_netns()
         .enter(|| fs::write(accept, "0"))
@@ -101,22 +103,22 @@ fn accept_no_routes(lab: &Lab) {
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
+fn steering_is_uninterrupted_by_crash_restart_and_detach() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;
-    accept_no_routes(lab);
-    // Lasting flows would end with their lease, and their counters with them.
+    disable_accept_ra(lab);
+    // Lasting flows would expire with the lease, and we would lose their counters.
     let flags = ["--no-lasting-flows"];
     let mut first = agent(&rig, &flags);
     let (mut sent, ()) = during_stream(lab, &advertisement(), || first.kill().unwrap());
     wait_until_steered(lab, sent);
-    assert_eq!(counted(&rig), sent);
+    assert_eq!(steered_ra_count(&rig), sent);
 
     // The next agent takes over the existing flows and program.
     let (more, mut second) = during_stream(lab, &advertisement(), || agent(&rig, &flags));
     sent += more;
     wait_until_steered(lab, sent);
-    assert_eq!(counted(&rig), sent);
+    assert_eq!(steered_ra_count(&rig), sent);
     let status = status(lab);
     assert_eq!(status["steering"][0]["flows_added"], 0, "{status}");
 
@@ -130,7 +132,7 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn no_first_connection_retries_while_ovnkube_keeps_replacing_the_flows() {
+fn first_connections_succeed_during_flow_churn() {
     if vm::skip_outside_vm() {
         return;
     }
@@ -140,19 +142,19 @@ fn no_first_connection_retries_while_ovnkube_keeps_replacing_the_flows() {
     rig.connect_under_churn(&[Network(2), Network(3)], 100);
 }
 
-/// At its start, ovs-vswitchd deletes the existing ingress qdisc, including our filter.
+/// On startup, ovs-vswitchd deletes the existing ingress qdisc and our filter along with it.
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
+fn filter_removed_by_vswitchd_is_reattached() {
     let Some(mut rig) = start() else { return };
-    accept_no_routes(&rig.lab);
+    disable_accept_ra(&rig.lab);
     let offload = "other_config:hw-offload=true";
     rig.lab
         .vsctl(["set", "Open_vSwitch", ".", offload])
         .unwrap();
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
 
-    // The agent's flows wait for the manager's.
+    // The agent does not install its flows until the manager has.
     rig.lab.set_flows(FlowSet::Base).unwrap();
     let mut agent = agent(&rig, &["--check-interval", "1"]);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
@@ -162,26 +164,27 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
             .unwrap();
     }
 
-    let before = counted(&rig);
+    let before = steered_ra_count(&rig);
     eventually("a frame to be counted", || {
         rig.lab
             .send_from_outside(&[advertisement()], Duration::ZERO)
             .unwrap();
-        match counted(&rig) {
+        match steered_ra_count(&rig) {
             now if now > before => Ok(()),
             now => Err(now),
         }
     });
 }
 
-/// Only the initial network namespace shows the limit of the neighbour tables, so the agent runs
+/// The neighbour table limit is only visible in the initial network namespace, so run the agent
 /// there, as on a real node.
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
+fn full_kernel_neighbour_table_raises_incident() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;
-    // The kernel's limit does not apply to permanent entries, and it evicts no reachable ones.
+    // Use reachable entries: the kernel does not evict them, and permanent ones are exempt from the
+    // limit.
     let mut fill = "link add full type veth peer name other\n\
                     ntable change name arp_cache dev full base_reachable 3600000\n"
         .to_owned();
@@ -192,8 +195,8 @@ fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
     }
     let batch = lab.directory().join("neighbours");
     fs::write(&batch, fill).unwrap();
-    let filled = Command::new("ip").arg("-b").arg(&batch).status().unwrap();
-    assert!(filled.success());
+    let fill_status = Command::new("ip").arg("-b").arg(&batch).status().unwrap();
+    assert!(fill_status.success());
 
     fs::write("/proc/sys/net/ipv4/neigh/default/gc_thresh3", "50").unwrap();
     let agent = Command::new(binary().unwrap())
@@ -222,8 +225,8 @@ fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
     let found = wait_for(&["incidents"], &state, table)
         .and_then(|()| wait_for(&why, &lab.agent_flags(), table));
     fs::write("/proc/sys/net/ipv4/neigh/default/gc_thresh3", "1024").unwrap();
-    let is_over = found.and_then(|()| wait_for(&["incidents"], &state, "no incident is open"));
+    let result = found.and_then(|()| wait_for(&["incidents"], &state, "no incident is open"));
     agent.kill().unwrap();
     agent.wait().unwrap();
-    is_over.unwrap();
+    result.unwrap();
 }

@@ -1,4 +1,5 @@
-//! An Open vSwitch bond behind a patch port, on the kernel's datapath.
+//! Tests that replies are steered, counted and mirrored on the kernel datapath when the uplink is a
+//! patch port leading to an Open vSwitch bond.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -12,11 +13,11 @@ use super::{agent, query, start, status};
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left() {
+fn steering_survives_failure_of_either_bond_member() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;
-    let place = BondOn::PhysicalBridge(Some(100));
-    lab.bond_uplink(place, FlowSet::Base).unwrap();
+    let bond_location = BondOn::PhysicalBridge(Some(100));
+    lab.bond_uplink(bond_location, FlowSet::Base).unwrap();
 
     let _agent = agent(&rig, &["--mirror=all"]);
     eventually("a program on each member", || {
@@ -53,18 +54,18 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
             }
         });
         eventually("the neighbour's reply to be counted", || {
-            let listed = query(&rig, &["neighbors", &neighbour.to_string()]);
-            let claim = &listed[0]["claims"][0];
+            let neighbours = query(&rig, &["neighbors", &neighbour.to_string()]);
+            let claim = &neighbours[0]["claims"][0];
             if claim["port"] == UPLINK_PATCH && claim["answered"].as_u64() > Some(0) {
                 Ok(())
             } else {
-                Err(listed.to_string())
+                Err(neighbours.to_string())
             }
         });
         lab.set_carrier(member, true).unwrap();
     }
 
-    eventually("the replies to have taken our flow", || {
+    eventually("the replies to match our flow", || {
         match lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap() {
             (2.., 1) => Ok(()),
             seen => Err(format!("{seen:?}")),

@@ -1,4 +1,5 @@
-//! Redirects in the kernel's datapath.
+//! Tests that after a gateway failover, a redirect makes the kernel datapath send traffic to the
+//! new MAC before the routers have learnt it.
 
 use std::net::IpAddr;
 
@@ -12,12 +13,12 @@ use crate::{agent, start};
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn packets_go_to_a_gateways_new_mac_before_any_router_has_it() {
-    const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
+fn traffic_is_redirected_before_routers_learn_new_mac() {
+    const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
     let Some(rig) = start() else { return };
     let lab = &rig.lab;
     let gateways: [IpAddr; 2] = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
-    // The external host would announce the first MAC again.
+    // Remove the external host's addresses so that it cannot re-announce the old MAC.
     for gateway in gateways {
         lab.remove_external_host(gateway).unwrap();
     }
@@ -26,12 +27,12 @@ fn packets_go_to_a_gateways_new_mac_before_any_router_has_it() {
     let before = [&gateways.map(|ip| (ip, GATEWAY_MAC))[..], &[unmoved_host]].concat();
     let wire = Failovers::start(lab, None, &before).unwrap();
     let _agent = agent(&rig, &[neighsteer_tests::rig::LONG_GRACE]);
-    // This leaves flows for the old MAC in the datapath.
+    // Populate the datapath with cached flows for the old MAC.
     wire.expect(&[], Network(1), &REMOTE.map(|ip| (ip, GATEWAY_MAC)))
         .unwrap();
 
     wire.stop_controller().unwrap();
-    let expected = [&REMOTE.map(|ip| (ip, NEW))[..], &[unmoved_host]].concat();
-    wire.expect(&gateways.map(|ip| (ip, NEW)), Network(1), &expected)
+    let expected = [&REMOTE.map(|ip| (ip, NEW_MAC))[..], &[unmoved_host]].concat();
+    wire.expect(&gateways.map(|ip| (ip, NEW_MAC)), Network(1), &expected)
         .unwrap();
 }

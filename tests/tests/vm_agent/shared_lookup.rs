@@ -1,4 +1,5 @@
-//! The shared lookup in the kernel's datapath.
+//! Tests the shared lookup on the kernel datapath. A follower should immediately reach any host the
+//! source has resolved, and be given its own row if it keeps sending.
 
 use std::{net::IpAddr, thread, time::Duration};
 
@@ -13,11 +14,11 @@ use crate::{agent, start};
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
+fn known_host_needs_no_retry_and_sustained_use_creates_row() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;
     let _agent = agent(&rig, &[]);
-    // The pod resolves its own router.
+    // Warm up so that the pod has already resolved its router.
     rig.wait_for_lease(true);
     rig.ping(Network(1), GATEWAY_IPV4.into());
     rig.ping(Network(1), GATEWAY_IPV6.into());
@@ -35,12 +36,13 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
     lab.sync_datapath().unwrap();
     for host in hosts {
         let times = lab.connect_together(&[Network(1)], 20, host, PING).unwrap();
-        let is_prompt = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
-        assert!(times.iter().all(is_prompt), "{host}: {times:?}");
+        let connected_first_try =
+            |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
+        assert!(times.iter().all(connected_first_try), "{host}: {times:?}");
         assert_eq!(lab.mac_bindings(host).unwrap().len(), 1, "{host}");
     }
 
-    // These packets match cached datapath flows, so the kernel makes the packet-ins.
+    // These packets match cached datapath flows, so the packet-ins originate in the kernel.
     eventually("the follower's rows", || {
         lab.connect_pairs(&hosts.map(|host| (Network(1), host)), PING)
             .unwrap();
@@ -56,7 +58,7 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn neither_steady_traffic_nor_first_contacts_make_ovs_vswitchd_revalidate() {
+fn steady_traffic_and_new_neighbours_cause_few_revalidations() {
     if !vm::skip_outside_vm() {
         busy::assert_few_revalidations(Lab::builder().kernel_datapath());
     }

@@ -1,4 +1,6 @@
-//! Plays a few event histories on twin labs with the kernel's datapath. `cargo xtask vm twins` plays twenty.
+//! Replays a few event histories on the kernel datapath, with and without the agent, and checks
+//! that the agent does not hurt reachability or latency. `cargo xtask vm twins` runs twenty
+//! histories.
 
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ const HISTORIES: [&str; 3] = [
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn on_the_kernels_datapath_no_pod_reaches_less_or_later() {
+fn no_regression_on_kernel_datapath() {
     if vm::skip_outside_vm() {
         return;
     }

@@ -1,4 +1,5 @@
-//! A bridge with an uplink, a source and followers, in a network namespace of the test's own.
+//! Test fixture that builds a kernel-datapath bridge with an uplink, a source and followers in a
+//! private network namespace.
 
 use neighsteer::datapath::packet::PacketSocket;
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
@@ -29,7 +30,7 @@ use tokio::time::{Instant, sleep};
 
 pub const BRIDGE: &str = "br-ex";
 pub const INTEGRATION: &str = "br-int";
-/// Every frame that a router gets leaves by this port of the integration bridge.
+/// Port on the integration bridge that collects every frame delivered to a router.
 pub const SINK: &str = "sink";
 pub const UPLINK: &str = "uplink";
 /// The other end of the uplink.
@@ -71,7 +72,7 @@ impl KernelBridge {
             return None;
         }
         make_namespaces();
-        // Make revalidators run only on changes, and evict no slow or idle flow.
+        // Only revalidate on changes, and stop slow or idle flows from being evicted.
         let quiet = [
             "other_config:max-revalidator=600000",
             "other_config:max-idle=600000",
@@ -99,8 +100,8 @@ impl KernelBridge {
         let client = Switch::new(daemons.run_directory()).with_timeout(vm::scaled(TIMEOUT));
         let mut ports = BTreeMap::new();
         let columns = ["--bare", "--columns=name,ofport", "list", "interface"];
-        let listed = daemons.vsctl(&columns).unwrap();
-        let mut lines = listed.lines().filter(|line| !line.is_empty());
+        let listing = daemons.vsctl(&columns).unwrap();
+        let mut lines = listing.lines().filter(|line| !line.is_empty());
         while let (Some(name), Some(number)) = (lines.next(), lines.next()) {
             if let Some(ofport) = OfPort::from_column(number.parse().ok()) {
                 ports.insert(name.to_owned(), ofport);
@@ -138,7 +139,7 @@ impl KernelBridge {
         fs::write(&file, flows).unwrap();
         let daemons = self.switch.daemons();
         // A new bridge may recreate its socket once, so retry.
-        wait_until(TIMEOUT, "the bridge to take flows", || {
+        wait_until(TIMEOUT, "the bridge to accept flows", || {
             daemons.ofctl(&["del-flows"], INTEGRATION, &[])
         })
         .unwrap();
@@ -147,7 +148,7 @@ impl KernelBridge {
             .unwrap();
     }
 
-    /// Puts the design's flows, flags and forwarding entry on the bridge, and nothing else.
+    /// Resets the bridge to just the planned steering flows, no-flood flags and static FDB entry.
     pub async fn steer(&mut self, config: BridgeConfig) {
         self.config = config;
         self.switch
@@ -179,7 +180,7 @@ impl KernelBridge {
         }
     }
 
-    /// Adds a foreign flow, in the syntax of ovs-ofctl.
+    /// Adds a foreign flow, written in ovs-ofctl syntax.
     pub fn add_flow(&self, flow: &str) {
         let daemons = self.switch.daemons();
         daemons.ofctl(&["add-flow"], BRIDGE, &[flow]).unwrap();
@@ -227,21 +228,24 @@ impl KernelBridge {
     pub async fn receive(&mut self, frames: &[Vec<u8>]) {
         self.receive_and_keep_flows(frames).await;
         let deadline = Instant::now() + vm::scaled(TIMEOUT);
-        // A purge adds the kernel's counters to the OpenFlow flows. It skips a flow that another
-        // thread holds, so retry.
+        // Purging folds the kernel's counters into the OpenFlow flows. It skips flows held by
+        // another thread, so retry.
         loop {
             self.control.call("revalidator/purge", &[]).await.unwrap();
-            let left = self.kernel_flows().await;
-            if !left.contains(UPLINK) {
+            let remaining = self.kernel_flows().await;
+            if !remaining.contains(UPLINK) {
                 return;
             }
-            assert!(Instant::now() < deadline, "flows are left: {left}");
+            assert!(
+                Instant::now() < deadline,
+                "flows were not purged: {remaining}"
+            );
             sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Works like [`KernelBridge::receive`], but keeps the kernel's flows. Frames that match them
-    /// show in the OpenFlow counters only after the next [`KernelBridge::receive`].
+    /// Like [`KernelBridge::receive`], but does not purge the kernel flows. Frames that match them
+    /// only appear in the OpenFlow counters after the next [`KernelBridge::receive`].
     ///
     /// All frames are sent from one CPU, so one thread handles their upcalls and keeps their order.
     pub async fn receive_and_keep_flows(&mut self, frames: &[Vec<u8>]) {
@@ -254,7 +258,8 @@ impl KernelBridge {
             self.outside.send(frame).unwrap();
         }
         let deadline = Instant::now() + vm::scaled(TIMEOUT);
-        // The marker's kernel flow appears after all earlier frames were counted and forwarded.
+        // Once the marker's kernel flow appears, all earlier frames have been counted and
+        // forwarded.
         while !self.kernel_flows().await.contains(&format!("src={source}")) {
             assert!(Instant::now() < deadline, "no flow for the marker frame");
             sleep(Duration::from_millis(5)).await;
@@ -263,18 +268,18 @@ impl KernelBridge {
 
     /// Sends `frame` until the kernel has a flow that contains `kind`.
     ///
-    /// ovs-vswitchd may forward a frame and install no flow for it: it does so while a revalidator
-    /// holds its record of the former one.
+    /// One frame may not be enough. While a revalidator still holds the record for the previous
+    /// flow, ovs-vswitchd forwards frames without installing a new one.
     pub async fn fill_the_cache(&mut self, frame: Vec<u8>, kind: &str) {
         let deadline = Instant::now() + vm::scaled(TIMEOUT);
         while !self.kernel_flows().await.contains(kind) {
-            assert!(Instant::now() < deadline, "no flow of {kind}");
+            assert!(Instant::now() < deadline, "no flow matching {kind}");
             self.receive_and_keep_flows(std::slice::from_ref(&frame))
                 .await;
         }
     }
 
-    /// Returns the packet counts of the flows that match on `pkt_mark`, by mark.
+    /// Returns packet counts for flows that match on `pkt_mark`, keyed by mark.
     pub async fn marked(&self) -> BTreeMap<u32, u64> {
         let flows = self.client.dump_flows(BRIDGE, None).await.unwrap();
         flows
@@ -396,7 +401,7 @@ impl KernelBridge {
     }
 }
 
-/// Returns the text that identifies a kernel flow for the frames that `decision` steers.
+/// Returns a substring that identifies the kernel flow for `decision` in a flow dump.
 pub fn kind(decision: Decision) -> &'static str {
     match decision {
         Decision::SteerArp => "eth_type(0x0806)",
@@ -406,7 +411,7 @@ pub fn kind(decision: Decision) -> &'static str {
     }
 }
 
-/// Returns the increase of each counter that has grown.
+/// Returns how much each counter increased, omitting unchanged counters.
 pub fn growth<K: Clone + Ord>(
     before: &BTreeMap<K, u64>,
     now: &BTreeMap<K, u64>,
@@ -438,7 +443,7 @@ fn make_namespaces() {
     sched_setaffinity(Pid::from_raw(0), &first).unwrap();
 }
 
-/// Returns whether the kernel has TCX.
+/// Returns whether the kernel supports TCX.
 pub fn has_tcx() -> bool {
     let kernel = vm::kernel().unwrap_or_default();
     kernel != "6.1"

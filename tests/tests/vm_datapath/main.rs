@@ -1,5 +1,5 @@
-//! The design's flows and the eBPF datapath on Open vSwitch's kernel datapath, in the virtual
-//! machines of `cargo xtask vm run`.
+//! Tests the steering flows and the eBPF program on the Open vSwitch kernel datapath. These tests
+//! only run in the VMs started by `cargo xtask vm run`.
 
 mod bridge;
 mod odd_frames;

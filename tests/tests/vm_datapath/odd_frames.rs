@@ -1,4 +1,5 @@
-//! Sends the corpus of odd frames, and compares the kernel's parser with the classifier.
+//! Sends a corpus of unusual frames through the bridge and checks that our classifier agrees with
+//! the kernel's parser.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ fn is_steered(decision: Decision) -> bool {
 
 /// Returns whether a frame reaches tc and Open vSwitch. To remove a VLAN tag, the kernel needs the
 /// inner EtherType and two more bytes.
-fn arrives(frame: &[u8]) -> bool {
+fn reaches_switch(frame: &[u8]) -> bool {
     match frame.get(12..14) {
         Some([0x81, 0x00] | [0x88, 0xa8]) => frame.len() >= 20,
         Some(_) => true,
@@ -32,13 +33,13 @@ fn arrives(frame: &[u8]) -> bool {
 
 /// Groups the corpus by the bridge configuration that each entry needs.
 fn by_policy() -> Vec<(BridgeConfig, Vec<Entry>)> {
-    let mut parts: BTreeMap<_, Vec<Entry>> = BTreeMap::new();
+    let mut groups: BTreeMap<_, Vec<Entry>> = BTreeMap::new();
     for entry in corpus::load().unwrap() {
         // A packet socket rejects frames shorter than an Ethernet header.
         if entry.case.on_the_wire().len() >= 14 {
             let policy = entry.case.policy;
             let key = (Mac(policy.bridge_mac), policy.gateway_vlan);
-            parts.entry(key).or_default().push(entry);
+            groups.entry(key).or_default().push(entry);
         }
     }
     let config = |(mac, gateway_vlan)| BridgeConfig {
@@ -46,30 +47,30 @@ fn by_policy() -> Vec<(BridgeConfig, Vec<Entry>)> {
         mac,
         gateway_vlan,
     };
-    parts
+    groups
         .into_iter()
         .map(|(key, entries)| (config(key), entries))
         .collect()
 }
 
-fn counted(bridge: &KernelBridge) -> BTreeMap<(Kind, Decision), u64> {
+fn packet_counts(bridge: &KernelBridge) -> BTreeMap<(Kind, Decision), u64> {
     let counters = bridge.counters().into_iter();
     counters.map(|(key, (packets, _))| (key, packets)).collect()
 }
 
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
-async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it() {
-    let parts = by_policy();
-    let Some(mut bridge) = KernelBridge::start(parts[0].0, &[]).await else {
+async fn cache_miss_is_steered_by_vswitchd_parser() {
+    let groups = by_policy();
+    let Some(mut bridge) = KernelBridge::start(groups[0].0, &[]).await else {
         return;
     };
     let mut mismatches = Vec::new();
     let mut steered = 0;
-    for (config, entries) in parts {
+    for (config, entries) in groups {
         bridge.steer(config).await;
         bridge.attach(Hook::Tc);
-        let mut before = (bridge.steered().await, counted(&bridge));
+        let mut before = (bridge.steered().await, packet_counts(&bridge));
         for entry in entries {
             let frame = entry.case.on_the_wire();
             let verdict = entry.verdict;
@@ -79,7 +80,7 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
                 .map_or(verdict.decision, |userspace| userspace.0);
             let mut expected_flows = vec![];
             let mut expected_counters = vec![];
-            if arrives(&frame) {
+            if reaches_switch(&frame) {
                 if is_steered(userspace_decision) {
                     expected_flows.push(userspace_decision);
                 }
@@ -88,7 +89,7 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
                 }
             }
             bridge.receive(&[frame]).await;
-            let now = (bridge.steered().await, counted(&bridge));
+            let now = (bridge.steered().await, packet_counts(&bridge));
             let seen = (
                 growth(&before.0, &now.0).into_keys().collect::<Vec<_>>(),
                 growth(&before.1, &now.1).into_keys().collect::<Vec<_>>(),
@@ -109,18 +110,18 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
 
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
-async fn a_frame_whose_kind_the_kernel_has_a_flow_for_is_steered_as_the_kernel_reads_it() {
-    let mut parts = by_policy();
-    for (_, entries) in &mut parts {
+async fn cache_hit_is_steered_by_kernel_parser() {
+    let mut groups = by_policy();
+    for (_, entries) in &mut groups {
         // The test above covers the frames on which both parsers agree.
         entries.retain(|entry| entry.userspace.is_some() && is_steered(entry.verdict.decision));
     }
 
-    parts.retain(|(_, entries)| !entries.is_empty());
-    let Some(mut bridge) = KernelBridge::start(parts[0].0, &[]).await else {
+    groups.retain(|(_, entries)| !entries.is_empty());
+    let Some(mut bridge) = KernelBridge::start(groups[0].0, &[]).await else {
         return;
     };
-    for (config, entries) in parts {
+    for (config, entries) in groups {
         bridge.steer(config).await;
         for entry in entries {
             let decision = entry.verdict.decision;
@@ -129,7 +130,7 @@ async fn a_frame_whose_kind_the_kernel_has_a_flow_for_is_steered_as_the_kernel_r
                 Decision::SteerNa => {
                     neighbor_advertisement(HOST_MAC, HOST_IP6, config.mac, NODE_IP6)
                 }
-                other => panic!("{}: no frame to be steered by {other}", entry.name),
+                other => panic!("{}: no well-formed frame for {other}", entry.name),
             };
             bridge.fill_the_cache(well_formed, kind(decision)).await;
             let before = (bridge.steered().await, KernelBridge::delivered(SINK));

@@ -1,5 +1,5 @@
-//! With `hw-offload=true`, Open vSwitch adds an ingress qdisc to every interface of a bridge. The
-//! eBPF program has to share that hook.
+//! Tests that the eBPF program can share the ingress hook with Open vSwitch, which adds an ingress
+//! qdisc to every bridge interface when `hw-offload=true`.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn reply() -> Vec<u8> {
     arp_reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP)
 }
 
-fn counted(bridge: &KernelBridge) -> u64 {
+fn reply_count(bridge: &KernelBridge) -> u64 {
     let counters = bridge.counters();
     let key = (Kind::ArpReply, Decision::SteerArp);
     counters.get(&key).map_or(0, |counter| counter.0)
@@ -46,10 +46,10 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     assert_eq!(attached.mode, mode);
 
     bridge.receive(&vec![reply(); 5]).await;
-    assert_eq!(counted(&bridge), 5);
+    assert_eq!(reply_count(&bridge), 5);
     assert_eq!(bridge.steered().await, [(Decision::SteerArp, 5)].into());
 
-    // At a restart, ovs-vswitchd recreates the qdisc, which deletes other programs' filters.
+    // On restart, ovs-vswitchd recreates the qdisc, which deletes other programs' filters.
     bridge.switch.daemons_mut().kill_vswitchd();
     bridge.switch.daemons_mut().start_vswitchd().unwrap();
     // ovs-vsctl waits until ovs-vswitchd has applied its configuration.
@@ -67,9 +67,9 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     let reattached = bridge.attach(Hook::Tc);
     assert!(reattached.counters_kept, "{reattached:?}");
     bridge.send(&reply());
-    wait_until(TIMEOUT, "the sixth frame", || match counted(&bridge) {
+    wait_until(TIMEOUT, "the sixth frame", || match reply_count(&bridge) {
         6 => Ok(()),
-        counted => Err(counted),
+        reply_count => Err(reply_count),
     })
     .unwrap();
 }

@@ -1,4 +1,5 @@
-//! The kernel's datapath with the design's flows and many followers.
+//! Tests that on a kernel bridge with many followers, the steering flows deliver ARP/NDP to the
+//! source and the host only.
 
 use std::collections::BTreeMap;
 
@@ -51,13 +52,13 @@ pub fn unicast() -> [(Decision, Vec<u8>); 5] {
 
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
-async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_follower() {
+async fn steered_and_flooded_frames_reach_only_source_and_host() {
     let Some(mut bridge) = KernelBridge::start(CONFIG, &[]).await else {
         return;
     };
     bridge.attach(Hook::Tc);
     bridge.receive(&[]).await;
-    let times = FRAMES as u64;
+    let frame_count = FRAMES as u64;
     let announcement = arp_announcement(HOST_MAC, HOST_IP);
     let frames = unicast()
         .into_iter()
@@ -66,7 +67,7 @@ async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_followe
     for (decision, frame) in frames {
         let steered_before = bridge.steered().await;
         let received_before = bridge.received().await;
-        let counted_before = counted(&bridge);
+        let ebpf_counts_before = ebpf_counts(&bridge);
         let delivered = [BRIDGE, SINK].map(KernelBridge::delivered);
         bridge.receive_and_keep_flows(&vec![frame; FRAMES]).await;
         if decision != Decision::Flood {
@@ -80,23 +81,23 @@ async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_followe
         let steered = growth(&steered_before, &bridge.steered().await);
         match decision {
             Decision::Flood => assert_eq!(steered, BTreeMap::new()),
-            _ => assert_eq!(steered, [(decision, times)].into()),
+            _ => assert_eq!(steered, [(decision, frame_count)].into()),
         }
         assert_eq!(
             growth(&received_before, &bridge.received().await),
-            [(SOURCE.to_owned(), times)].into(),
+            [(SOURCE.to_owned(), frame_count)].into(),
             "routers, {decision}"
         );
         let now = [BRIDGE, SINK].map(KernelBridge::delivered);
         assert_eq!(
             now,
-            delivered.map(|before| before + times),
+            delivered.map(|before| before + frame_count),
             "one copy each for the host and a router, {decision}"
         );
-        // The eBPF program has counted the same frames.
+        // The eBPF program should have counted the same frames.
         assert_eq!(
-            growth(&counted_before, &counted(&bridge)),
-            [(decision, times)].into()
+            growth(&ebpf_counts_before, &ebpf_counts(&bridge)),
+            [(decision, frame_count)].into()
         );
     }
 }
@@ -105,15 +106,15 @@ async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_followe
 async fn outputs(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
     let kind = kind(decision);
     let flows = bridge.kernel_flows().await;
-    let of_kind: Vec<_> = flows
+    let matching_flows: Vec<_> = flows
         .lines()
         .filter(|line| line.contains(kind) && line.contains(UPLINK))
         .collect();
-    let [flow] = of_kind[..] else {
-        panic!("expected exactly one flow of {kind}: {flows}");
+    let [flow] = matching_flows[..] else {
+        panic!("expected exactly one flow matching {kind}: {flows}");
     };
     let (_, actions) = flow.split_once("actions:").unwrap();
-    // The packet-in comes first, and its arguments are in parentheses.
+    // Skip the leading packet-in action and its parenthesised arguments.
     let ports = actions.rsplit("),").next().unwrap();
     let mut outputs: Vec<_> = ports.trim().split(',').map(str::to_owned).collect();
     outputs.sort_unstable();
@@ -121,10 +122,10 @@ async fn outputs(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
 }
 
 /// Returns the eBPF program's packet counts by decision.
-fn counted(bridge: &KernelBridge) -> BTreeMap<Decision, u64> {
-    let mut counted = BTreeMap::new();
+fn ebpf_counts(bridge: &KernelBridge) -> BTreeMap<Decision, u64> {
+    let mut ebpf_counts = BTreeMap::new();
     for ((_, decision), (packets, _)) in bridge.counters() {
-        *counted.entry(decision).or_default() += packets;
+        *ebpf_counts.entry(decision).or_default() += packets;
     }
-    counted
+    ebpf_counts
 }

@@ -1,4 +1,5 @@
-//! Tests the packet mark that `--tag` sets for other programs' flows, on the kernel's datapath.
+//! Tests that `--tag` sets a packet mark which other programs' flows can match on in the kernel
+//! datapath.
 
 use neighsteer::datapath::{self, AttachOptions, Hook};
 
@@ -12,7 +13,7 @@ const FRAMES: usize = 10;
 
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
-async fn foreign_flows_can_match_the_decision_only_if_a_tag_is_set() {
+async fn packets_are_marked_with_decision_only_when_tag_is_set() {
     let Some(mut bridge) = KernelBridge::start(CONFIG, &[]).await else {
         return;
     };

@@ -1,4 +1,5 @@
-//! VLAN tags that arrive as packet metadata, as with a network card's VLAN offload.
+//! Tests steering and counting when the VLAN tag is in packet metadata rather than in the frame, as
+//! happens with NIC VLAN offload.
 
 use neighsteer::datapath::packet::PacketSocket;
 use std::collections::BTreeMap;
@@ -9,7 +10,7 @@ use neighsteer_tests::frames::{BRIDGE_MAC, HOST_IP, HOST_MAC, NODE_IP, arp_reply
 
 use crate::bridge::*;
 
-/// `(TPID, VID)` as `ip link` takes them.
+/// `(TPID, VID)` pairs in `ip link` syntax.
 const TAGS: [(&str, &str); 3] = [("802.1Q", "5"), ("802.1Q", "7"), ("802.1ad", "5")];
 
 /// Creates VLAN interfaces on the uplink's peer. Their driver passes tags as metadata.
@@ -32,7 +33,7 @@ fn reply() -> Vec<u8> {
 
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
-async fn a_tag_in_metadata_is_steered_and_counted_like_a_tag_in_the_frame() {
+async fn offloaded_vlan_tag_is_treated_like_inline_tag() {
     let config = |gateway_vlan| BridgeConfig {
         followers: 2,
         mac: BRIDGE_MAC,
@@ -43,7 +44,8 @@ async fn a_tag_in_metadata_is_steered_and_counted_like_a_tag_in_the_frame() {
     };
     let sockets = tagging_interfaces();
 
-    // How many of the three tagged frames and an untagged one are steered.
+    // Each round sends three tagged frames and one untagged frame. `expected` is how many should be
+    // steered.
     for (gateway_vlan, expected) in [(None, 4), (Some(5), 2)] {
         bridge.steer(config(gateway_vlan)).await;
         bridge.attach(Hook::Tc);
@@ -62,11 +64,12 @@ async fn a_tag_in_metadata_is_steered_and_counted_like_a_tag_in_the_frame() {
             bytes += length - before.1;
         }
         packets.retain(|_, frames| *frames > 0);
-        let mut counted = BTreeMap::from([(Decision::SteerArp, expected)]);
+        let mut expected_packets = BTreeMap::from([(Decision::SteerArp, expected)]);
         if expected < 4 {
-            counted.insert(Decision::Normal, 4 - expected);
+            expected_packets.insert(Decision::Normal, 4 - expected);
         }
-        assert_eq!(packets, counted, "{gateway_vlan:?}");
+        assert_eq!(packets, expected_packets, "{gateway_vlan:?}");
+        // An ARP frame is 42 bytes, or 46 with a VLAN tag.
         assert_eq!(bytes, 3 * 46 + 42, "the byte count must include the tags");
     }
 }

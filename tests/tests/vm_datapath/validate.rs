@@ -1,4 +1,5 @@
-//! With `--validate drop`, invalid frames do not reach the source.
+//! Tests that `--validate drop` stops invalid frames from reaching the source, while the other
+//! validation modes let them through.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +15,8 @@ const CONFIG: BridgeConfig = BridgeConfig {
     gateway_vlan: None,
 };
 
-/// Builds a Neighbor Solicitation for the node. Only a hop limit of 255 is valid: less means that a
-/// router has forwarded it.
+/// Builds a Neighbor Solicitation for the node. A hop limit below 255 is invalid, because it means
+/// that a router forwarded the packet.
 fn solicitation(hop_limit: u8) -> Vec<u8> {
     Ipv6 {
         hop_limit,
@@ -27,7 +28,7 @@ fn solicitation(hop_limit: u8) -> Vec<u8> {
 
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
-async fn an_invalid_solicitation_is_steered_unless_validation_drops_it() {
+async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
     let Some(mut bridge) = KernelBridge::start(CONFIG, &[]).await else {
         return;
     };
@@ -44,7 +45,7 @@ async fn an_invalid_solicitation_is_steered_unless_validation_drops_it() {
                 ..options
             })
             .unwrap();
-            let what = format!("{hook} {validate} {hop_limit}");
+            let case = format!("{hook} {validate} {hop_limit}");
             let steered = bridge.steered().await;
             let received = bridge.received().await;
             bridge.receive(&[solicitation(hop_limit)]).await;
@@ -57,10 +58,10 @@ async fn an_invalid_solicitation_is_steered_unless_validation_drops_it() {
             assert_eq!(
                 growth(&steered, &bridge.steered().await),
                 expected_steered,
-                "{what}"
+                "{case}"
             );
             let routers = growth(&received, &bridge.received().await);
-            assert_eq!(routers, expected_received, "{what}");
+            assert_eq!(routers, expected_received, "{case}");
         }
     }
 }

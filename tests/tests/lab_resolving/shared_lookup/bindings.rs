@@ -1,4 +1,5 @@
-//! Which of the source's bindings a follower uses.
+//! Tests which bindings the shared lookup exposes. Followers should see the source's current
+//! dynamic bindings, but not static, deleted or excluded ones.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -22,7 +23,7 @@ use super::{
 use crate::rig::{Rig, TIMEOUT, eventually};
 
 #[test]
-fn a_follower_uses_the_sources_present_dynamic_bindings_and_no_others() {
+fn follower_only_uses_current_dynamic_bindings() {
     on_two_releases(|builder| {
         let rig = start(builder, 2, 1);
         let excluded = absent_hosts(1);
@@ -43,20 +44,20 @@ fn a_follower_uses_the_sources_present_dynamic_bindings_and_no_others() {
             "a broadcast MAC"
         );
 
-        static_bindings_stay_with_their_router(&rig);
-        a_deleted_binding_is_not_used(&rig);
-        a_request_for_another_host_makes_no_row(&rig);
-        a_mac_changes_before_the_follower_has_a_row(&rig);
+        check_static_bindings_are_not_shared(&rig);
+        check_deleted_binding_is_not_used(&rig);
+        check_unrelated_request_creates_no_row(&rig);
+        check_mac_change_before_row_is_mirrored(&rig);
     });
 }
 
 #[test]
-fn after_a_clean_stop_no_follower_gets_a_kept_mac() {
+fn clean_shutdown_removes_retained_mac_flows() {
     let rig = start(Lab::builder(), 2, 1);
     let mut agent = agent(&rig, &[]);
     let host = known_hosts(&rig, 1..=1)[1];
     let IpAddr::V6(sender) = host else {
-        panic!("{host} is no IPv6 address")
+        panic!("{host} is not an IPv6 address")
     };
     let stray = unicast_solicitation(MACS[0], sender, BRIDGE_MAC, NODE_IPV6);
     rig.lab.send_from_outside(&[stray], Duration::ZERO).unwrap();
@@ -78,7 +79,7 @@ fn after_a_clean_stop_no_follower_gets_a_kept_mac() {
     rig.ping(Network(1), host);
 }
 
-fn static_bindings_stay_with_their_router(rig: &Rig) {
+fn check_static_bindings_are_not_shared(rig: &Rig) {
     let source_hosts = absent_hosts(3);
     let follower_hosts = absent_hosts(4);
     for (network, hosts) in [
@@ -99,7 +100,7 @@ fn static_bindings_stay_with_their_router(rig: &Rig) {
     assert_eq!(row_count(rig, Network(1), &source_hosts), 0);
 }
 
-fn a_deleted_binding_is_not_used(rig: &Rig) {
+fn check_deleted_binding_is_not_used(rig: &Rig) {
     let hosts = absent_hosts(5);
     learn(rig, Network::DEFAULT, &hosts, MACS[0]);
     assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[0]); 2]);
@@ -112,9 +113,10 @@ fn a_deleted_binding_is_not_used(rig: &Rig) {
     assert_eq!(sent(rig, hosts), [Sent::Request; 2]);
 }
 
-/// A router learns from such a request only if `lookup_arp_ip` finds the sender, in the table of
-/// the shared lookup. Followers get these requests while no agent runs.
-fn a_request_for_another_host_makes_no_row(rig: &Rig) {
+/// While the agent is down, followers receive ARP requests meant for other hosts. A router only
+/// learns from these if `lookup_arp_ip` finds the sender, and that action reads the same table as
+/// the shared lookup.
+fn check_unrelated_request_creates_no_row(rig: &Rig) {
     let known = Ipv4Addr::new(172, 18, 61, 1);
     let other = Ipv4Addr::new(172, 18, 61, 2);
     let last = Ipv4Addr::new(172, 18, 61, 3);
@@ -138,7 +140,7 @@ fn a_request_for_another_host_makes_no_row(rig: &Rig) {
     assert_eq!(row_count(rig, Network(1), &[known.into()]), 0);
 }
 
-fn a_mac_changes_before_the_follower_has_a_row(rig: &Rig) {
+fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
     let hosts = absent_hosts(6);
     learn(rig, Network::DEFAULT, &hosts, MACS[0]);
     assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[0]); 2]);
@@ -166,7 +168,8 @@ fn a_mac_changes_before_the_follower_has_a_row(rig: &Rig) {
 
 /// Waits until the router sends `expected` for each host.
 ///
-/// The deadline is too short for a periodic renewal of the flows, and for a copied row.
+/// The deadline is short enough that neither a periodic flow refresh nor a mirrored row can satisfy
+/// it.
 #[track_caller]
 fn wait_until_sent(rig: &Rig, hosts: [IpAddr; 2], expected: Sent) {
     for host in hosts {

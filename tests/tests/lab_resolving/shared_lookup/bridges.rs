@@ -1,4 +1,5 @@
-//! A router port reads only the source of its own bridge.
+//! Tests the shared lookup on nodes with several bridges. A router port must only see bindings from
+//! the source on the same bridge.
 
 use std::net::IpAddr;
 
@@ -10,7 +11,7 @@ use neighsteer_tests::{
 use super::{MACS, Sent, absent_hosts, agent, learn, on_two_releases, sent_on, start};
 use crate::rig::{Rig, eventually};
 
-/// The sources of br-ex and of the second bridge, in the order of [`MACS`].
+/// The source networks for br-ex and the second bridge, in the same order as [`MACS`].
 const SOURCES: [Network; 2] = [Network::DEFAULT, Network(2)];
 const FOLLOWERS: [Network; 2] = [Network(1), Network(3)];
 
@@ -22,7 +23,7 @@ fn request_tunnel_keys(rig: &Rig, keys: [u32; 2]) {
 }
 
 #[test]
-fn two_bridges_with_one_mac_keep_their_own_neighbours_also_after_their_sources_swap_tunnel_keys() {
+fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
     on_two_releases(|builder| {
         let mut rig = start(builder, 3, 3);
         request_tunnel_keys(&rig, [1001, 1002]);
@@ -46,7 +47,8 @@ fn two_bridges_with_one_mac_keep_their_own_neighbours_also_after_their_sources_s
             }
         }
 
-        // A router may resolve on demand while the lookup starts, but never sends to the other MAC.
+        // A router may resolve on demand while the lookup is starting, but it must never use the
+        // MAC learnt on the other bridge.
         let mut numbers = 2..;
         let mut wait_for_own_macs = |rig: &Rig| {
             eventually("each follower to use its source's binding", || {
@@ -76,7 +78,7 @@ fn two_bridges_with_one_mac_keep_their_own_neighbours_also_after_their_sources_s
 }
 
 #[test]
-fn the_port_on_the_egress_gateway_bridge_shares_only_the_bindings_of_that_bridge() {
+fn egress_gateway_port_only_uses_bindings_from_its_bridge() {
     let rig = start(Lab::builder(), 2, 2);
     rig.lab.add_egress_gateway_bridge().unwrap();
     let _agent = agent(&rig, &[]);

@@ -1,4 +1,5 @@
-//! Tests when the lookup's flows are installed on br-int, and how the node works without them.
+//! Tests when the agent installs and removes the shared lookup flows on br-int, and that followers
+//! fall back to resolving on demand without them.
 
 use std::{fs, os::unix::net::UnixListener};
 
@@ -14,7 +15,7 @@ use super::{
 use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
 #[track_caller]
-fn assert_shares(rig: &Rig, number: u8) {
+fn assert_lookup_works(rig: &Rig, number: u8) {
     rig.wait_for_lookup(BRIDGE, "active");
     let hosts = absent_hosts(number);
     learn(rig, Network::DEFAULT, &hosts, MACS[0]);
@@ -30,9 +31,9 @@ fn assert_resolves_on_demand(rig: &Rig, number: u8) {
 }
 
 #[test]
-fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
+fn lookup_flows_require_steering_in_default_mode() {
     let rig = start(Lab::builder(), 2, 1);
-    // Such rows must not fail the lookup's check.
+    // Rows for the unspecified address must not break the lookup's self-check.
     let unspecified = ["0.0.0.0", "::"].map(|ip| ip.parse().unwrap());
     for network in rig.lab.networks() {
         learn(&rig, network, &unspecified, MACS[0]);
@@ -47,11 +48,11 @@ fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
 
     for (number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
         agent(&rig, &[]).terminate(TIMEOUT).unwrap();
-        let left = lookup_flows(&rig);
-        assert!(!left.is_empty(), "the flows must survive a restart");
+        let remaining = lookup_flows(&rig);
+        assert!(!remaining.is_empty(), "the flows must survive a restart");
         assert!(
-            !left.iter().any(|flow| flow.contains("controller(")),
-            "{left:#?}"
+            !remaining.iter().any(|flow| flow.contains("controller(")),
+            "{remaining:#?}"
         );
         assert_eq!(lookup_meters(&rig), 0);
         let _agent = rig.steering_agent_with(&[&STEER[..], &[flag]].concat());
@@ -67,11 +68,11 @@ fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
     assert_eq!(lookup_flows(&rig), [""; 0]);
     assert_eq!(lookup_meters(&rig), 0);
     stdout(&mut rig.query(&["resume"]));
-    assert_shares(&rig, 3);
+    assert_lookup_works(&rig, 3);
 }
 
 #[test]
-fn a_foreign_flow_that_hides_the_lookup_is_reported_and_followers_resolve_on_demand() {
+fn shadowed_lookup_is_reported_and_falls_back_to_resolving() {
     let rig = start(Lab::builder(), 2, 1);
     let _agent = agent(&rig, &[]);
     // The dump is sorted by table, and OVN's table has the lowest number.
@@ -101,12 +102,13 @@ fn a_foreign_flow_that_hides_the_lookup_is_reported_and_followers_resolve_on_dem
     rig.lab
         .ofctl_on("br-int", &["del-flows"], &["cookie=0xf0/-1"])
         .unwrap();
-    assert_shares(&rig, 3);
+    assert_lookup_works(&rig, 3);
 }
 
-/// A starting ovnkube takes any flow on br-int as a sign that ovn-controller is ready.
+/// At startup, ovnkube treats any flow on br-int as a sign that ovn-controller is ready, so ours
+/// must not be first.
 #[test]
-fn deleted_flows_come_back_but_not_before_those_of_ovn() {
+fn deleted_flows_are_restored_only_after_ovn_flows() {
     let mut rig = start(Lab::builder(), 2, 1);
     let mut first = agent(&rig, &[]);
     let ours = format!("cookie={COOKIE}/-1");
@@ -114,7 +116,7 @@ fn deleted_flows_come_back_but_not_before_those_of_ovn() {
         .ofctl_on("br-int", &["del-flows"], &[&ours])
         .unwrap();
     eventually("our flows", || lookup_flows(&rig).pop().ok_or("none"));
-    assert_shares(&rig, 1);
+    assert_lookup_works(&rig, 1);
 
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
@@ -137,17 +139,17 @@ fn deleted_flows_come_back_but_not_before_those_of_ovn() {
     assert_empty(2);
 
     rig.lab.start_daemon(Daemon::Controller).unwrap();
-    assert_shares(&rig, 2);
+    assert_lookup_works(&rig, 2);
 }
 
 #[test]
-fn a_trace_that_only_times_out_deletes_no_flow() {
+fn trace_timeout_does_not_delete_flows() {
     let rig = start(Lab::builder(), 2, 1);
     let mut agent = agent(&rig, &[]);
     let flows = lookup_flows(&rig);
     let pid = rig.lab.pid(Daemon::Vswitchd).unwrap();
     let socket = rig.lab.directory().join(format!("ovs-vswitchd.{pid}.ctl"));
-    // The agent prefers this name to the one that the lab's daemon has.
+    // The agent tries this socket path before the one the lab's ovs-vswitchd listens on.
     let _never_answers = UnixListener::bind(&socket).unwrap();
     let timed_out = agent.wait_for_log("the trace of the shared lookup has timed out", 2 * TIMEOUT);
     fs::remove_file(&socket).unwrap();
@@ -156,9 +158,10 @@ fn a_trace_that_only_times_out_deletes_no_flow() {
     assert_eq!(rig.status()["shared_lookup"][BRIDGE]["state"], "active");
 }
 
-/// `ovs-ctl restart` saves the flows but not the meters. One refused flow would leave br-int empty.
+/// `ovs-ctl restart` saves flows but not meters. If any flow were rejected during the restore,
+/// br-int would be left empty.
 #[test]
-fn the_flows_of_br_int_can_be_restored_without_our_meters() {
+fn saved_flows_can_be_restored_without_meters() {
     let rig = start(Lab::builder(), 2, 1);
     agent(&rig, &[]).kill().unwrap();
     let ofctl = |arguments: &[&str], more: &[&str]| {

@@ -1,4 +1,6 @@
-//! A follower without a row uses the source's binding, and gets a row if it keeps sending.
+//! Tests for the shared lookup, which lets a follower use the source's MAC binding when it has none
+//! of its own. If the follower keeps sending, the agent creates a row for it. This module holds the
+//! common helpers.
 
 mod bindings;
 mod bridges;
@@ -27,18 +29,19 @@ use crate::{
     rig::{Rig, STEER, eventually, is_request_of_any_mac, now_ms},
 };
 
-/// The cookie of the lookup's flows.
+/// OpenFlow cookie on the shared lookup flows.
 const COOKIE: &str = "0x6e6569676c6f6f6b";
-/// No host on the wire has these MACs, so only a binding can make a router send to them.
+/// MACs that no real host uses, so a router can only have found them in a binding.
 const MACS: [Mac; 2] = [Mac([2, 0xaa, 0, 0, 0, 1]), Mac([2, 0xaa, 0, 0, 0, 2])];
 
-/// Runs a test on the release of `NEIGHSTEER_LAB_OVN` and on the newest one, side by side.
+/// Runs `test` in parallel on the OVN release selected by `NEIGHSTEER_LAB_OVN` and on the newest
+/// release.
 fn on_two_releases(test: impl Fn(Builder) + Sync) {
     let newest = Lab::builder().version(OvnVersion::newest());
     in_parallel([Lab::builder(), newest], test);
 }
 
-/// Starts a node with pods in its first UDNs, which have resolved their routers.
+/// Starts a node with a pod in each of the first `pods` UDNs, and has each pod resolve its router.
 fn start(builder: Builder, udns: u16, pods: u16) -> Rig {
     let rig = rig_of(builder.release(Release::LATEST), udns, pods);
     warm_up(&rig, &(1..=pods).map(Network).collect::<Vec<_>>());
@@ -52,7 +55,7 @@ fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     agent
 }
 
-/// Gives one router rows for these addresses.
+/// Binds `addresses` to `mac` on the network's router.
 fn learn(rig: &Rig, network: Network, addresses: &[IpAddr], mac: Mac) {
     for ip in addresses {
         let ip = ip.to_string();
@@ -64,7 +67,7 @@ fn learn(rig: &Rig, network: Network, addresses: &[IpAddr], mac: Mac) {
     rig.lab.sync_datapath().unwrap();
 }
 
-/// Adds hosts of both families that only the source has a row for.
+/// Adds IPv4 and IPv6 hosts, and inserts bindings for them on the source only.
 fn known_hosts(rig: &Rig, numbers: RangeInclusive<u8>) -> Vec<IpAddr> {
     let hosts: Vec<_> = numbers
         .flat_map(|number| Family::ALL.map(|family| add_host(rig, family, number)))
@@ -73,7 +76,7 @@ fn known_hosts(rig: &Rig, numbers: RangeInclusive<u8>) -> Vec<IpAddr> {
     hosts
 }
 
-/// Returns an address of each family that no host has.
+/// Returns an unused IPv4 address and an unused IPv6 address.
 fn absent_hosts(number: u8) -> [IpAddr; 2] {
     Family::ALL.map(|family| host(family, number))
 }
@@ -105,7 +108,7 @@ fn lookup_meters(rig: &Rig) -> usize {
         .count()
 }
 
-/// What a router sends for a pod's datagram.
+/// The frame a router emits when a pod sends a datagram.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Sent {
     DatagramTo(Mac),
@@ -117,8 +120,9 @@ fn sent_on(rig: &Rig, interface: &str, network: Network, to: IpAddr) -> Sent {
     first_frame(rig, interface, network, to, true)
 }
 
-/// Works like [`sent`], but ignores requests, because healing also sends them for absent hosts that
-/// keep getting datagrams. If the router itself sends a request, the datagram never arrives.
+/// Like [`sent`], but ignores ARP/NDP requests, since healing also probes absent hosts that keep
+/// receiving traffic. A request from the router itself still fails the test, because the datagram
+/// never arrives.
 fn datagrams(rig: &Rig, hosts: [IpAddr; 2]) -> [Sent; 2] {
     hosts.map(|host| first_frame(rig, EXTERNAL_INTERFACE, Network(1), host, false))
 }
@@ -136,7 +140,7 @@ fn first_frame(
         .capture(rig.lab.external_netns(), interface)
         .unwrap();
     pod_socket(rig, network).send_to(PAYLOAD, (to, 9)).unwrap();
-    eventually(format_args!("a frame of {network:?} for {to}"), || {
+    eventually(format_args!("a frame from {network:?} for {to}"), || {
         for frame in capture.frames() {
             if frame.ends_with(PAYLOAD) {
                 return Ok(Sent::DatagramTo(Mac(*frame.first_chunk().unwrap())));
@@ -150,7 +154,7 @@ fn first_frame(
     })
 }
 
-/// Calls [`sent_on`] for each host, from the first UDN and on br-ex's uplink.
+/// Calls [`sent_on`] for each host, sending from the first UDN and capturing on the br-ex uplink.
 fn sent(rig: &Rig, hosts: [IpAddr; 2]) -> [Sent; 2] {
     hosts.map(|host| sent_on(rig, EXTERNAL_INTERFACE, Network(1), host))
 }

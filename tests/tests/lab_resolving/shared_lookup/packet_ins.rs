@@ -1,5 +1,5 @@
-//! The packet-ins that report the lookup's use are rate-limited, cause no packet loss, and leak no
-//! payload.
+//! Tests the packet-ins that notify the agent when a follower uses the shared lookup. They must be
+//! rate-limited, and must not drop traffic or leak payloads.
 
 use std::{
     fs,
@@ -22,7 +22,7 @@ use crate::rig::{PING, Rig, eventually};
 const PAYLOAD: &[u8] = b"a tenant's secret";
 const PORT: u16 = 9;
 
-/// Sends `burst` datagrams at this interval, to the hosts in turn, and counts them.
+/// Sends `burst` datagrams every `interval`, round-robin across `hosts`, and counts them in `sent`.
 fn stream(
     socket: &UdpSocket,
     hosts: &[IpAddr],
@@ -36,7 +36,7 @@ fn stream(
             socket.send_to(PAYLOAD, (*host, PORT)).unwrap();
             sent.fetch_add(1, Ordering::Relaxed);
         }
-        // The stream's packet rate is the input.
+        // This sleep sets the packet rate.
         thread::sleep(interval);
     }
 }
@@ -44,7 +44,7 @@ fn stream(
 const FAST: (usize, Duration) = (2, Duration::from_millis(1));
 const SLOW: (usize, Duration) = (1, Duration::from_millis(500));
 
-/// Keeps the external host from answering the datagrams with ICMP errors.
+/// Binds the destination port so that the external host does not respond with ICMP errors.
 fn sink(rig: &Rig) -> UdpSocket {
     let bound = rig
         .lab
@@ -54,7 +54,7 @@ fn sink(rig: &Rig) -> UdpSocket {
 }
 
 #[test]
-fn a_slow_stream_gets_its_row_beside_a_fast_one_and_their_payload_is_not_recorded() {
+fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
     let rig = start(Lab::builder(), 2, 2);
     let agent = agent(&rig, &["--log=trace"]);
     let hosts = known_hosts(&rig, 1..=1);
@@ -82,19 +82,19 @@ fn a_slow_stream_gets_its_row_beside_a_fast_one_and_their_payload_is_not_recorde
     let unpacked = rig.lab.directory().join("unpacked");
     let mut archive = flate2::read::GzDecoder::new(fs::File::open(bundle).unwrap());
     std::io::copy(&mut archive, &mut fs::File::create(&unpacked).unwrap()).unwrap();
-    let recorded = String::from_utf8_lossy(&fs::read(unpacked).unwrap()).into_owned();
+    let bundle_contents = String::from_utf8_lossy(&fs::read(unpacked).unwrap()).into_owned();
     assert!(
-        recorded.contains("table=202"),
+        bundle_contents.contains("table=202"),
         "the bundle lacks the lookup's flows"
     );
-    for text in [recorded, agent.log()] {
+    for text in [bundle_contents, agent.log()] {
         assert!(!text.contains("secret") && !text.contains(&hex(PAYLOAD)));
     }
 }
 
 /// Open vSwitch before mid-2026 would drop these packets if the flow had a meter instruction.
 #[test]
-fn packets_beyond_the_meter_reach_their_host() {
+fn packets_over_meter_rate_are_still_delivered() {
     on_two_releases(|builder| {
         let rig = start(builder, 2, 1);
         let _agent = agent(&rig, &[]);
@@ -110,17 +110,17 @@ fn packets_beyond_the_meter_reach_their_host() {
 }
 
 #[test]
-fn deleted_meters_and_a_restart_of_ovn_controller_cause_no_flood_of_packet_ins() {
+fn packet_ins_stay_limited_after_meter_loss_and_controller_restart() {
     let mut rig = start(Lab::builder(), 2, 1);
     let _agent = agent(&rig, &[]);
-    // With so many hosts, most of the stream has no row until the end.
+    // Use enough hosts that most of them still have no row when the test finishes.
     let hosts = known_hosts(&rig, 1..=100);
     let _sink = sink(&rig);
     let pod = pod_socket(&rig, Network(1));
     let sent = AtomicU64::new(0);
     let send_more = |count: u64| {
         let wanted = sent.load(Ordering::Relaxed) + count;
-        eventually("the stream to go on", || {
+        eventually("more packets to be sent", || {
             if sent.load(Ordering::Relaxed) >= wanted {
                 Ok(())
             } else {
@@ -134,7 +134,8 @@ fn deleted_meters_and_a_restart_of_ovn_controller_cause_no_flood_of_packet_ins()
         |stop| stream(&pod, &hosts, FAST, &sent, stop),
         || {
             send_more(1_000);
-            // A starting ovn-controller does this first. On a large node, its flows follow seconds later.
+            // ovn-controller deletes all meters at startup. On a large node, it does not install
+            // its flows until seconds later.
             rig.lab
                 .ofctl_on("br-int", &["-OOpenFlow13", "del-meters"], &[])
                 .unwrap();
@@ -146,7 +147,7 @@ fn deleted_meters_and_a_restart_of_ovn_controller_cause_no_flood_of_packet_ins()
         },
     );
 
-    // These are all OpenFlow messages of ovs-vswitchd, also its replies.
+    // The counter includes every OpenFlow message that ovs-vswitchd sends, even replies.
     let messages = messages(&rig) - before;
     let sent = sent.into_inner();
     println!("{messages} messages for {sent} packets");

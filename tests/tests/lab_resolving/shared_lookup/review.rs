@@ -1,4 +1,5 @@
-//! The commands show what the agent writes to br-int.
+//! Tests that `flows` and `agent --dry-run` accurately preview the changes the agent makes to
+//! br-int.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use serde_json::Value;
 use super::{agent, lookup_flows, lookup_meters, start};
 use crate::rig::Rig;
 
-/// Returns the dry run's part for br-int.
+/// Returns the br-int section of the dry-run report.
 fn dry_run(rig: &Rig, flags: &[&str]) -> Value {
     let report = rig.json(&[&["agent", "--dry-run"], flags].concat());
     let mut bridges = report["bridges"].as_array().unwrap().iter();
@@ -23,16 +24,19 @@ fn count(list: &Value) -> usize {
 }
 
 #[test]
-fn flows_and_the_dry_run_show_what_the_agent_then_installs() {
+fn previews_match_installed_flows() {
     let rig = start(Lab::builder(), 2, 1);
     let planned = dry_run(&rig, &["--steer"]);
-    let texts = planned["add_flows"].as_array().unwrap().iter();
-    let texts: BTreeSet<&str> = texts.map(|flow| flow.as_str().unwrap()).collect();
+    let planned_flows = planned["add_flows"].as_array().unwrap().iter();
+    let planned_flows: BTreeSet<&str> = planned_flows.map(|flow| flow.as_str().unwrap()).collect();
     let printed = stdout(&mut rig.command(&["flows", "--bridge=br-int"]));
-    assert_eq!(printed.lines().skip(1).collect::<BTreeSet<_>>(), texts);
+    assert_eq!(
+        printed.lines().skip(1).collect::<BTreeSet<_>>(),
+        planned_flows
+    );
     let all = stdout(&mut rig.command(&["flows"]));
     assert!(
-        texts
+        planned_flows
             .iter()
             .all(|flow| all.contains(&format!("\n# {flow}\n"))),
         "{all}"
@@ -46,8 +50,8 @@ fn flows_and_the_dry_run_show_what_the_agent_then_installs() {
     assert_eq!((lookup_flows(&rig).len(), lookup_meters(&rig)), (0, 0));
 
     let _agent = agent(&rig, &[]);
-    // The lease and its spacer have another cookie.
-    assert_eq!(lookup_flows(&rig).len() + 2, texts.len());
+    // The two extra flows are the lease and its spacer, which use a different cookie.
+    assert_eq!(lookup_flows(&rig).len() + 2, planned_flows.len());
     assert_eq!(lookup_meters(&rig), count(&planned["add_meters"]));
     assert_eq!(diff_exit_code(), Some(0));
     let settled = dry_run(&rig, &["--steer"]);
@@ -56,6 +60,6 @@ fn flows_and_the_dry_run_show_what_the_agent_then_installs() {
         assert_eq!(count(&settled[list]), 0, "{settled}");
     }
     let turned_off = dry_run(&rig, &["--steer", "--no-shared-lookup"]);
-    assert_eq!(count(&turned_off["delete_flows"]), texts.len());
+    assert_eq!(count(&turned_off["delete_flows"]), planned_flows.len());
     assert_eq!(turned_off["delete_meters"], planned["add_meters"]);
 }

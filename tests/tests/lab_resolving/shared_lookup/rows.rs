@@ -1,4 +1,5 @@
-//! Which pairs of a follower and a neighbour get a row.
+//! Tests when a follower that reaches a neighbour through the shared lookup is given its own
+//! `MAC_Binding` row.
 
 use std::{net::IpAddr, thread, time::Duration};
 
@@ -14,7 +15,7 @@ fn pairs(network: Network, hosts: &[IpAddr]) -> Vec<(Network, IpAddr)> {
     hosts.iter().map(|host| (network, *host)).collect()
 }
 
-/// Connects each pair twice a second, until `has_rows`.
+/// Opens a connection for each pair twice a second until `has_rows` returns true.
 fn use_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool) {
     eventually("rows for the pairs in use", || {
         assert_no_retry(rig, pairs);
@@ -28,7 +29,7 @@ fn use_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool
 }
 
 #[test]
-fn pools_and_a_scan_need_no_retry_and_only_pairs_that_stay_in_use_get_a_row() {
+fn only_sustained_traffic_creates_rows() {
     on_two_releases(|builder| {
         let rig = start(builder, 10, 3);
         let _agent = agent(&rig, &[]);
@@ -41,7 +42,8 @@ fn pools_and_a_scan_need_no_retry_and_only_pairs_that_stay_in_use_get_a_row() {
         }
         assert_no_retry(&rig, &pairs(scanner, &hosts));
 
-        // These pairs start last, so a row for any other pair would be there before theirs.
+        // These pairs start last, so any rows for the earlier pairs would already exist by the time
+        // theirs appear.
         let used = &hosts[..2];
         use_until(&rig, &pairs(steady, used), || {
             row_count(&rig, steady, used) == 2
@@ -60,7 +62,7 @@ fn pools_and_a_scan_need_no_retry_and_only_pairs_that_stay_in_use_get_a_row() {
 }
 
 #[test]
-fn a_follower_at_its_cap_keeps_using_the_lookup_and_others_still_get_rows() {
+fn capped_follower_uses_lookup_without_blocking_others() {
     let rig = start(Lab::builder(), 2, 2);
     let _agent = agent(&rig, &["--mirror-neighbours=6"]);
     let hosts = known_hosts(&rig, 1..=8);
@@ -80,26 +82,27 @@ fn a_follower_at_its_cap_keeps_using_the_lookup_and_others_still_get_rows() {
     });
 }
 
-/// ovn-northd deletes expired rows, and may be the last to start.
+/// Expired rows can linger after a boot, because ovn-northd is what deletes them and it may start
+/// last.
 #[test]
-fn after_a_boot_yesterdays_rows_are_neither_refreshed_nor_copied() {
+fn expired_rows_are_not_refreshed_or_copied_after_boot() {
     let mut rig = start(Lab::builder(), 3, 1);
     rig.lab.clear_mac_bindings().unwrap();
     rig.lab.stop_daemon(Daemon::Northd).unwrap();
     let gateway = IpAddr::from(GATEWAY_IPV4);
     let yesterday = now_ms() - 24 * 3_600_000;
 
-    for (network, later) in [(0, 60_000), (1, 0), (2, 120_000)] {
+    for (network, offset_ms) in [(0, 60_000), (1, 0), (2, 120_000)] {
         let ip = gateway.to_string();
         let mac = MACS[0].to_string();
         rig.lab
-            .insert_mac_binding(Network(network), &ip, &mac, yesterday + later)
+            .insert_mac_binding(Network(network), &ip, &mac, yesterday + offset_ms)
             .unwrap();
     }
 
     let expired = rig.lab.mac_bindings(gateway).unwrap();
     let _agent = agent(&rig, &[]);
-    // The mirror handles the rows of its first snapshot before this one.
+    // Use a new row as a barrier: the mirror processes its initial snapshot first.
     rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings([172, 18, 7, 7].into(), &[0, 1, 2, 3]);
     assert_eq!(rig.lab.mac_bindings(gateway).unwrap(), expired);

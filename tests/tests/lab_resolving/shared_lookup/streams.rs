@@ -1,4 +1,5 @@
-//! A stream that began on the shared lookup does not depend on it for long.
+//! Tests that a long-lived stream soon moves from the shared lookup to its own row, so that it is
+//! unaffected when the lookup flows disappear.
 
 use std::{
     net::{IpAddr, UdpSocket},
@@ -20,11 +21,11 @@ use crate::{
 };
 
 const PACE: Duration = Duration::from_millis(20);
-/// The max time until a stream gets its own row.
-const ESTABLISHED: Duration = Duration::from_secs(15);
+/// How long a stream may run before its router must have a row for it.
+const ROW_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy)]
-enum Leaving {
+enum Shutdown {
     Pause,
     SteerFalse,
     Cleanup,
@@ -32,8 +33,8 @@ enum Leaving {
     Kill,
 }
 
-/// Sends datagrams from the first UDN's pod to hosts, which echo them. `event` runs once the router has
-/// rows for the hosts. Returns how many datagrams got no echo.
+/// Streams datagrams from the first UDN's pod to echo servers on `hosts`, and runs `event` once the
+/// router has rows for them. Returns the number of datagrams lost.
 fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) -> usize {
     let client = pod_socket(rig, Network(1));
     let bind = |host: &IpAddr| {
@@ -70,7 +71,7 @@ fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) ->
         missing
     };
     let (mut missing, ()) = with_background_task(stream, || {
-        wait_until(ESTABLISHED, "the streams' rows", || {
+        wait_until(ROW_TIMEOUT, "the streams' rows", || {
             let rows = row_count(rig, Network(1), hosts);
             if rows == hosts.len() {
                 Ok(())
@@ -99,68 +100,69 @@ fn restart_ovn_controller(rig: &mut Rig) {
     for host in &hosts {
         rig.ping(Network(1), *host);
     }
-    let without = lost_during(rig, &hosts, restart);
+    let baseline_loss = lost_during(rig, &hosts, restart);
 
     let _agent = agent(rig, &[]);
     let hosts = known_hosts(rig, 101..=101);
-    let with = lost_during(rig, &hosts, restart);
+    let agent_loss = lost_during(rig, &hosts, restart);
     assert!(
-        with <= without,
-        "{with} lost, and {without} without the agent"
+        agent_loss <= baseline_loss,
+        "{agent_loss} lost, and {baseline_loss} without the agent"
     );
     eventually("our flows", || lookup_flows(rig).pop().ok_or("none"));
     rig.wait_for_lookup(BRIDGE, "active");
 }
 
-fn leave(rig: &mut Rig, way: Leaving) {
+fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
     let mut agent = agent(rig, &[]);
-    let number = way as u8 + 1;
+    let number = method as u8 + 1;
     let hosts = known_hosts(rig, number..=number);
     let lost = lost_during(rig, &hosts, |rig| {
-        match way {
-            Leaving::Pause => drop(stdout(&mut rig.query(&["pause"]))),
-            Leaving::Kill => agent.kill().unwrap(),
+        match method {
+            Shutdown::Pause => drop(stdout(&mut rig.query(&["pause"]))),
+            Shutdown::Kill => agent.kill().unwrap(),
             _ => assert!(agent.terminate(TIMEOUT).unwrap().success()),
         }
-        let deadline = match way {
-            Leaving::Pause => Duration::ZERO,
-            Leaving::Cleanup => {
+        let deadline = match method {
+            Shutdown::Pause => Duration::ZERO,
+            Shutdown::Cleanup => {
                 stdout(&mut rig.command(&["cleanup"]));
                 Duration::ZERO
             }
-            Leaving::SteerFalse => {
+            Shutdown::SteerFalse => {
                 agent = rig.agent(&[]);
                 // The observer must delete the flows before they expire.
                 TIMEOUT / 2
             }
-            Leaving::Stop | Leaving::Kill => 2 * TIMEOUT,
+            Shutdown::Stop | Shutdown::Kill => 2 * TIMEOUT,
         };
-        wait_until(deadline, format_args!("no flow after {way:?}"), || {
+        wait_until(deadline, format_args!("no flow after {method:?}"), || {
             lookup_flows(rig).pop().map_or(Ok(()), Err)
         })
         .unwrap();
     });
-    assert_eq!(lost, 0, "{way:?}");
+    assert_eq!(lost, 0, "{method:?}");
 }
 
 #[test]
-fn a_stream_loses_nothing_more_through_a_restart_of_ovn_controller_and_each_way_of_leaving() {
-    use Leaving::{Cleanup, Kill, Pause, SteerFalse, Stop};
+fn stream_survives_controller_restart_and_agent_shutdown() {
+    use Shutdown::{Cleanup, Kill, Pause, SteerFalse, Stop};
     let newest = || Lab::builder().version(OvnVersion::newest());
-    // The labs mostly wait, two of them for the flows to expire.
-    let labs: [(_, &[Leaving]); 4] = [
+    // Run the labs in parallel since they are mostly idle. Two of them have to wait for the flows
+    // to expire.
+    let labs: [(_, &[Shutdown]); 4] = [
         (Lab::builder(), &[Stop]),
         (newest(), &[Kill]),
         (Lab::builder(), &[SteerFalse, Pause]),
         (newest(), &[Cleanup]),
     ];
-    in_parallel(labs, |(builder, ways)| {
+    in_parallel(labs, |(builder, methods)| {
         let mut rig = start(builder, 2, 1);
-        if !matches!(ways, [Stop | Kill]) {
+        if !matches!(methods, [Stop | Kill]) {
             restart_ovn_controller(&mut rig);
         }
-        for way in ways {
-            leave(&mut rig, *way);
+        for method in methods {
+            assert_lossless_shutdown(&mut rig, *method);
         }
     });
 }

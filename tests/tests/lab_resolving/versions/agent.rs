@@ -1,4 +1,5 @@
-//! The agent's life cycle: start, steering, status and cleanup.
+//! Runs the agent through its whole life cycle on a given OVN version: startup, steering, status
+//! and cleanup.
 
 use neighsteer_tests::{
     frames::neighbor_advertisement,
@@ -8,7 +9,7 @@ use neighsteer_tests::{
 use super::rig;
 use crate::rig::{FLOWS, TIMEOUT, gateway_reply};
 
-pub fn the_agent_steers_and_cleanup_restores_the_bridge(version: OvnVersion) {
+pub fn agent_steers_and_cleanup_restores_bridge(version: OvnVersion) {
     let rig = rig(version, 3);
     // Pause the manager, so that our flows outlive the agent.
     rig.lab.pause_manager().unwrap();
@@ -44,11 +45,14 @@ pub fn the_agent_steers_and_cleanup_restores_the_bridge(version: OvnVersion) {
     assert_eq!(rig.status()["bad_bindings"], 0, "{}", rig.status());
 
     assert!(agent.terminate(TIMEOUT).unwrap().success());
-    let cleaned = rig.run(&["cleanup"]);
-    assert!(cleaned.status.success(), "{cleaned:?}");
+    let cleanup = rig.run(&["cleanup"]);
+    assert!(cleanup.status.success(), "{cleanup:?}");
     assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flows);
-    let left = rig.lab.no_flood_ports().unwrap();
-    assert_eq!(left, [""; 0], "no flow of this manager needs the flags");
+    let still_flagged = rig.lab.no_flood_ports().unwrap();
+    assert_eq!(
+        still_flagged, [""; 0],
+        "this manager does not need the no-flood flags"
+    );
     assert!(
         rig.lab.has_static_fdb_entry().unwrap(),
         "the manager needs the FDB entry"

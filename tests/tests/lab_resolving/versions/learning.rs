@@ -15,7 +15,7 @@ use neighsteer_tests::{
 use super::rig;
 use crate::rig::{Rig, eventually};
 
-/// Addresses on the external network that no host has.
+/// Unassigned addresses on the external network.
 const UNUSED: (Ipv4Addr, Ipv6Addr) = (
     Ipv4Addr::new(172, 18, 0, 77),
     Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77),
@@ -42,8 +42,8 @@ impl Neighbour {
     }
 }
 
-/// Sends `frames`, then an ARP reply and an NA from `last`, and waits for the bindings of `last`.
-/// OVN processes frames in order, so it has then processed `frames` too.
+/// Sends `frames` and waits until OVN has processed them. OVN handles frames in order, so this
+/// follows them with an ARP reply and an NA from `last` and waits for those bindings to appear.
 fn send(rig: &Rig, frames: &[Vec<u8>], last: Neighbour) {
     let markers = [
         arp_reply(last.mac, last.ipv4, BRIDGE_MAC, NODE_IPV4),
@@ -58,7 +58,7 @@ fn send(rig: &Rig, frames: &[Vec<u8>], last: Neighbour) {
 }
 
 /// Returns the source's MACs for a neighbour's IPv4 and IPv6 addresses.
-fn known(rig: &Rig, neighbour: Neighbour) -> [Option<String>; 2] {
+fn source_macs(rig: &Rig, neighbour: Neighbour) -> [Option<String>; 2] {
     [neighbour.ipv4.into(), neighbour.ipv6.into()].map(|address| {
         let source = Network::DEFAULT.external_port();
         let mut rows = rig.lab.mac_bindings(address).unwrap().into_iter();
@@ -70,66 +70,73 @@ fn known(rig: &Rig, neighbour: Neighbour) -> [Option<String>; 2] {
 /// Waits until the source has the expected MACs. OVN delays learning from a broadcast by up to 50
 /// ms, so later frames may overtake it.
 fn wait_until_known(rig: &Rig, neighbour: Neighbour, expected: &[Option<String>; 2]) {
-    eventually(format!("{expected:?} of {neighbour:?}"), || {
-        let known = known(rig, neighbour);
-        if known == *expected {
+    eventually(format!("{expected:?} for {neighbour:?}"), || {
+        let source_macs = source_macs(rig, neighbour);
+        if source_macs == *expected {
             Ok(())
         } else {
-            Err(format!("{known:?}"))
+            Err(format!("{source_macs:?}"))
         }
     });
 }
 
-pub fn a_request_for_the_routers_address_makes_a_binding_and_a_solicitation_only_changes_one(
-    version: OvnVersion,
-) {
+pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
     let rig = rig(version, 1);
     let _agent = rig.steering_agent();
-    let by_broadcast = Neighbour::new(1);
-    let by_unicast = Neighbour::new(2);
-    let by_others = Neighbour::new(3);
-    let by_reply = Neighbour::new(4);
-    let by_reply_too = Neighbour::new(5);
+    let broadcaster = Neighbour::new(1);
+    let unicaster = Neighbour::new(2);
+    let bystander = Neighbour::new(3);
+    let first_replier = Neighbour::new(4);
+    let second_replier = Neighbour::new(5);
     let last = Neighbour::new(6);
     let first = [
-        who_has(by_broadcast.mac, by_broadcast.ipv4, NODE_IPV4),
-        neighbor_solicitation(by_broadcast.mac, by_broadcast.ipv6, NODE_IPV6),
-        Arp::request(by_unicast.mac, by_unicast.ipv4, NODE_IPV4)
+        who_has(broadcaster.mac, broadcaster.ipv4, NODE_IPV4),
+        neighbor_solicitation(broadcaster.mac, broadcaster.ipv6, NODE_IPV6),
+        Arp::request(unicaster.mac, unicaster.ipv4, NODE_IPV4)
             .frame(BRIDGE_MAC)
             .to_bytes(),
-        unicast_solicitation(by_unicast.mac, by_unicast.ipv6, BRIDGE_MAC, NODE_IPV6),
-        who_has(by_others.mac, by_others.ipv4, UNUSED.0),
-        neighbor_solicitation(by_others.mac, by_others.ipv6, UNUSED.1),
+        unicast_solicitation(unicaster.mac, unicaster.ipv6, BRIDGE_MAC, NODE_IPV6),
+        who_has(bystander.mac, bystander.ipv4, UNUSED.0),
+        neighbor_solicitation(bystander.mac, bystander.ipv6, UNUSED.1),
     ];
-    send(&rig, &first, by_reply);
-    let ipv4_alone = |neighbour: Neighbour| [Some(neighbour.mac.to_string()), None];
-    wait_until_known(&rig, by_broadcast, &ipv4_alone(by_broadcast));
-    send(&rig, &[], by_reply_too);
+    send(&rig, &first, first_replier);
+    let ipv4_only = |neighbour: Neighbour| [Some(neighbour.mac.to_string()), None];
+    wait_until_known(&rig, broadcaster, &ipv4_only(broadcaster));
+    send(&rig, &[], second_replier);
 
-    for neighbour in [by_broadcast, by_unicast] {
-        let expected = ipv4_alone(neighbour);
-        assert_eq!(known(&rig, neighbour), expected, "{neighbour:?}");
+    for neighbour in [broadcaster, unicaster] {
+        let expected = ipv4_only(neighbour);
+        assert_eq!(source_macs(&rig, neighbour), expected, "{neighbour:?}");
     }
-    assert_eq!(known(&rig, by_others), [None, None]);
+    assert_eq!(source_macs(&rig, bystander), [None, None]);
 
-    // Any request of a known neighbour updates its binding.
-    let moved = by_reply.with_mac(Mac([0x02, 0xcc, 0, 0, 0, 1]));
-    let moved_too = by_reply_too.with_mac(Mac([0x02, 0xcc, 0, 0, 0, 2]));
+    // Once a binding exists, any request from that neighbour updates it.
+    let first_moved = first_replier.with_mac(Mac([0x02, 0xcc, 0, 0, 0, 1]));
+    let second_moved = second_replier.with_mac(Mac([0x02, 0xcc, 0, 0, 0, 2]));
     let updates = [
-        who_has(moved.mac, moved.ipv4, UNUSED.0),
-        neighbor_solicitation(moved.mac, moved.ipv6, UNUSED.1),
-        who_has(moved_too.mac, moved_too.ipv4, NODE_IPV4),
-        unicast_solicitation(moved_too.mac, moved_too.ipv6, BRIDGE_MAC, NODE_IPV6),
+        who_has(first_moved.mac, first_moved.ipv4, UNUSED.0),
+        neighbor_solicitation(first_moved.mac, first_moved.ipv6, UNUSED.1),
+        who_has(second_moved.mac, second_moved.ipv4, NODE_IPV4),
+        unicast_solicitation(second_moved.mac, second_moved.ipv6, BRIDGE_MAC, NODE_IPV6),
     ];
     send(&rig, &updates, last);
     let mac_text = |neighbour: Neighbour| Some(neighbour.mac.to_string());
-    wait_until_known(&rig, moved_too, &[mac_text(moved_too), mac_text(moved_too)]);
+    wait_until_known(
+        &rig,
+        second_moved,
+        &[mac_text(second_moved), mac_text(second_moved)],
+    );
 
-    // From 26.03 on, the external switch floods no NS for another host's address to routers.
-    let by_ipv6 = if version < OvnVersion::V26_03 {
-        moved
+    // Since 26.03, the external switch no longer floods an NS to the routers if it targets another
+    // host.
+    let expected_ipv6 = if version < OvnVersion::V26_03 {
+        first_moved
     } else {
-        by_reply
+        first_replier
     };
-    wait_until_known(&rig, moved, &[mac_text(moved), mac_text(by_ipv6)]);
+    wait_until_known(
+        &rig,
+        first_moved,
+        &[mac_text(first_moved), mac_text(expected_ipv6)],
+    );
 }

@@ -1,4 +1,5 @@
-//! The source's bindings reach every follower.
+//! Tests that the agent mirrors the source's MAC bindings to the followers, keeps them up to date
+//! and restores them if they are deleted.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -20,9 +21,11 @@ const HOSTS: [IpAddr; 2] = [
 const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
 
-/// Deletes the rows of all followers in one transaction, as ovn-northd does when they have aged.
+/// Deletes every follower's row for `address` in one transaction, as ovn-northd does when they
+/// expire.
 fn delete_followers_rows(rig: &Rig, address: IpAddr) {
-    // A monitor does not report a row that is inserted and deleted between two updates.
+    // Let the agent catch up first. An OVSDB monitor never reports a row that is inserted and
+    // deleted between two updates.
     rig.wait_until_status("the agent to see all rows", |status| {
         let rows = rig.lab.all_mac_bindings().unwrap().into_iter();
         let external = rows.filter(|row| row.logical_port.starts_with("rtoe-"));
@@ -50,8 +53,8 @@ fn wait_for_mac(rig: &Rig, address: IpAddr, mac: Mac) {
         format_args!("{address} at {mac} on {routers} routers"),
         || {
             let rows = rig.lab.mac_bindings(address).unwrap();
-            let right = rows.iter().filter(|row| row.mac == mac.to_string()).count();
-            if right == routers {
+            let up_to_date = rows.iter().filter(|row| row.mac == mac.to_string()).count();
+            if up_to_date == routers {
                 Ok(())
             } else {
                 Err(format!("{rows:?}"))
@@ -60,7 +63,7 @@ fn wait_for_mac(rig: &Rig, address: IpAddr, mac: Mac) {
     );
 }
 
-pub fn the_first_packet_of_a_pod_to_an_unresolved_host_is_answered(version: OvnVersion) {
+pub fn first_packet_to_unresolved_host_is_answered(version: OvnVersion) {
     let rig = rig(version, 3);
     let _agent = rig.steering_agent();
     for host in HOSTS {
@@ -71,7 +74,7 @@ pub fn the_first_packet_of_a_pod_to_an_unresolved_host_is_answered(version: OvnV
     }
 }
 
-pub fn a_gateway_with_another_mac_reaches_every_follower(version: OvnVersion) {
+pub fn gateway_mac_change_reaches_every_follower(version: OvnVersion) {
     let rig = rig(version, 3);
     let _agent = rig.steering_agent();
     for gateway in GATEWAYS {
@@ -90,7 +93,7 @@ pub fn a_gateway_with_another_mac_reaches_every_follower(version: OvnVersion) {
     }
 }
 
-pub fn a_followers_row_that_vanishes_under_a_live_source_is_put_back(version: OvnVersion) {
+pub fn deleted_follower_row_is_restored(version: OvnVersion) {
     let rig = rig(version, 2);
     let _agent = rig.steering_agent();
     for gateway in GATEWAYS {
@@ -104,27 +107,29 @@ pub fn a_followers_row_that_vanishes_under_a_live_source_is_put_back(version: Ov
     }
 }
 
-pub fn one_update_of_the_source_restores_the_rows_of_all_followers(version: OvnVersion) {
+pub fn source_update_restores_all_follower_rows(version: OvnVersion) {
     let rig = rig(version, 6);
     let _agent = rig.steering_agent();
     let gateway = IpAddr::V4(GATEWAY_IPV4);
     let all = [0, 1, 2, 3, 4, 5, 6];
 
-    // No follower sends a request. Otherwise OVN would recreate rows from late replies, leaving
-    // fewer for the agent to restore.
+    // Inject a reply instead of having a follower send a request. Otherwise OVN would recreate rows
+    // from late replies, leaving fewer for the agent to restore.
     let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
     rig.wait_for_bindings(gateway, &all);
     delete_followers_rows(&rig, gateway);
     rig.wait_for_bindings(gateway, &all);
-    let put_back = |status: &Value| {
+    let restore_count = |status: &Value| {
         let writes = &status["mirror"]["br-ex"]["counters"]["writes"];
         writes["put_back"].as_u64()
     };
-    rig.wait_until_status("six rows put back", |status| put_back(status) == Some(6));
+    rig.wait_until_status("six rows put back", |status| {
+        restore_count(status) == Some(6)
+    });
 
-    // The cooldown prevents a second restore so soon. This time, the update of the source's row
-    // brings the rows back.
+    // A second restore is blocked by the cooldown, so this time the rows are recreated because the
+    // source's row changes.
     delete_followers_rows(&rig, gateway);
     let announcement = arp_announcement(NEW_MAC, GATEWAY_IPV4);
     rig.lab
@@ -132,5 +137,5 @@ pub fn one_update_of_the_source_restores_the_rows_of_all_followers(version: OvnV
         .unwrap();
     wait_for_mac(&rig, gateway, NEW_MAC);
     let status = rig.status();
-    assert_eq!(put_back(&status), Some(6), "{status}");
+    assert_eq!(restore_count(&status), Some(6), "{status}");
 }

@@ -1,4 +1,5 @@
-//! The agent on OVN 25.03 and on the newest pair of versions; a smoke test on 23.03, which no node with UDNs has.
+//! Compatibility scenarios, run on OVN 25.03 and on the newest OVN and Open vSwitch. OVN 23.03 is
+//! only smoke-tested, since nodes with UDNs never run it.
 
 mod agent;
 mod learning;
@@ -10,9 +11,9 @@ pub use self::{agent::*, learning::*, mirroring::*};
 use crate::rig::Rig;
 
 #[test]
-fn on_ovn_23_03_the_agent_steers_and_a_first_packet_is_answered() {
-    the_agent_steers_and_cleanup_restores_the_bridge(OvnVersion::V23_03);
-    the_first_packet_of_a_pod_to_an_unresolved_host_is_answered(OvnVersion::V23_03);
+fn steering_and_resolution_work_on_ovn_23_03() {
+    agent_steers_and_cleanup_restores_bridge(OvnVersion::V23_03);
+    first_packet_to_unresolved_host_is_answered(OvnVersion::V23_03);
 }
 
 /// Starts a lab without fan-out flows and with one pod in its last UDN, and checks its versions.

@@ -1,4 +1,4 @@
-//! Reads the counters of the kernel's datapath and of ovs-vswitchd.
+//! Helpers for reading kernel datapath and ovs-vswitchd counters.
 
 use neighsteer_tests::lab::{Daemon, Lab};
 
@@ -15,7 +15,8 @@ fn number_after(text: &str, label: &str) -> u64 {
     words.next().unwrap().parse().unwrap()
 }
 
-/// Keeps the datapath's flows, and so their counters, however slow the machine is.
+/// Stops ovs-vswitchd from evicting datapath flows on a slow machine, which would lose their
+/// counters.
 pub(crate) fn keep_flows(lab: &Lab) {
     let settings = [
         "other_config:max-idle=600000",
@@ -48,20 +49,20 @@ pub(crate) fn packets(flows: &[String]) -> u64 {
         .sum()
 }
 
-/// Counts the packets that have passed the datapath.
+/// Returns the total number of packets processed by the datapath.
 pub(crate) fn lookups(lab: &Lab) -> u64 {
     let text = appctl(lab, &["dpctl/show"]);
     number_after(&text, "lookups: hit:") + number_after(&text, "missed:")
 }
 
-/// Counts the packets that matched no flow, or a flow with a `userspace` action. Linux 6.1 has no
-/// counter for the latter.
+/// Counts upcalls: packets that missed the flow table or hit a `userspace` action. Linux 6.1 does
+/// not count the latter, so they are summed from the flows.
 pub(crate) fn upcalls(lab: &Lab) -> u64 {
     let missed = number_after(&appctl(lab, &["dpctl/show"]), "missed:");
     missed + packets(&datapath_flows(lab, "userspace("))
 }
 
-/// Counts how often a change of OpenFlow tables has made ovs-vswitchd revalidate all datapath flows.
+/// Returns the number of full revalidations triggered by OpenFlow table changes.
 pub(crate) fn revalidations(lab: &Lab) -> u64 {
     lab.coverage("rev_flow_table").unwrap()
 }

@@ -1,4 +1,5 @@
-//! What the agent adds to the upcalls, datapath flows and revalidations of the kernel's datapath.
+//! Measures the agent's overhead on the kernel datapath by comparing upcalls, datapath flows and
+//! revalidations with and without it.
 
 mod counters;
 
@@ -19,35 +20,38 @@ use neighsteer_tests::{
     vm,
 };
 
-/// The number of scanned addresses, and of on-link tunnel peers.
+/// Number of addresses to scan. Also used as the number of on-link tunnel peers.
 const ADDRESSES: u8 = 200;
-/// The number of broadcast requests, and of the hosts that send them.
+/// Number of broadcast requests to send, spread across `SENDERS` hosts.
 const REQUESTS: u64 = 1000;
 const SENDERS: u8 = 5;
 const GENEVE: u16 = 6081;
 
-/// The counts of one node.
+/// Measurements from one run.
 #[derive(Debug)]
 struct Costs {
-    revalidations_of_scan: u64,
-    upcalls_of_requests: u64,
-    flows_of_tunnels: usize,
+    scan_revalidations: u64,
+    broadcast_upcalls: u64,
+    tunnel_flows: usize,
 }
 
-/// The costs without the agent and with it. All tests share one lab, which takes half a minute to start.
+/// Measurements as `[without agent, with agent]`. The tests share one lab because it takes half a
+/// minute to start.
 static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
     let rig = Rig::on(Lab::builder().pods([1]).kernel_datapath().start().unwrap());
     let lab = &rig.lab;
     counters::keep_flows(lab);
-    // Only the whole set has the flow that takes the host's Geneve packets past conntrack. It is installed once: each
-    // replacement would add revalidations by the clock, and delete the datapath flows whose counters are read.
+    // Install the manager's full flow set, which includes the conntrack bypass for the host's
+    // Geneve packets. Do so only once: periodic replacement would add revalidations and delete the
+    // datapath flows we are measuring.
     let manager = lab.manager(lab.manager_flows(0).unwrap(), TIMEOUT);
     manager.unwrap().stop().unwrap();
     add_tunnel_peers(lab);
     [false, true].map(|has_agent| measure(&rig, has_agent))
 });
 
-/// Returns the other ends of the host's tunnels: nodes on the link, each with its own MAC, and some beyond the gateway.
+/// Returns the host's tunnel peers: on-link nodes with distinct MACs, plus a few behind the
+/// gateway.
 fn tunnel_peers() -> impl Iterator<Item = Ipv4Addr> {
     let on_link = (1..=ADDRESSES).map(|host| Ipv4Addr::new(172, 18, 60, host));
     on_link.chain((1..=20).map(|host| Ipv4Addr::new(198, 51, 100, host)))
@@ -72,7 +76,7 @@ fn add_tunnel_peers(lab: &Lab) {
 
 fn start_agent(rig: &Rig) -> AgentProcess {
     let agent = crate::agent(rig, &[neighsteer_tests::rig::LONG_GRACE]);
-    rig.wait_until_status("the mirror to know its rows", |status| {
+    rig.wait_until_status("the mirror to sync", |status| {
         status["mirror"][BRIDGE]["synced"] == true
     });
     agent
@@ -80,9 +84,9 @@ fn start_agent(rig: &Rig) -> AgentProcess {
 
 fn measure(rig: &Rig, has_agent: bool) -> Costs {
     let lab = &rig.lab;
-    // ovn-controller was stopped in the run before, and still has that run's announcements to apply.
+    // The previous run stopped ovn-controller, so let it catch up on that run's announcements.
     lab.sync().unwrap();
-    // A router that learns the gateway meanwhile fails an insert.
+    // Retry, because the insert fails if a router learns the gateway first.
     let failovers = wait_until(TIMEOUT, "the gateway's row on every router", || {
         lab.clear_mac_bindings()?;
         Failovers::start(lab, None, &[(GATEWAY_IPV4.into(), GATEWAY_MAC)])
@@ -90,9 +94,9 @@ fn measure(rig: &Rig, has_agent: bool) -> Costs {
     let failovers = failovers.unwrap();
     let _agent = has_agent.then(|| start_agent(rig));
     Costs {
-        revalidations_of_scan: scan(lab, 50 + u8::from(has_agent)),
-        upcalls_of_requests: broadcast_requests(lab),
-        flows_of_tunnels: tunnels_in_failover(lab, &failovers, has_agent),
+        scan_revalidations: scan(lab, 50 + u8::from(has_agent)),
+        broadcast_upcalls: broadcast_requests(lab),
+        tunnel_flows: tunnels_in_failover(lab, &failovers, has_agent),
     }
 }
 
@@ -110,7 +114,7 @@ fn scan(lab: &Lab, subnet: u8) -> u64 {
         let is_request = |frame: &[u8]| frame.get(38..42) == Some(&address.octets());
         eventually(format_args!("a request for {address}"), || {
             socket.send_to(&[0], (address, 9))?;
-            // The rate of the scan, which OVN's meter lets pass.
+            // Keep the scan below OVN's rate limit.
             thread::sleep(Duration::from_millis(50));
             ensure!(wire.count(is_request) > 0, "no request was captured");
             Ok(())
@@ -133,20 +137,25 @@ fn broadcast_requests(lab: &Lab) -> u64 {
         lab.send_from_outside(&frames, Duration::from_millis(10))
             .unwrap();
         eventually("the requests to pass the datapath", || {
-            let passed = counters::lookups(lab) - before;
-            if passed >= count { Ok(()) } else { Err(passed) }
+            let packet_count = counters::lookups(lab) - before;
+            if packet_count >= count {
+                Ok(())
+            } else {
+                Err(packet_count)
+            }
         });
     };
     counters::purge(lab);
 
-    // The first requests make the datapath's flows.
+    // Warm up so that the datapath flows are installed.
     send(REQUESTS / 10);
     let arp_packets = || counters::packets(&counters::datapath_flows(lab, "eth_type(0x0806)"));
     eventually("datapath flows that last for all requests", || {
         let before = (arp_packets(), counters::upcalls(lab));
         send(REQUESTS);
         let after = (arp_packets(), counters::upcalls(lab));
-        // A flow that is deleted takes its count with it.
+        // Deleting a flow loses its counters, so retry unless ARP flow hits plus upcalls account
+        // for every request.
         ensure!(
             after.0 + after.1 >= before.0 + before.1 + REQUESTS,
             "{before:?}, {after:?}"
@@ -158,7 +167,7 @@ fn broadcast_requests(lab: &Lab) -> u64 {
 /// Sends Geneve packets from the host before ovn-controller has applied the gateway's new MAC.
 /// Returns the number of datapath flows for them.
 fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) -> usize {
-    // Each run has its own MAC, because rows that already have the MAC need no redirect.
+    // Use a different MAC for each run. No redirect is installed if the rows already have the MAC.
     let mac = Mac([2, 0xaa, 0, 0, 0, 1 + u8::from(has_agent)]);
     let moved = [(GATEWAY_IPV4.into(), mac)];
     let socket = lab.node_netns().enter(|| UdpSocket::bind("0.0.0.0:0"));
@@ -173,24 +182,25 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
         let wire = lab.capture_outside()?;
         for peer in tunnel_peers() {
             socket.send_to(&[0; 8], (peer, GENEVE))?;
-            // A burst would overflow the sockets of the upcalls and of the capture.
+            // A burst would overflow the upcall and capture sockets.
             thread::sleep(Duration::from_millis(5));
         }
-        let passed = wire.count_when_quiet(Duration::from_millis(500), is_geneve)?;
+        let packet_count = wire.count_when_quiet(Duration::from_millis(500), is_geneve)?;
         ensure!(
-            passed == tunnel_peers().count(),
-            "{passed} have left the node"
+            packet_count == tunnel_peers().count(),
+            "{packet_count} have left the node"
         );
         let flows = counters::datapath_flows(lab, &format!("dst={GENEVE}"));
         ensure!(
             !flows.is_empty() && is_redirected(),
-            "the flows have changed meanwhile"
+            "the flows changed during the measurement"
         );
         Ok(flows.len())
     })
 }
 
-/// Prints a count without the agent and with it, and fails if the agent adds more than `max_added`.
+/// Prints a measurement with and without the agent, and fails if the agent adds more than
+/// `max_added`.
 fn compare(what: &str, max_added: u64, count: impl Fn(&Costs) -> u64) {
     if vm::skip_outside_vm() {
         return;
@@ -199,32 +209,32 @@ fn compare(what: &str, max_added: u64, count: impl Fn(&Costs) -> u64) {
     println!("| {what} | {without} without the agent | {with} with it |");
     assert!(
         with <= without + max_added,
-        "{what}: the agent may add {max_added}"
+        "{what}: the agent added more than {max_added}"
     );
 }
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn a_scan_of_absent_addresses_causes_no_revalidation_for_each() {
-    // On a slow machine the agent's lease may time out now and then, which causes some.
+fn scan_does_not_revalidate_per_address() {
+    // Allow a few revalidations, since the agent's lease can occasionally expire on a slow machine.
     let max_added = u64::from(ADDRESSES) / 10;
     compare("revalidations for a scan", max_added, |costs| {
-        costs.revalidations_of_scan
+        costs.scan_revalidations
     });
 }
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn broadcast_requests_between_other_hosts_cause_no_upcall_for_each() {
+fn unrelated_broadcasts_do_not_upcall_per_packet() {
     compare("upcalls for broadcast requests", REQUESTS / 10, |costs| {
-        costs.upcalls_of_requests
+        costs.broadcast_upcalls
     });
 }
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
-fn a_redirect_does_not_split_the_hosts_tunnels_into_a_datapath_flow_for_each_address() {
+fn redirect_does_not_split_tunnel_megaflows() {
     compare("datapath flows for tunnels", 2, |costs| {
-        costs.flows_of_tunnels.try_into().unwrap()
+        costs.tunnel_flows.try_into().unwrap()
     });
 }
