@@ -1,8 +1,9 @@
 //! A node agent for OVN-Kubernetes. It steers ARP and NDP to one gateway router, and mirrors that router's MAC bindings
 //! to the others.
 //!
-//! [`agent`] has the tasks that do the agent's I/O, and [`cli`] has the commands. The logic without I/O is in the crate
-//! `neighsteer-ovn`. docs/contributing/architecture.md has an overview.
+//! [`agent`] contains the daemon's I/O tasks, and [`cli`] implements the commands. The I/O-free
+//! logic lives in the `neighsteer-ovn` crate. See docs/contributing/architecture.md for an
+//! overview.
 #![forbid(unsafe_code)]
 
 pub mod agent;

@@ -1,4 +1,4 @@
-//! The entry point of `neighsteer`. The library of this package has the agent and the commands.
+//! Entry point for the `neighsteer` binary. The agent and commands live in the library crate.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

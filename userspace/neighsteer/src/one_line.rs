@@ -2,8 +2,8 @@
 
 use std::{borrow::Cow, fmt::Write as _};
 
-/// Whether a character can control a terminal or reorder its text: a control character, or one of Unicode's
-/// `Bidi_Control`.
+/// Whether `c` can control a terminal or reorder its text. This covers control characters and
+/// Unicode `Bidi_Control` characters.
 pub(crate) fn is_terminal_control(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -14,15 +14,16 @@ pub(crate) fn on_one_line(text: &str) -> Cow<'_, str> {
     escape(text, is_terminal_control)
 }
 
-/// Replaces each character for which `is_escaped` holds by JSON's `\uXXXX`.
-pub(crate) fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
-    if !text.chars().any(&is_escaped) {
+/// Replaces every character matching `should_escape` with a JSON-style `\uXXXX` escape.
+pub(crate) fn escape(text: &str, should_escape: impl Fn(char) -> bool) -> Cow<'_, str> {
+    if !text.chars().any(&should_escape) {
         return Cow::Borrowed(text);
     }
     let mut escaped = String::with_capacity(text.len() + 16);
     for c in text.chars() {
-        if is_escaped(c) {
-            // Control characters are in the basic multilingual plane. Writing to a string cannot fail.
+        if should_escape(c) {
+            // Four digits are enough, since all control characters are in the basic multilingual
+            // plane. Writing to a string cannot fail.
             let _ = write!(escaped, "\\u{:04x}", u32::from(c));
         } else {
             escaped.push(c);
@@ -36,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_stays_one_line() {
+    fn newlines_are_escaped() {
         assert_eq!(on_one_line("a\nb"), "a\\u000ab");
         assert_eq!(on_one_line("patch-br-ex"), "patch-br-ex");
     }

@@ -1,4 +1,4 @@
-//! Numbers with their nouns, in singular or plural.
+//! Formats counts with a correctly pluralised noun.
 
 use std::fmt::Display;
 

@@ -1,4 +1,4 @@
-//! Constants and lookups for the node's databases, shared by the readers of a live node and of a bundle.
+//! Database constants and helpers used when reading either a live node or a bundle.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,14 +9,15 @@ use crate::{agent::model::Model, rows::Database};
 /// The timeout for connecting to one database.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The three databases in the order of reading: Open_vSwitch names the chassis and the southbound database's address.
+/// The databases in the order they must be read. Open_vSwitch is first because it provides the
+/// chassis name and the southbound address.
 pub(crate) const DATABASES: [Database; 3] = [
     Database::OpenVSwitch,
     Database::Northbound,
     Database::Southbound,
 ];
 
-/// The value of `key` in the `external_ids` of the Open_vSwitch row.
+/// Looks up `external_ids:<key>` in the Open_vSwitch row.
 pub(crate) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
     let root = model.rows().open_vswitch.values().next();
     let root = root.context("the Open_vSwitch database has no Open_vSwitch row")?;

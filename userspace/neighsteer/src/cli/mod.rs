@@ -1,4 +1,5 @@
-//! The command line: arguments in, text or JSON out.
+//! The command-line interface. Parses arguments, dispatches to a subcommand and maps its result to
+//! an exit code.
 
 pub mod args;
 pub(crate) mod bundle;
@@ -25,8 +26,8 @@ use self::{
 #[cfg(not(without_released))]
 pub use crate::released::cli::*;
 
-/// How long the process waits for blocking threads after a command has ended. A file or a credential plugin that hangs
-/// must not keep the process alive.
+/// How long to wait for blocking threads after a command finishes, so that a hung file read or
+/// credential plugin can't keep the process alive.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Steers ARP and NDP to one OVN gateway router and mirrors its bindings to the others
@@ -178,7 +179,7 @@ pub fn main() -> ExitCode {
     main_of(None)
 }
 
-/// [`main`], for a program that knows the commit that it was built from.
+/// Like [`main`], but includes the build's commit in the version output.
 #[doc(hidden)]
 #[must_use]
 pub fn main_of(commit: Option<&str>) -> ExitCode {
@@ -188,7 +189,7 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) => match error.downcast_ref::<clap::Error>() {
             Some(usage) => usage.exit(),
-            None => return failed(&error),
+            None => return report_error(&error),
         },
     };
     if let Some(settings) =
@@ -213,11 +214,11 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
         Ok(Finding::Found) => ExitCode::from(1),
         // The reader has closed standard output, as `head` does.
         Err(_) if stdout.reader_left() => ExitCode::SUCCESS,
-        Err(error) => failed(&error),
+        Err(error) => report_error(&error),
     }
 }
 
-fn failed(error: &anyhow::Error) -> ExitCode {
+fn report_error(error: &anyhow::Error) -> ExitCode {
     say(&format!("error: {}", crate::agent::chain(error.as_ref())));
     ExitCode::from(2)
 }
@@ -266,7 +267,7 @@ fn run(
 
 fn block_on(command: impl Future<Output = anyhow::Result<Finding>>) -> anyhow::Result<Finding> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
-    // Busy tasks must not keep timers and sockets waiting.
+    // Poll for events on every tick, so that busy tasks can't starve timers and sockets.
     runtime.event_interval(1);
     let runtime = runtime.enable_all().build();
     let runtime = runtime.context("cannot start the async runtime")?;
@@ -280,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 }

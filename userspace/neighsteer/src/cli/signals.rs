@@ -1,4 +1,5 @@
-//! The events that end a long-running command: a signal, or a closed standard output.
+//! Futures that complete when a long-running command should exit, either on a signal or because
+//! standard output was closed.
 
 use std::{io, os::fd::AsFd as _, time::Duration};
 
@@ -9,10 +10,11 @@ use tokio::{
     time::sleep,
 };
 
-/// How often standard output is checked for having been closed.
+/// How often to check whether standard output has been closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Catches SIGTERM and SIGINT, and returns a future that completes at the first of them.
+/// Installs handlers for SIGTERM and SIGINT, and returns a future that completes when either
+/// arrives.
 pub(super) fn ended() -> anyhow::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot catch SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot catch SIGINT")?;
@@ -35,13 +37,15 @@ pub(super) fn ended_or_stdout_closed() -> anyhow::Result<impl Future<Output = ()
     })
 }
 
-/// Completes once standard output has no reader. A command that prints nothing gets no write error to show that.
+/// Completes when standard output is closed by its reader. We have to poll for this, since an idle
+/// command would never see a write error.
 async fn stdout_closed() {
     let stdout = io::stdout();
     loop {
-        // `poll` reports a closed pipe, socket or terminal without any flag. A file is never closed.
-        let mut polled = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
-        if poll(&mut polled, PollTimeout::ZERO).is_ok_and(|closed| closed > 0) {
+        // `poll` reports a closed pipe, socket or terminal even if no events are requested. It
+        // never does so for a regular file.
+        let mut fds = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+        if poll(&mut fds, PollTimeout::ZERO).is_ok_and(|closed| closed > 0) {
             return;
         }
         sleep(POLL_INTERVAL).await;

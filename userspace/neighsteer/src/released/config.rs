@@ -1,4 +1,5 @@
-//! The agent's configuration as of 0.4.0, and the public functions that take it.
+//! Preserves the 0.4.0 `AgentConfig` type, and the public functions that accept it, for backwards
+//! compatibility.
 
 use std::{
     collections::BTreeSet,
@@ -28,29 +29,30 @@ use crate::{
 /// The agent's configuration.
 #[derive(Clone, Debug)]
 pub struct AgentConfig {
-    /// Where the databases and the switch are.
+    /// How to connect to the databases and the switch.
     pub connection: Connection,
-    /// The feature gates of OKEP-6691, of which `disable-udn-arp-ndp-flood` enables steering and mirroring.
+    /// The OKEP-6691 feature gates. `disable-udn-arp-ndp-flood` enables steering and mirroring.
     pub gates: Gates,
-    /// Whether the flows overlay those of ovnkube-node, or are a complete set.
+    /// Whether to overlay ovnkube-node's flows or install a complete set.
     pub install: Install,
-    /// The directory of the state file, the lock and the control socket.
+    /// The directory containing the state file, lock and control socket.
     pub state_directory: PathBuf,
     /// The mount point of the BPF file system.
     pub bpffs: PathBuf,
-    /// The hook at which the eBPF program attaches; `None` attaches no program.
+    /// Where to attach the eBPF program, or `None` to run without it.
     pub hook: Option<Hook>,
-    /// `--tag`: ARP and NDP frames get this plus the eBPF decision's number as their skb mark; `None` sets no mark.
+    /// The base skb mark for ARP and NDP frames (`--tag`). The eBPF decision number is added to it.
+    /// `None` disables marking.
     pub tag: Option<u32>,
     /// Whether the eBPF program ignores, counts or drops invalid ARP and NDP frames.
     pub validate: Validate,
     /// The loopback address for metrics, health probes and the status page; `None` disables it.
     pub http: Option<SocketAddr>,
-    /// The address on which other machines get metrics; `None` disables it.
+    /// The address for serving metrics to other machines; `None` disables it.
     pub metrics: Option<SocketAddr>,
     /// The client networks that may read from `metrics`. An empty list allows all.
     pub metrics_from: Vec<Prefix>,
-    /// The interval of the periodic checks, such as those of each bridge's flows, the eBPF programs and scan limits.
+    /// The interval between periodic checks of bridge flows, eBPF programs, scan limits and so on.
     pub check_interval: Duration,
     /// Which followers get a row for a new neighbour.
     pub mirror_to: MirrorTo,
@@ -58,7 +60,7 @@ pub struct AgentConfig {
     pub mirror: Settings,
     /// Whether packets to a neighbour's old MAC are redirected until all routers have its new one.
     pub redirect: bool,
-    /// Whether a follower that scans gets its own rate limit.
+    /// Whether to give scanning followers their own rate limit.
     pub limit_scans: bool,
     /// Addresses that are never mirrored.
     pub node_addresses: BTreeSet<IpAddr>,
@@ -67,7 +69,7 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
-    /// Converts to the agent's own type.
+    /// Converts this to the agent's internal configuration type.
     pub(super) fn to_config(&self) -> Config {
         Config {
             connection: self.connection.clone(),
@@ -90,7 +92,7 @@ impl AgentConfig {
             nodes: self.nodes.clone(),
             lasting_flows: self.gates.lasting_flows(),
             shared_lookup: self.gates.shared_lookup(),
-            // Settings that are newer than this type have the defaults of their flags.
+            // Settings added after this type was frozen use their command-line defaults.
             heal: self.gates.steering(),
             mirror_grace: DEFAULT_MIRROR_GRACE,
         }
@@ -98,7 +100,7 @@ impl AgentConfig {
 }
 
 impl Attachments {
-    /// Starts with no wanted interface and no program.
+    /// Creates an empty set, with no interfaces configured or programs attached.
     #[must_use]
     pub fn new(config: &AgentConfig) -> Self {
         Self::from_config(&config.to_config())
@@ -106,15 +108,15 @@ impl Attachments {
 }
 
 impl Neighbours {
-    /// Starts with no bridges, neighbours or incidents.
+    /// Creates a monitor with no bridges, neighbours or incidents.
     #[must_use]
     pub fn new(config: &AgentConfig, clock: Clock) -> Self {
         Self::from_config(&config.to_config(), clock)
     }
 }
 
-/// Returns why invalid frames reach a group's bridge although dropping them is configured. `None`
-/// if dropping works, or is not configured.
+/// Explains why invalid frames cannot be dropped on the group's bridge. Returns `None` if dropping
+/// works or is not enabled.
 #[must_use]
 pub fn why_tc_cannot_drop(group: &BridgeGroup, config: &AgentConfig) -> Option<&'static str> {
     drop_support::why_cannot_drop(group, &config.to_config())
@@ -125,11 +127,11 @@ pub fn warn_if_tc_cannot_drop(model: &Model, config: &AgentConfig) {
     drop_support::warn_if_cannot_drop(model, &config.to_config());
 }
 
-/// Checks that `--flows complete` is not used on a bridge that OVN-Kubernetes manages. Skips a
-/// bridge that does not answer.
+/// Checks that `--flows complete` is not used on a bridge managed by OVN-Kubernetes. Unresponsive
+/// bridges are skipped.
 ///
 /// # Errors
-/// Names the first bridge that is managed.
+/// Returns an error identifying the first managed bridge.
 pub async fn refuse_managed(
     model: &Model,
     config: &AgentConfig,

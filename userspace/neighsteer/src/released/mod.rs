@@ -1,5 +1,5 @@
-//! The paths under which earlier releases exported items that have moved since, and the items that the agent no longer
-//! uses.
+//! Backwards compatibility for the public API. Re-exports moved items under their old paths, and
+//! retains released items that the agent no longer uses.
 
 pub(crate) mod config;
 mod packet_ins;
@@ -10,7 +10,7 @@ pub(crate) mod root {
 }
 
 pub(crate) mod agent {
-    /// The API of earlier releases for ARP and NDP packet-ins. The agent no longer uses it.
+    /// The legacy API for ARP and NDP packet-ins. The agent no longer uses it.
     pub mod questions {
         use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -25,7 +25,7 @@ pub(crate) mod agent {
         /// An ARP reply or NA for followers, built from the source router's `MAC_Binding` row.
         #[derive(Debug)]
         pub struct Answer {
-            /// Ignored: a reply that is sent goes to every follower that waits.
+            /// Ignored. Replies are sent to all waiting followers.
             pub to: OfPort,
             /// The neighbour.
             pub ip: IpAddr,
@@ -33,7 +33,8 @@ pub(crate) mod agent {
             pub frame: Vec<u8>,
         }
 
-        /// Followers' ARP requests or NS, or an outage or recovery of the packet-in connections. Each names its bridge.
+        /// An event on a bridge: either ARP requests or NS from followers, or a change in packet-in
+        /// connectivity.
         #[derive(Debug)]
         pub enum News {
             /// Followers have sent ARP requests or NS.
@@ -47,33 +48,33 @@ pub(crate) mod agent {
         pub struct Questions(PacketIns);
 
         impl Questions {
-            /// Creates the set without connections; `listen` opens them.
+            /// Creates an empty set. Call `listen` to open connections.
             #[must_use]
             pub fn new(switch: &Switch) -> Self {
                 Self(PacketIns::new(switch))
             }
 
-            /// Opens packet-in connections to these bridges in the background, and closes those to all others.
+            /// Connects to `bridges` in the background and disconnects from all other bridges.
             pub fn listen(&mut self, bridges: &BTreeSet<Arc<str>>) {
                 self.0.listen(bridges);
             }
 
-            /// Queues a reply as [`Offer::Known`]: followers get it only while so many replies arrive that our
-            /// packet-in meter may drop the real one.
+            /// Queues a reply as [`Offer::Known`]. It is only delivered while the reply rate is
+            /// high enough that our packet-in meter might drop the real reply.
             pub fn answer(&self, bridge: &str, answer: Answer) {
                 self.0
                     .offer(bridge, [Offer::Known(answer.ip, answer.frame.into())]);
             }
 
-            /// False once the bridge's packet-in connections were reported down. True otherwise, even for an unknown
-            /// bridge.
+            /// Returns `false` if the bridge's packet-in connections have been reported down, and
+            /// `true` otherwise, including for unknown bridges.
             #[must_use]
             pub fn are_heard(&self, bridge: &str) -> bool {
                 self.0.is_connected(bridge)
             }
 
-            /// Waits for followers' ARP requests or NS, or an outage or recovery of a bridge's connections.
-            /// Cancel-safe.
+            /// Waits for the next batch of requests or change in connectivity. This method is
+            /// cancel safe.
             pub async fn next(&mut self) -> News {
                 match self.0.next().await {
                     PacketInEvent::Requests(bridge, requests) => News::Asked(bridge, requests),
@@ -92,11 +93,11 @@ pub(crate) mod agent {
         process::lock, process::watchdog, steering::reconcile as converge,
     };
 
-    /// Runs the agent until `shutdown` completes. Its flows, no-flood flags, database rows and pinned eBPF programs
-    /// stay afterwards.
+    /// Runs the agent until `shutdown` completes. Its flows, no-flood flags, database rows and
+    /// pinned eBPF programs are left in place.
     ///
     /// # Errors
-    /// If the agent cannot start, or one of its background tasks ends.
+    /// Fails if the agent cannot start or a background task exits.
     pub async fn run(
         config: AgentConfig,
         shutdown: impl Future<Output = ()>,
@@ -113,7 +114,7 @@ pub(crate) mod agent {
         pub use crate::agent::steering::reconcile::refuse_managed;
     }
 
-    /// Re-exports the checks of whether tc can drop frames under their former module path, for compatibility.
+    /// Re-exports the tc drop support checks under their former module path, for compatibility.
     pub mod marking {
         pub use crate::agent::ebpf::drop_support::{drops_in_vain, warn_of_drops_in_vain};
     }
@@ -213,7 +214,8 @@ pub(crate) mod output {
     /// Prints the counters: a table, or a JSON array with an object for each interface.
     ///
     /// # Errors
-    /// If nothing is attached to the named interface, or counters cannot be read or printed.
+    /// Fails if nothing is attached to the requested interface, or if the counters cannot be read
+    /// or printed.
     pub fn stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
         run_stats(args, &mut print::Output::new(output.format, output.writer))
     }
@@ -222,7 +224,7 @@ pub(crate) mod output {
 pub(crate) mod metrics {
     use crate::agent::api::metrics::{METRICS, Metric};
 
-    /// The metrics of the first releases.
+    /// The metrics exposed by the earliest releases.
     pub const ALL: [Metric; 26] = *METRICS.first_chunk().unwrap();
 }
 
@@ -235,21 +237,22 @@ pub(crate) mod monitor {
         topology::Topology,
     };
 
-    /// The Kubernetes event on the Node `node` for an incident's start (a warning) or end.
+    /// Builds the Kubernetes event for an incident starting (a warning) or ending on `node`.
     #[must_use]
     pub fn event_of(incident: &Incident, node: &str) -> crate::sources::NodeEvent {
         crate::agent::monitor::node_event(&incident.clone().into(), node)
     }
 
     impl Neighbours {
-        /// Waits until a read of eBPF maps, FDBs and meters, or fan-out traces ends, or reads are due. Cancel-safe.
+        /// Waits until a background read (eBPF maps, FDBs and meters, or fan-out traces) completes
+        /// or the next reads are due. This method is cancel safe.
         #[deprecated = "the agent drives the monitor itself"]
         pub async fn next(&mut self) -> Brought {
             self.poller.next().await
         }
 
-        /// Updates the monitored bridges from `topology`, and starts background reads of eBPF maps, FDBs and meters,
-        /// and traces of the fan-out.
+        /// Updates the monitored bridges from `topology`, then starts reading the eBPF maps, FDBs
+        /// and meters and tracing the fan-out in the background.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn start(
             &mut self,
@@ -278,20 +281,20 @@ pub(crate) mod monitor {
                 .collect()
         }
 
-        /// Records one read of the bridges' FDBs and of ovn-controller's meters, as evidence for incidents.
+        /// Records a sample of the bridge FDBs and ovn-controller meters as evidence for incidents.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn looked(&mut self, stats: SwitchStats, rows: &Rows) {
             self.apply_switch_stats(stats, rows);
         }
 
-        /// Records which gateway routers a traced fan-out did not reach, in place of the previous result.
+        /// Records the gateway routers that a traced fan-out missed, replacing the previous result.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn measured(&mut self, missed: Missed) {
             self.apply_trace(missed);
         }
 
-        /// Updates the incidents from a reading of the eBPF maps. Returns those that started or ended, within the log's
-        /// rate limit.
+        /// Updates incidents from a reading of the eBPF maps. Returns the incidents that started or
+        /// ended, subject to the log's rate limit.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn take(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
             let changes = self.apply_counters(reading, known);
@@ -309,8 +312,9 @@ pub(crate) mod static_rows {
 }
 
 impl crate::agent::bindings::mirrors::Mirrors {
-    /// Records a follower's ARP request or NS in a bridge's mirror. Returns the source's MAC for the neighbour, if
-    /// known, unless the request is a repeat or a probe, or the follower has a row.
+    /// Records a follower's ARP request or NS in the bridge's mirror, and returns the source's MAC
+    /// for the neighbour if known. Returns `None` for repeated requests and probes, or if the
+    /// follower already has a row.
     #[deprecated(note = "use `Mirror::request`")]
     pub fn ask(
         &mut self,

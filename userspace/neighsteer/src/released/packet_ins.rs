@@ -1,5 +1,5 @@
-//! The OpenFlow connections for packet-ins and packet-outs of ARP and NDP, behind the released type `Questions`.
-//! [`relay`](crate::relay) decides who gets a frame.
+//! Manages the OpenFlow connections for ARP and NDP packet-ins and packet-outs, backing the legacy
+//! `Questions` type. [`relay`](crate::relay) decides where each frame is sent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,9 +22,10 @@ use crate::{
     relay::{Inbox, Offer, RequestsByPort},
 };
 
-/// How many frames for followers `PacketIns::offer` may queue for one bridge. Further ones are dropped.
+/// Per-bridge queue capacity for `PacketIns::offer`. Excess frames are dropped.
 const MAX_OFFERS: usize = 256;
-/// A bridge that accepts no connection for so long is reported. A restart of ovs-vswitchd is shorter.
+/// How long a bridge must be unreachable before it is reported as down. This is longer than an
+/// ovs-vswitchd restart.
 const OUTAGE: Duration = Duration::from_secs(15);
 /// How long a bridge may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,7 +34,7 @@ const RETRY: Backoff = Backoff {
     longest: Duration::from_secs(1),
 };
 
-/// What the packet-in connections of a bridge report.
+/// An event from a bridge's packet-in connections.
 #[derive(Debug)]
 pub(crate) enum PacketInEvent {
     /// Followers have sent ARP requests or NS.
@@ -55,7 +56,7 @@ pub(crate) struct PacketIns {
 }
 
 impl PacketIns {
-    /// Creates the set without connections; `listen` opens them.
+    /// Creates an empty set. Call `listen` to open connections.
     pub(crate) fn new(switch: &Switch) -> Self {
         let (sender, events) = mpsc::channel(1);
         Self {
@@ -68,7 +69,7 @@ impl PacketIns {
         }
     }
 
-    /// Opens packet-in connections to these bridges in the background, and closes those to all others.
+    /// Connects to `bridges` in the background and disconnects from all other bridges.
     pub(crate) fn listen(&mut self, bridges: &BTreeSet<Arc<str>>) {
         for (_, (listener, _)) in self
             .listeners
@@ -91,8 +92,8 @@ impl PacketIns {
         }
     }
 
-    /// Queues ARP or NDP frames for the followers that need them. Drops them if the bridge is unknown or its queue is
-    /// full: routers and neighbours retry.
+    /// Queues ARP or NDP frames for the followers that need them. Frames are dropped if the bridge
+    /// is unknown or its queue is full, which is fine because routers and neighbours retry.
     pub(crate) fn offer(&self, bridge: &str, offers: impl IntoIterator<Item = Offer>) {
         if let Some((_, queue)) = self.listeners.get(bridge) {
             for offer in offers {
@@ -101,12 +102,13 @@ impl PacketIns {
         }
     }
 
-    /// False once `next` has reported the bridge as down for [`OUTAGE`]. True otherwise, even for an unknown bridge.
+    /// Returns `false` if `next` has reported the bridge as down for [`OUTAGE`], and `true`
+    /// otherwise, including for unknown bridges.
     pub(crate) fn is_connected(&self, bridge: &str) -> bool {
         !self.down.contains(bridge)
     }
 
-    /// Waits for followers' ARP requests or NS, or an outage or recovery of a bridge's connections. Cancel-safe.
+    /// Waits for the next batch of requests or change in connectivity. This method is cancel safe.
     pub(crate) async fn next(&mut self) -> PacketInEvent {
         loop {
             tokio::select! {
@@ -163,7 +165,7 @@ impl Listener {
         }
     }
 
-    /// One connection for the followers' requests, one for frames from outside.
+    /// Opens two connections: one for follower requests and one for external frames.
     async fn connect(&self) -> Result<(FrameWatch, FrameWatch), SwitchError> {
         let watch = |id| self.switch.watch_frames(&self.bridge, id);
         Ok((
@@ -174,12 +176,12 @@ impl Listener {
 
     async fn report(&self, is_connected: bool) {
         let event = PacketInEvent::Connected(Arc::clone(&self.bridge), is_connected);
-        // Without a receiver the task ends.
+        // If the receiver is gone, the task is about to exit anyway.
         let _ = self.events.send(event).await;
     }
 
-    /// Relays frames and reports requests until a connection fails. Keeps reading while the event channel is full, so
-    /// that Open vSwitch drops no packet-in.
+    /// Relays frames and reports requests until a connection fails. Keeps reading even when the
+    /// event channel is full, so that Open vSwitch doesn't drop packet-ins.
     async fn listen(
         &mut self,
         mut requests: FrameWatch,
@@ -218,9 +220,9 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_bridge_that_accepts_no_connection_is_reported_after_the_outage_time() {
-        let nowhere = tempfile::tempdir().unwrap();
-        let mut packet_ins = PacketIns::new(&Switch::new(nowhere.path()));
+    async fn unreachable_bridge_is_reported_after_outage_timeout() {
+        let empty_dir = tempfile::tempdir().unwrap();
+        let mut packet_ins = PacketIns::new(&Switch::new(empty_dir.path()));
         let bridges = BTreeSet::from(["br-ex".into()]);
         packet_ins.listen(&bridges);
         assert!(packet_ins.is_connected("br-ex"));
@@ -232,7 +234,7 @@ mod tests {
         );
         assert!(start.elapsed() >= OUTAGE);
         assert!(!packet_ins.is_connected("br-ex"));
-        // A new bridge of the same name counts as connected again.
+        // Removing and re-adding the bridge resets it to connected.
         packet_ins.listen(&BTreeSet::new());
         packet_ins.listen(&bridges);
         assert!(packet_ins.is_connected("br-ex"));

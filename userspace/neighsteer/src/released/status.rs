@@ -1,4 +1,5 @@
-//! The agent's status with the fields of 0.2.0. Its JSON has further fields, such as `problems` and `resolver`.
+//! Preserves the 0.2.0 `AgentStatus` type for backwards compatibility. The agent's JSON status
+//! contains additional fields, such as `problems` and `resolver`.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +70,7 @@ impl AgentStatus {
 }
 
 impl Samples {
-    /// Collects the metrics that follow from the agent's status, and the process's CPU time and memory.
+    /// Collects metrics derived from `status`, plus the process's CPU time and memory usage.
     #[must_use]
     pub fn of_agent(status: &AgentStatus) -> Self {
         let status = status.clone();

@@ -1,4 +1,5 @@
-//! An answer of the running agent that a command prints.
+//! Wraps a response from the running agent, so that commands can use it as a typed value and still
+//! print the original JSON.
 
 use std::ops::Deref;
 
@@ -8,7 +9,8 @@ use serde::{
 };
 use serde_json::Value;
 
-/// An agent's answer, parsed as a `T`. Serializing gives the agent's original JSON, with the fields that this version does not know.
+/// An agent response, parsed as a `T`. It serialises back to the original JSON, including any
+/// fields that this version does not recognise.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer<T> {
     typed: T,
@@ -23,7 +25,7 @@ impl<T> Answer<T> {
         }
     }
 
-    /// Leaves a field out of the JSON.
+    /// Removes a field from the JSON.
     pub(crate) fn omit(&mut self, field: &str) {
         if let Some(object) = self.json.as_object_mut() {
             object.remove(field);
@@ -59,7 +61,7 @@ mod tests {
     use crate::agent::api::agent_status::AgentStatus;
 
     #[test]
-    fn json_output_has_all_that_a_newer_agent_sent() {
+    fn json_output_preserves_unknown_fields() {
         let sent = serde_json::json!({ "paused": true, "mode": "new", "new": [1] });
         let answer = Answer::<AgentStatus>::deserialize(&sent).unwrap();
         assert!(answer.paused);

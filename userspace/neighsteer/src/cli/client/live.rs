@@ -1,4 +1,5 @@
-//! Reads the node's databases once, for commands that need no monitor.
+//! One-shot queries against the node's OVS and OVN databases, for commands that don't need to watch
+//! for changes.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -27,7 +28,7 @@ use crate::{
     statics::StaticRow,
 };
 
-/// The start of each database error. It names the flags that set the databases' addresses.
+/// Context for database errors that points the user to the flags for the database addresses.
 const ADDRESS_FLAGS: &str = "cannot read this node's databases (--ovs-db, --ovn-nb, --ovn-sb)";
 
 /// Reads all three databases, and groups this chassis' gateway routers by bridge.
@@ -36,19 +37,20 @@ pub(crate) async fn model(connection: &Connection) -> anyhow::Result<Model> {
     model.context(ADDRESS_FLAGS)
 }
 
-/// Like [`model`], but reads [`DATABASES`] only up to `last`. Without the northbound database there are no groups,
-/// without the southbound one no router has a datapath.
+/// Like [`model`], but stops after reading `last` in [`DATABASES`]. Groups require the northbound
+/// database, and router datapaths require the southbound database.
 pub(crate) async fn model_up_to(last: Database, connection: &Connection) -> anyhow::Result<Model> {
     read(last, connection, |_| {}).await
 }
 
-/// Like [`model`], but also reads the routers of other chassis, which the topology then lists as left out.
+/// Like [`model`], but includes routers on other chassis, which the topology lists as skipped.
 pub(crate) async fn model_of_every_chassis(connection: &Connection) -> anyhow::Result<Model> {
     let model = read(Database::Southbound, connection, include_all_routers).await;
     model.context(ADDRESS_FLAGS)
 }
 
-/// The rows of one database for [`model_of_every_chassis`]. `model` must have the rows of the earlier [`DATABASES`].
+/// Fetches the rows that [`model_of_every_chassis`] needs from one database. `model` must already
+/// contain the rows from the preceding [`DATABASES`].
 pub(crate) async fn fetch_all_chassis(
     connection: &Connection,
     model: &Model,
@@ -100,7 +102,7 @@ pub(crate) async fn control(connection: &Connection) -> anyhow::Result<UnixCtlSe
     Ok(socket.connect().await?)
 }
 
-/// Reads one consistent snapshot of the requested rows of a database.
+/// Fetches a consistent snapshot of the requested rows.
 pub(crate) async fn fetch(
     connection: &Connection,
     model: &Model,
@@ -188,7 +190,7 @@ pub(crate) async fn access_vlan(
         .filter(|tag| *tag != 0))
 }
 
-/// Reads the rows of `Static_MAC_Binding` of these ports.
+/// Reads the `Static_MAC_Binding` rows for the given ports.
 pub(crate) async fn static_rows<'a>(
     connection: &Connection,
     model: &Model,
@@ -202,7 +204,8 @@ pub(crate) async fn static_rows<'a>(
     Ok(rows.collect())
 }
 
-/// Reads the `MAC_Binding` rows of these groups' routers, without unreadable rows and, on a DPU, IPv6 rows.
+/// Reads the `MAC_Binding` rows for all routers in `groups`. Malformed rows are skipped, as are
+/// IPv6 rows on a DPU.
 pub(crate) async fn binding_rows<'a>(
     connection: &Connection,
     model: &Model,
@@ -213,7 +216,7 @@ pub(crate) async fn binding_rows<'a>(
     let ports = members.map(|member| &member.port);
     let request = request_for_ports(MAC_BINDING, MAC_BINDING_COLUMNS, ports);
     let changes = fetch(connection, model, Database::Southbound, request).await?;
-    // The mirror ignores rows without an address, and on a DPU rows of IPv6.
+    // Match the mirror, which ignores rows without an address, and ignores IPv6 on a DPU.
     let ipv4_only = connection.host.mode == NodeMode::Dpu;
     let rows = changes
         .iter()
@@ -221,7 +224,7 @@ pub(crate) async fn binding_rows<'a>(
     Ok(rows.filter(|row| !ipv4_only || row.ip.is_ipv4()).collect())
 }
 
-/// Reads the readable `MAC_Binding` rows of all routers for one address.
+/// Reads every router's `MAC_Binding` rows for `address`, skipping malformed rows.
 pub(crate) async fn binding_rows_for(
     connection: &Connection,
     model: &Model,

@@ -1,4 +1,5 @@
-//! Reads the node for commands: from the running agent, from the databases, or from a bundle.
+//! Data access for CLI commands. Node state can come from the running agent, the databases or a
+//! recorded bundle.
 
 pub(crate) mod answer;
 pub(crate) mod live;

@@ -1,4 +1,4 @@
-//! Runs the agent's checks of the node itself once, for `audit`, `doctor` and `why`.
+//! Runs the agent's node health checks on demand for `audit`, `doctor` and `why`.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A daemon's `--monitor` process restarts it within this time.
+/// How long to wait for a daemon's `--monitor` process to restart it.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn controller_state(connection: &Connection) -> DaemonState {
@@ -37,8 +37,11 @@ pub(crate) async fn controller_state(connection: &Connection) -> DaemonState {
     }
 }
 
-/// The fault of ovn-controller or of the southbound database, if any. For the database, for a bundle, and without
-/// access to the daemon, the agent's incident decides.
+/// Returns the current ovn-controller or southbound database fault, if any.
+///
+/// ovn-controller is queried directly when possible. If it is inaccessible or we are reading a
+/// bundle, this falls back to the agent's open incidents. Database faults always come from those
+/// incidents.
 pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
     let state = match source {
         Source::Live { connection, .. } => controller_state(connection).await,
@@ -66,7 +69,7 @@ pub(crate) async fn open_faults(source: &Source, cause: Cause) -> Vec<Fault> {
     open.filter(|fault| fault.is(cause)).collect()
 }
 
-/// Collects the data needed to check a bridge. Only a live node has the ports' flags.
+/// Collects the data needed to check a bridge. Port flags are only available on a live node.
 pub(crate) async fn subject_of(source: &Source, group: &BridgeGroup, rows: &Rows) -> Subject {
     match source {
         Source::Live { connection, .. } => live_subject(connection, group, rows).await,
@@ -81,7 +84,7 @@ pub(crate) async fn live_subject(
 ) -> Subject {
     let mut subject = Subject::new(group, rows);
     let switch = Switch::new(&connection.ovs_run_directory);
-    // The commands report a bridge that does not answer when they read its flows.
+    // Errors can be ignored here: commands report an unresponsive bridge when they dump its flows.
     subject.blocked = switch
         .blocked_ports(&group.bridge)
         .await
@@ -89,7 +92,8 @@ pub(crate) async fn live_subject(
     subject
 }
 
-/// The traces and faults of one bridge, except the fault of `flags`, which commands report in a released form.
+/// Traces probe frames through a bridge and returns the traces with any faults found. The no-flood
+/// fault is omitted because commands report `flags` separately, in a stable output format.
 pub(crate) async fn bridge_faults(
     subject: &Subject,
     flows: &[InstalledFlow],
@@ -98,7 +102,7 @@ pub(crate) async fn bridge_faults(
 ) -> anyhow::Result<(Traces, Vec<Fault>)> {
     let mut traces = Traces::default();
     match trace_probes(subject, flows, &mut traces, usize::MAX, control).await {
-        // An earlier version has recorded only the first probes.
+        // Bundles from older versions only contain traces for the first probes.
         Err(error) if error.is::<NotTraced>() => {}
         Err(error) => return Err(error),
         Ok(_) => {}

@@ -1,4 +1,4 @@
-//! Reads the Node and UplinkState objects once, for commands that look at them.
+//! Fetches a one-off snapshot of the Node and UplinkState objects for CLI commands.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::{
 pub(crate) async fn inventory(
     source: SourceConfig,
 ) -> anyhow::Result<(Arc<Inventory>, Vec<String>)> {
-    // An API server may answer the next attempt, but a file stays as it is.
-    let is_final = matches!(source, SourceConfig::Files(_));
+    // Retrying may help with an API server, but a bad file would just fail again.
+    let fail_fast = matches!(source, SourceConfig::Files(_));
     let mut feed = sources::start(source)?;
     let failed = feed.failed();
     tokio::select! {
@@ -23,7 +23,7 @@ pub(crate) async fn inventory(
         inventory = timeout(live::TIMEOUT, feed.changed()) => if let Ok(inventory) = inventory {
             return Ok((inventory?, feed.warnings()));
         },
-        () = failed, if is_final => {}
+        () = failed, if fail_fast => {}
     }
     let status = feed.status();
     let error = status.last_error.as_deref().unwrap_or("it does not answer");

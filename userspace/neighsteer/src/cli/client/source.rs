@@ -1,4 +1,4 @@
-//! Where a command gets its data: the node as it is now, or a bundle that was recorded on one.
+//! Lets commands read from either the live node or a recorded bundle through a single interface.
 
 use std::{
     collections::BTreeSet,
@@ -49,11 +49,13 @@ pub(crate) struct FromArgs {
 }
 
 impl FromArgs {
-    /// Opens the bundle, if one is named, and makes `output` name its node. Prints the node and time to
-    /// standard error, with `limit`: a sentence on what a recording cannot show.
+    /// Opens the bundle passed to `--from`, if any, and labels `output` with its node name.
+    ///
+    /// Also prints a note to standard error with the node name, the recording time and `caveat`,
+    /// which explains what a recording cannot show.
     pub(crate) fn open(
         &self,
-        limit: &str,
+        caveat: &str,
         output: &mut Output<'_>,
     ) -> anyhow::Result<Option<Bundle>> {
         let Some(path) = &self.file else {
@@ -67,13 +69,13 @@ impl FromArgs {
         }
         let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
         say(&format!(
-            "note: this is node {name} as it was at {time}; {limit}"
+            "note: this is node {name} as it was at {time}; {caveat}"
         ));
         Ok(Some(bundle))
     }
 }
 
-/// The node, or a recording of one.
+/// A command's data source: the live node or a recorded bundle.
 #[derive(Debug)]
 pub(crate) enum Source {
     Live {
@@ -82,7 +84,7 @@ pub(crate) enum Source {
     },
     Recorded {
         bundle: Arc<Bundle>,
-        /// The bundle's part that `MAC_Binding` rows are read from.
+        /// The bundle part to read `MAC_Binding` rows from.
         bindings: &'static str,
     },
 }
@@ -97,14 +99,15 @@ impl From<Arc<Bundle>> for Source {
 }
 
 impl Source {
-    /// The bundle if `from` names one, else the node. See [`FromArgs::open`] for `limit`.
+    /// Opens the bundle selected by `from`, defaulting to the live node. See [`FromArgs::open`] for
+    /// `caveat`.
     pub(crate) fn open(
         from: &FromArgs,
         (connection, state): (&ConnectionArgs, &StateArgs),
-        limit: &str,
+        caveat: &str,
         output: &mut Output<'_>,
     ) -> anyhow::Result<Self> {
-        let Some(bundle) = from.open(limit, output)? else {
+        let Some(bundle) = from.open(caveat, output)? else {
             return Ok(Self::Live {
                 connection: Box::new(connection.parse(live::TIMEOUT)?),
                 state_dir: state.state_dir.clone(),
@@ -118,7 +121,7 @@ impl Source {
         Ok(Arc::new(bundle).into())
     }
 
-    /// The bundle that is read; `None` if the live node is read.
+    /// Returns the bundle, or `None` for a live node.
     pub(crate) fn bundle(&self) -> Option<&Bundle> {
         match self {
             Self::Live { .. } => None,
@@ -138,7 +141,7 @@ impl Source {
         has_later
     }
 
-    /// The present time; for a bundle, the time at which its `MAC_Binding` rows were recorded.
+    /// Returns the current time or, for a bundle, the time its `MAC_Binding` rows were recorded.
     pub(crate) fn now(&self) -> Now {
         let mut now = Clock::start().now();
         if let Self::Recorded { bundle, bindings } = self {
@@ -147,7 +150,7 @@ impl Source {
         now
     }
 
-    /// The agent's answer to a command that changes nothing.
+    /// Returns the agent's response to a read-only command.
     pub(crate) async fn agent<T: DeserializeOwned>(&self, command: Command) -> anyhow::Result<T> {
         match self {
             Self::Live { state_dir, .. } => Ok(request_as(state_dir, command).await?),
@@ -162,7 +165,7 @@ impl Source {
         }
     }
 
-    /// The node's model, in which the topology lists the routers of other chassis as left out.
+    /// Reads the model, including routers on other chassis, which the topology lists as skipped.
     pub(crate) async fn model_of_every_chassis(&self) -> anyhow::Result<Model> {
         match self {
             Self::Live { connection, .. } => live::model_of_every_chassis(connection).await,
@@ -177,7 +180,8 @@ impl Source {
         }
     }
 
-    /// OVN's meters; empty if the database does not answer, and assumed if a bundle lacks them.
+    /// Reads OVN's meters. The result is empty if the database is unreachable. Bundles without
+    /// meters fall back to assumed values.
     pub(crate) async fn meters(&self) -> Meters {
         match self {
             Self::Live { connection, .. } => needs::read(connection).await,
@@ -185,7 +189,8 @@ impl Source {
         }
     }
 
-    /// The `MAC_Binding` rows of these groups' routers, without unreadable rows and, on a DPU, IPv6 rows.
+    /// Reads the `MAC_Binding` rows for all routers in `groups`. Malformed rows are skipped, as are
+    /// IPv6 rows on a DPU.
     pub(crate) async fn binding_rows<'a>(
         &self,
         model: &Model,
@@ -204,7 +209,7 @@ impl Source {
         }
     }
 
-    /// The rows of `Static_MAC_Binding` of these ports.
+    /// Reads the `Static_MAC_Binding` rows for the given ports.
     pub(crate) async fn static_rows<'a>(
         &self,
         model: &Model,
@@ -235,7 +240,7 @@ impl Source {
         Ok(addresses.remove(interface).unwrap_or_default())
     }
 
-    /// The kernel's interfaces that are down or have no carrier.
+    /// Lists the kernel interfaces that are down or have no carrier.
     pub(crate) fn without_carrier(&self) -> anyhow::Result<BTreeSet<String>> {
         Ok(match self {
             Self::Live { .. } => without_carrier(),
@@ -243,7 +248,7 @@ impl Source {
         })
     }
 
-    /// Connects to the control socket of ovs-vswitchd; for a bundle, gives access to its recorded replies.
+    /// Connects to the ovs-vswitchd control socket, or replays its replies from the bundle.
     pub(crate) async fn control(&self) -> anyhow::Result<Control<'_>> {
         Ok(match self {
             Self::Live { connection, .. } => Control::Live(
@@ -255,21 +260,23 @@ impl Source {
     }
 }
 
-/// The kernel's interfaces that are down or have no carrier (no `IFF_RUNNING`); empty if they cannot be listed.
+/// Lists the kernel interfaces that are down or have no carrier (`IFF_RUNNING` is unset). Returns
+/// an empty set on error.
 pub(crate) fn without_carrier() -> BTreeSet<String> {
     let all = getifaddrs().into_iter().flatten();
     let down = all.filter(|address| !address.flags.contains(InterfaceFlags::IFF_RUNNING));
     down.map(|address| address.interface_name).collect()
 }
 
-/// The control socket of ovs-vswitchd with its run directory, or a bundle with its recorded replies.
+/// Access to ovs-vswitchd: either a live control socket and run directory, or the replies recorded
+/// in a bundle.
 #[derive(Debug)]
 pub(crate) enum Control<'a> {
     Live(UnixCtlSession, &'a Path),
     Recorded(&'a Bundle),
 }
 
-/// The error for a frame that a bundle has no `ofproto/trace` of.
+/// Returned when a bundle does not contain `ofproto/trace` output for the requested frame.
 #[derive(Debug, thiserror::Error)]
 #[error("the bundle has no trace of this frame")]
 pub(crate) struct NotTraced;

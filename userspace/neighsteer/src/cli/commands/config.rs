@@ -1,4 +1,5 @@
-//! `neighsteer config`: the agent's settings, and where each comes from.
+//! Implements `neighsteer config show`, which lists the agent's effective settings and where each
+//! value came from.
 
 use std::ffi::OsStr;
 
@@ -31,7 +32,7 @@ enum Verb {
     Show(Box<AgentSettings>),
 }
 
-/// One setting of the agent, with its value and the source of that value.
+/// An agent setting, with its value and origin.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Setting {
     name: String,
@@ -39,10 +40,10 @@ pub(super) struct Setting {
     from: String,
 }
 
-/// Prints the settings of `neighsteer config show`.
+/// Runs `neighsteer config show`.
 ///
 /// # Errors
-/// If an agent with these settings would not start.
+/// Fails if the agent would refuse to start with these settings.
 pub(crate) fn show(
     args: &ConfigArgs,
     parsed: &Parsed,
@@ -50,9 +51,9 @@ pub(crate) fn show(
 ) -> anyhow::Result<()> {
     let Verb::Show(settings) = &args.verb;
     settings.config()?;
-    let shown = all_settings(parsed, &parsed.matches)?;
-    output.report(&shown, |output| {
-        let rows = shown.iter().map(|setting| {
+    let values = all_settings(parsed, &parsed.matches)?;
+    output.report(&values, |output| {
+        let rows = values.iter().map(|setting| {
             let value = setting.value.as_deref().unwrap_or("-");
             [setting.name.clone(), value.to_owned(), setting.from.clone()]
         });
@@ -61,8 +62,8 @@ pub(crate) fn show(
     Ok(())
 }
 
-/// The settings that `neighsteer config show` prints without flags: from the environment, and from the running
-/// agent or the configuration file.
+/// Returns what `neighsteer config show` would print with no flags. Values come from the
+/// environment, and from either the running agent or the configuration file.
 pub(super) fn settings(parsed: &Parsed) -> anyhow::Result<Vec<Setting>> {
     let arguments = ["neighsteer", "config", "show"];
     all_settings(
@@ -72,24 +73,28 @@ pub(super) fn settings(parsed: &Parsed) -> anyhow::Result<Vec<Setting>> {
 }
 
 fn all_settings(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Setting>> {
-    let given = matches.subcommand_matches("config");
-    let given = given.and_then(|matches| matches.subcommand_matches("show"));
-    let given = given.context("there is nothing to show")?;
+    let show_matches = matches.subcommand_matches("config");
+    let show_matches = show_matches.and_then(|matches| matches.subcommand_matches("show"));
+    let show_matches = show_matches.context("there is nothing to show")?;
     let agent = parsed.command.find_subcommand("agent");
     let arguments = agent.into_iter().flat_map(clap::Command::get_arguments);
-    let shown = arguments.filter_map(|arg| shown(arg, given, &parsed.file));
-    Ok(shown.collect())
+    let values = arguments.filter_map(|arg| resolve_setting(arg, show_matches, &parsed.file));
+    Ok(values.collect())
 }
 
-fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setting> {
+fn resolve_setting(
+    arg: &clap::Arg,
+    show_matches: &ArgMatches,
+    file: &ConfigFile,
+) -> Option<Setting> {
     let id = arg.get_id().as_str();
     let name = arg.get_long()?;
     if arg.is_hide_set() || ["config", "dry_run", "help", "log", "output", "version"].contains(&id)
     {
         return None;
     }
-    let values = given.try_get_raw(id).ok()?;
-    if let Some(is_on) = gates::set_by_steer(given, id) {
+    let values = show_matches.try_get_raw(id).ok()?;
+    if let Some(is_on) = gates::set_by_steer(show_matches, id) {
         return Some(Setting {
             name: name.to_owned(),
             value: Some(is_on.to_string()),
@@ -102,17 +107,17 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setti
             .collect::<Vec<_>>()
             .join(",")
     });
-    // Values with several spellings are shown as parsed.
-    let value = parsed_value::<bool>(given, id)
-        .or_else(|| parsed_value::<u64>(given, id))
-        .or_else(|| parsed_value::<Strategy>(given, id))
+    // Normalise values that can be spelled in more than one way.
+    let value = parsed_value::<bool>(show_matches, id)
+        .or_else(|| parsed_value::<u64>(show_matches, id))
+        .or_else(|| parsed_value::<Strategy>(show_matches, id))
         .or(values)
         .or_else(|| match id {
-            "node_bindings" => Some(gates::default_node_bindings(given).to_string()),
-            "heal" => Some(gates::steers(given).to_string()),
+            "node_bindings" => Some(gates::default_node_bindings(show_matches).to_string()),
+            "heal" => Some(gates::steers(show_matches).to_string()),
             _ => None,
         });
-    let from = match given.value_source(id) {
+    let from = match show_matches.value_source(id) {
         Some(ValueSource::CommandLine) => "command line".to_owned(),
         Some(ValueSource::EnvVariable) => {
             let variable = arg.get_env().unwrap_or_default().to_string_lossy();
@@ -128,8 +133,8 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setti
 }
 
 fn parsed_value<T: ToString + Clone + Send + Sync + 'static>(
-    given: &ArgMatches,
+    show_matches: &ArgMatches,
     id: &str,
 ) -> Option<String> {
-    given.try_get_one::<T>(id).ok()?.map(T::to_string)
+    show_matches.try_get_one::<T>(id).ok()?.map(T::to_string)
 }

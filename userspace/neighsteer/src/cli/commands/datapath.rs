@@ -1,4 +1,5 @@
-//! `neighsteer attach`, `detach` and `stats`: the eBPF program alone, without OVN.
+//! Implements `neighsteer attach`, `detach` and `stats`, which manage the eBPF program directly and
+//! don't require OVN.
 
 use std::{io, path::Path, time::Duration};
 
@@ -21,7 +22,8 @@ use crate::{
     },
 };
 
-/// The eBPF program runs before the kernel hands a frame to a VLAN interface or to the bridge.
+/// Footnote for the counters table. The eBPF program sees frames before the kernel passes them to a
+/// VLAN interface or the bridge.
 const DECISION_NOTE: &str = "note: a decision is what the steering flows would do; frames for the host's own VLAN \
      interfaces count too, but bypass the bridge";
 
@@ -63,9 +65,10 @@ pub struct AttachArgs {
 }
 
 impl AttachArgs {
-    /// The direction of the frames that the interface receives. Those on a representor are leaving the host.
+    /// Returns the direction to record for received frames. Frames received on a representor are
+    /// leaving the host, so they are egress.
     fn direction(&self) -> Direction {
-        let is_named = self
+        let is_configured = self
             .representors
             .host_representor
             .iter()
@@ -73,7 +76,7 @@ impl AttachArgs {
         let port = sysfs::read(&self.representors.sysfs, &self.interface)
             .ok()
             .flatten();
-        let is_representor = is_named || port.is_some_and(|port| port.name.is_representor());
+        let is_representor = is_configured || port.is_some_and(|port| port.name.is_representor());
         // Only an uplink has a policy.
         if is_representor && self.policy.policy().is_none() {
             Direction::Egress
@@ -111,7 +114,7 @@ pub struct StatsArgs {
     pub bpffs: BpffsArgs,
 }
 
-/// Attaches the eBPF program. Warnings go to the log.
+/// Attaches the eBPF program and logs any warnings.
 pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     anyhow::ensure!(
         args.tag.is_none() || args.hook == Hook::Tc,
@@ -160,7 +163,7 @@ pub(crate) fn detach(args: &DetachArgs, output: &mut Output<'_>) -> anyhow::Resu
     Ok(Finding::Clean)
 }
 
-/// The output of `stats` for one interface: its eBPF program and that program's counters.
+/// The attachment state and counters for one interface.
 #[derive(Serialize)]
 struct Stats {
     #[serde(flatten)]
@@ -172,8 +175,8 @@ struct Stats {
 /// Prints the counters: a table, or a JSON array with an object for each interface.
 ///
 /// # Errors
-/// If nothing is attached to the named interface, if the output cannot be written, or if an interface's counters cannot
-/// be read. The other interfaces are still printed then.
+/// Fails if nothing is attached to the requested interface, the output cannot be written, or an
+/// interface's counters cannot be read. In the last case, the other interfaces are still printed.
 pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let bpffs = &args.bpffs.bpffs;
     let mut attachments = datapath::attachments(bpffs)?;
@@ -228,8 +231,8 @@ fn read_stats(attachment: Attachment, bpffs: &Path) -> Result<Stats, datapath::D
     })
 }
 
-/// Each interface whose eBPF program another version of neighsteer attached, with the path of its pins. This version
-/// cannot read these maps.
+/// Returns `(interface, pin path)` for each eBPF program attached by another version of neighsteer.
+/// This version cannot read their maps.
 pub(crate) fn other_version_pins(bpffs: &Path) -> anyhow::Result<Vec<(String, String)>> {
     let mut found = Vec::new();
     for interface in pins::interfaces_of_every_version(bpffs)? {
@@ -263,7 +266,7 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
             [
                 counter.direction.to_string(),
                 counter.kind.to_string(),
-                // Steering decides only about frames that come in by an uplink.
+                // Steering decisions only apply to frames received on an uplink.
                 match counter.decision {
                     Decision::Undecided => "-".to_owned(),
                     decision => decision.to_string(),
@@ -307,7 +310,8 @@ pub(crate) fn age_ms(now_ms: i64, then_ms: i64) -> String {
     age(ms.saturating_mul(1_000_000), 0)
 }
 
-/// Formats the time between two instants in ns, in the largest unit of which it has at least two.
+/// Formats the time between two nanosecond timestamps, using the largest unit that yields a value
+/// of at least two.
 fn age(now_ns: u64, then_ns: u64) -> String {
     let seconds = Duration::from_nanos(now_ns.saturating_sub(then_ns)).as_secs();
     match seconds {
@@ -346,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_is_made_of_a_unicast_mac_and_a_vlan_in_range() {
+    fn policy_requires_unicast_mac_and_valid_vlan() {
         let policy = |arguments| parse(arguments).unwrap().policy.policy();
         assert_eq!(policy(&[]), None);
         let bridge_mac = [2, 0, 0, 0, 0, 1];
@@ -358,7 +362,7 @@ mod tests {
                 node_addresses: NodeAddresses::NONE,
             })
         );
-        for refused in [
+        for bad_args in [
             &["--bridge-mac", "01:00:00:00:00:01"][..],
             &["--bridge-mac", "00:00:00:00:00:00"],
             &["--bridge-mac", "eth0"],
@@ -366,12 +370,12 @@ mod tests {
             &["--bridge-mac", "02:00:00:00:00:01", "--vlan", "4095"],
             &["--vlan", "5"],
         ] {
-            assert!(parse(refused).is_err(), "{refused:?}");
+            assert!(parse(bad_args).is_err(), "{bad_args:?}");
         }
     }
 
     #[test]
-    fn own_addresses_are_as_many_as_there_is_room_for() {
+    fn own_addresses_are_truncated_to_capacity() {
         let arguments = parse(&[
             "--bridge-mac=02:00:00:00:00:01",
             "--own-address=fe80::1",
@@ -405,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_host_sends_to_its_representor_is_egress_as_for_the_agent() {
+    fn representor_traffic_is_egress() {
         let root = tempfile::tempdir().unwrap();
         let port = root.path().join("class/net/eth0");
         std::fs::create_dir_all(&port).unwrap();
@@ -422,14 +426,14 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_is_decimal_or_hexadecimal() {
+    fn tag_accepts_decimal_and_hex() {
         assert_eq!(parse(&["--tag", "0x5200"]).unwrap().tag, Some(0x5200));
         assert_eq!(parse(&["--tag", "82"]).unwrap().tag, Some(82));
         assert!(parse(&["--tag", "0x"]).is_err());
     }
 
     #[test]
-    fn a_tag_on_xdp_is_refused_before_anything_is_attached() {
+    fn tag_with_xdp_is_rejected_before_attaching() {
         let arguments = parse(&["--hook", "xdp", "--tag", "1"]).unwrap();
         let attach = |output: &mut Output<'_>| Ok::<_, ()>(attach(&arguments, output));
         let error = printed_as(Format::Text, attach).0.unwrap_err();
@@ -437,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_shows_what_was_counted_and_when() {
+    fn stats_table_shows_counters_and_ages() {
         let stats = Stats {
             attachment: Attachment {
                 interface: "eth0".to_owned(),

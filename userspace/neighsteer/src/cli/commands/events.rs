@@ -1,4 +1,5 @@
-//! `neighsteer events`: ARP/NDP events, as they happen.
+//! Implements `neighsteer events`, which streams ARP and NDP events from the running agent and can
+//! save the frames as pcapng.
 
 use std::{fs::File, io::BufWriter, path::PathBuf, pin::pin, time::Duration};
 
@@ -45,7 +46,8 @@ pub(crate) struct EventsArgs {
     state: StateArgs,
 }
 
-/// Prints the agent's kept events and then, without `--recent`, new ones until SIGTERM, SIGINT or a closed output.
+/// Prints the agent's buffered events. Unless `--recent` is set, then follows new events until
+/// SIGTERM or SIGINT arrives or the output is closed.
 pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let create = |path: &PathBuf| {
         let file = File::create(path).and_then(|file| Pcapng::new(BufWriter::new(file)));
@@ -78,7 +80,8 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
     }
 }
 
-/// Writes an event's frame to a pcapng file, with the event's line of text as the comment. Skips an event without a frame.
+/// Writes an event's frame to a pcapng file, using its description as the packet comment. Events
+/// without a frame are skipped.
 pub(super) fn write_frame(
     file: &mut Pcapng<impl std::io::Write>,
     event: &LoggedEvent,
@@ -88,11 +91,11 @@ pub(super) fn write_frame(
     }
     let (bytes, text) = describe(event);
     let at_ms = u64::try_from(event.at_ms).unwrap_or_default();
-    let is_leaving = event.direction == "egress";
-    file.frame(at_ms, &bytes, event.length.into(), is_leaving, &text)
+    let is_egress = event.direction == "egress";
+    file.frame(at_ms, &bytes, event.length.into(), is_egress, &text)
 }
 
-/// Returns an event's frame as bytes, and the event's line of text.
+/// Returns the decoded frame and a one-line description of the event.
 fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
     let digits = event.frame.as_bytes().chunks_exact(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
@@ -112,11 +115,11 @@ fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
     let interface = &event.interface;
     let kind = event.kind;
     let decision = event.decision;
-    let way = match event.direction {
+    let direction_label = match event.direction {
         "egress" => "out by",
         _ => "in by",
     };
-    let mut line = format!("{at} {way} {interface} {kind}");
+    let mut line = format!("{at} {direction_label} {interface} {kind}");
     let addresses = Addresses::of(&bytes);
     if !addresses.is_empty() {
         line += &format!(": {addresses}");
@@ -141,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_names_the_addresses_the_decision_and_lost_frames() {
+    fn description_includes_addresses_decision_and_lost_frames() {
         let event = serde_json::json!({
             "at_ms": 3_723_004, "interface": "eth1", "kind": "arp-reply", "decision": "steer-arp", "lost": 2,
             "notes": ["odd-sender"], "frame": "0242ac12000f5254001234560806000108000604000252540012345\

@@ -1,4 +1,5 @@
-//! `neighsteer incidents`: what is wrong on the external network.
+//! Implements `neighsteer incidents`, which lists the problems that the agent has detected on the
+//! external network.
 
 use std::io;
 
@@ -36,10 +37,10 @@ pub(crate) struct IncidentsArgs {
     state: StateArgs,
 }
 
-/// Prints the incidents; [`Finding::Found`] while one is open.
+/// Prints the incidents and returns [`Finding::Found`] if any are open.
 pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let limit = "ages count to then, and a bundle cannot tell whether an incident is still open";
-    let (mut report, now_ms): (Answer<IncidentsAnswer>, _) = match args.from.open(limit, output)? {
+    let caveat = "ages count to then, and a bundle cannot tell whether an incident is still open";
+    let (mut report, now_ms): (Answer<IncidentsAnswer>, _) = match args.from.open(caveat, output)? {
         Some(bundle) => (bundle.answer(Command::Incidents)?, bundle.manifest.at_ms),
         None => (
             request_as(&args.state.state_dir, Command::Incidents).await?,
@@ -65,11 +66,11 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
         for (bridge, reason) in &report.not_seen {
             writeln!(output, "note: {bridge}: {reason}")?;
         }
-        let more = report.left_out;
-        if more > 0 {
+        let untracked = report.left_out;
+        if untracked > 0 {
             writeln!(
                 output,
-                "{more} more are not tracked: there are too many incidents at a time"
+                "{untracked} more are not tracked: there are too many incidents at a time"
             )?;
         }
         Ok(())
@@ -91,7 +92,7 @@ fn print(incident: &Incident, now_ms: i64, output: &mut Output<'_>) -> io::Resul
     writeln!(output, "{bridge}{} ({cause}, {state})", issue.what)?;
     writeln!(output, "  effect: {}", issue.effect)?;
     writeln!(output, "  to do:  {}", issue.advice)?;
-    // An agent of an earlier release sends no link.
+    // Older agents don't send a runbook link.
     let link = Some(&incident.runbook).filter(|link| !link.is_empty());
     output.lines("  see:    ", link)
 }

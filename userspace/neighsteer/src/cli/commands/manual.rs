@@ -1,4 +1,4 @@
-//! Man pages and shell completions, from the command line itself.
+//! Generates man pages and shell completions from the clap definitions.
 
 use std::{fs::File, path::PathBuf};
 

@@ -1,4 +1,4 @@
-//! One module for each subcommand.
+//! The subcommand implementations, one per module.
 
 pub(crate) mod agent;
 pub(crate) mod audit;

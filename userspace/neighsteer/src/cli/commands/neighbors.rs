@@ -1,4 +1,5 @@
-//! `neighsteer neighbors`: the hosts of the external network, and what the routers have learnt of them.
+//! Implements `neighsteer neighbors`, which lists the hosts on the external network and the MACs
+//! that the routers have learnt for them.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
@@ -60,7 +61,7 @@ fn parse_wanted(text: String) -> Result<Wanted, &'static str> {
     wanted.map_err(|_| "neither an IP address nor a MAC address")
 }
 
-/// Prints the running agent's neighbours that match the filters, or with `--watch` their changes.
+/// Prints the neighbours that match the filters, or follows changes to them with `--watch`.
 pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     if args.watch {
         return watch(args, output).await;
@@ -106,17 +107,17 @@ async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Neighbor>>> {
     Ok(neighbours)
 }
 
-/// Polls the agent, and prints each address that is new, has another MAC, or begins or ceases to be claimed by several
-/// hosts. The first poll prints nothing.
+/// Polls the agent and prints a line whenever an address appears, changes MAC, or starts or stops
+/// being claimed by several hosts. The first poll only sets the baseline.
 async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let mut stop = pin!(crate::cli::signals::ended_or_stdout_closed()?);
-    let mut known: Option<BTreeMap<[String; 3], Seen>> = None;
+    let mut previous: Option<BTreeMap<[String; 3], Snapshot>> = None;
     loop {
         let neighbours = fetch(args).await?;
-        if let Some(known) = &known {
+        if let Some(previous) = &previous {
             for neighbour in &neighbours {
-                let (key, seen) = Seen::of(neighbour);
-                if let Some(text) = seen.change(known.get(&key)) {
+                let (key, snapshot) = Snapshot::of(neighbour);
+                if let Some(text) = snapshot.change(previous.get(&key)) {
                     let [bridge, _, address] = key;
                     output.record(neighbour, |output| {
                         writeln!(output, "{bridge} {address} {text}")
@@ -125,10 +126,10 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
             }
             output.writer.flush()?;
         }
-        known = Some(
+        previous = Some(
             neighbours
                 .iter()
-                .map(|neighbour| Seen::of(neighbour))
+                .map(|neighbour| Snapshot::of(neighbour))
                 .collect(),
         );
         if timeout(POLL_INTERVAL, &mut stop).await.is_ok() {
@@ -137,19 +138,19 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
     }
 }
 
-/// A neighbour's MAC (or MACs that share load), and whether several hosts claim its address. `--watch` compares these
-/// between two polls.
+/// The neighbour state that `--watch` compares between polls: its MAC (or load-sharing MACs) and
+/// whether several hosts claim the address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Seen {
+struct Snapshot {
     mac: Option<String>,
     is_disputed: bool,
 }
 
-impl Seen {
-    /// A neighbour's key (bridge, VLAN and address), and the values that `--watch` compares between two polls.
+impl Snapshot {
+    /// Returns the neighbour's `[bridge, VLAN, address]` key and its current state.
     fn of(neighbour: &Neighbor) -> ([String; 3], Self) {
         let last = neighbour.claims.first().map(|claim| claim.mac);
-        // Routers that share load reply in turn, which is no move.
+        // Load-sharing routers take turns replying, which should not be reported as a move.
         let shared: Vec<_> = neighbour
             .record
             .shared_by
@@ -157,7 +158,7 @@ impl Seen {
             .map(Mac::to_string)
             .collect();
         let is_shared = last.is_some_and(|mac| neighbour.record.shared_by.contains(&mac));
-        let seen = Self {
+        let snapshot = Self {
             mac: if is_shared {
                 Some(shared.join(" and "))
             } else {
@@ -170,27 +171,28 @@ impl Seen {
             neighbour.vlan.to_string(),
             neighbour.address.to_string(),
         ];
-        (key, seen)
+        (key, snapshot)
     }
 
-    /// The line that `--watch` prints for the change from `before`. `None` if nothing changed, no MAC claims the
-    /// address, or only the MAC changed during a dispute.
+    /// Describes the change since `before`. Returns `None` if nothing changed, if no MAC claims the
+    /// address, or if only the MAC changed during a dispute.
     fn change(&self, before: Option<&Self>) -> Option<String> {
         let mac = self.mac.as_deref()?;
-        let former = before.and_then(|before| before.mac.as_deref());
-        match (former, before.is_some_and(|before| before.is_disputed)) {
+        let old_mac = before.and_then(|before| before.mac.as_deref());
+        match (old_mac, before.is_some_and(|before| before.is_disputed)) {
             (_, false) if self.is_disputed => Some("is in dispute".to_owned()),
             (_, true) if !self.is_disputed => Some(format!("is at {mac}, and in dispute no more")),
             (None, _) => Some(format!("is new, at {mac}")),
-            (Some(former), false) if former != mac => {
-                Some(format!("is at {mac} now, and was at {former}"))
+            (Some(old_mac), false) if old_mac != mac => {
+                Some(format!("is at {mac} now, and was at {old_mac}"))
             }
             _ => None,
         }
     }
 }
 
-/// The table rows of a neighbour: one for each MAC that claims the address, or a single one if only routers know it.
+/// Builds one table row for each MAC that claims the address, or a single row if the address only
+/// appears in router bindings.
 fn rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
     let mut notes = Vec::new();
     if let Some(role) = neighbour.role {
@@ -239,12 +241,13 @@ pub(crate) const fn role_name(role: Role) -> &'static str {
     }
 }
 
-/// A table cell: `-` if there is no value.
+/// Formats an optional table cell, using `-` for `None`.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// How long ago a MAC last claimed an address by ARP or NDP, such as `5 s ago`; `not seen` for `None`.
+/// Formats the age of the latest ARP or NDP claim, such as `5 s ago`, or returns `not seen` if
+/// there is none.
 pub(crate) fn last_seen(claim: Option<&Claim<Arc<str>>>, now_ms: i64) -> String {
     let last = claim.map(|claim| claim.last_ms);
     last.map_or_else(|| "not seen".to_owned(), |last| age_ms(now_ms, last))
@@ -255,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_mac_of_an_address_has_a_line() {
+    fn each_claiming_mac_gets_own_row() {
         let claim = |mac: &str| serde_json::json!({ "mac": mac, "port": "eth1", "asked": 1, "answered": 2, "announced": 0, "first_ms": 0, "last_ms": 1_000 });
         let neighbour = serde_json::json!({
             "bridge": "br-ex", "vlan": 0, "address": "172.18.0.9", "role": "next-hop", "is_disputed": true,
@@ -290,20 +293,20 @@ mod tests {
 
     #[test]
     fn watch_prints_new_moved_and_disputed_neighbours() {
-        let seen = |mac: &str, is_disputed| Seen {
+        let snapshot = |mac: &str, is_disputed| Snapshot {
             mac: Some(mac.to_owned()),
             is_disputed,
         };
-        let a = seen("a", false);
-        let b = seen("b", false);
+        let a = snapshot("a", false);
+        let b = snapshot("b", false);
         for (before, now, expected) in [
             (None, &a, Some("is new, at a")),
             (Some(&a), &a, None),
             (Some(&a), &b, Some("is at b now, and was at a")),
-            (Some(&a), &seen("b", true), Some("is in dispute")),
-            (Some(&seen("a", true)), &seen("b", true), None),
+            (Some(&a), &snapshot("b", true), Some("is in dispute")),
+            (Some(&snapshot("a", true)), &snapshot("b", true), None),
             (
-                Some(&seen("a", true)),
+                Some(&snapshot("a", true)),
                 &b,
                 Some("is at b, and in dispute no more"),
             ),

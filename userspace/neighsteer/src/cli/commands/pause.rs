@@ -1,5 +1,5 @@
-//! `neighsteer pause` and `neighsteer resume`: stop and restart the running agent's steering. A pause outlasts a
-//! restart.
+//! Implements `neighsteer pause` and `neighsteer resume`, which turn steering off and on in the
+//! running agent. A pause persists across agent restarts.
 
 use std::time::Duration;
 
@@ -41,22 +41,23 @@ pub struct PauseArgs {
     state: StateArgs,
 }
 
-/// How far a pause or resume has taken effect: whether the bridges have converged, and how many rows are left to
-/// delete.
+/// The progress of a pause or resume: whether the bridges have converged, and how many rows remain
+/// to be deleted.
 #[derive(Debug)]
 struct Report {
     pause: Pause<String>,
-    /// What the agent does now, such as `observing`. It is printed after "the agent is".
+    /// The agent's current activity, such as `observing`. Printed after "the agent is".
     activity: String,
-    /// Whether the agent cannot mirror, and so does not steer.
+    /// Whether steering is suspended because the agent cannot mirror.
     is_suspended: bool,
 }
 
-/// Pauses or resumes the agent. Waits until bridges converge and a pause has deleted scan limits and static bindings
-/// (unless the agent has `--keep-rows`). [`Finding::Found`] if not done within 15 s.
+/// Pauses or resumes the agent and waits for the bridges to converge. A pause also waits for scan
+/// limits and static bindings to be deleted (unless the agent uses `--keep-rows`). Returns
+/// [`Finding::Found`] if this does not finish within 15 s.
 ///
 /// # Errors
-/// If no agent answers.
+/// Fails if the agent is unreachable.
 pub(crate) async fn run(
     args: &PauseArgs,
     pause: bool,
@@ -98,7 +99,7 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
         settled: status.settled,
         static_bindings_left: nodes.map_or(0, |nodes| nodes.static_rows.ours),
         scan_limits_left: if answer.paused {
-            // A limit that is being written is not listed yet.
+            // Pending limits don't appear in `limited_routers` yet.
             status
                 .limited_routers
                 .len()
@@ -126,7 +127,8 @@ impl Report {
         self.pause.is_done()
     }
 
-    /// Whether the wait can end: the change is complete, or the rest needs a database that the agent cannot use.
+    /// Whether to stop waiting, either because the change is complete or because it is blocked on
+    /// an unavailable database.
     const fn is_final(&self) -> bool {
         self.is_done()
             || self.is_suspended
@@ -184,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_not_done_while_a_scan_limit_exists_or_is_being_written() {
+    fn pause_waits_for_active_and_pending_scan_limits() {
         let paused = PauseAnswer {
             paused: true,
             changed: true,
@@ -202,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_stay_because_the_northbound_database_is_disconnected_are_reported() {
+    fn leftover_rows_are_reported_when_northbound_is_down() {
         let status = |connected: bool, ours: u64| {
             serde_json::from_value(json!({"settled": true, "nodes": {"source": {}, "static_rows": {"ours": ours}},
                 "databases": {"OVN_Northbound": {"connected": connected, "last_error": "refused"}}})).unwrap()

@@ -1,4 +1,5 @@
-//! The generated parts of the pages in `docs/reference`: commands, settings, metrics and incident causes.
+//! Generates the sections of `docs/reference` that list commands, settings, metrics and incident
+//! causes.
 
 use std::{
     collections::BTreeMap,
@@ -13,11 +14,11 @@ use neighsteer_common::{Check, Decision, Kind};
 
 use crate::{agent::api::metrics, diagnosis::incidents::Cause};
 
-/// The line of a page after which all text is generated.
+/// Marks the start of a page's generated section.
 const MARK: &str = "<!-- `cargo run -p neighsteer -- reference docs/reference` generates the rest of this page. -->\n";
 const FLAG_TABLE: &str =
     "\n| Flag or argument | Default | Variable | Meaning |\n| --- | --- | --- | --- |\n";
-/// The name under which the agent's settings are listed, in place of a command's name.
+/// Pseudo-command name for flags that are documented on the settings page.
 const SETTINGS: &str = "settings";
 
 /// The flags of `neighsteer reference`.
@@ -39,22 +40,22 @@ pub(crate) fn run(
             continue;
         };
         let page = directory.join(name);
-        fs::write(&page, updated(&page, &generated)?)
+        fs::write(&page, render_page(&page, &generated)?)
             .with_context(|| format!("cannot write {}", page.display()))?;
     }
     Ok(())
 }
 
-/// The text of a page, with `generated` in place of everything after [`MARK`].
-fn updated(page: &Path, generated: &str) -> anyhow::Result<String> {
+/// Reads `page` and returns its text with everything after [`MARK`] replaced by `generated`.
+fn render_page(page: &Path, generated: &str) -> anyhow::Result<String> {
     let name = page.display();
     let text = fs::read_to_string(page).with_context(|| format!("cannot read {name}"))?;
     let parts = text.split_once(MARK);
-    let (written, _) = parts.with_context(|| format!("{name} lacks the line {MARK}"))?;
-    Ok(format!("{written}{MARK}{generated}"))
+    let (preamble, _) = parts.with_context(|| format!("{name} lacks the line {MARK}"))?;
+    Ok(format!("{preamble}{MARK}{generated}"))
 }
 
-/// Each page's file name and generated part.
+/// Returns the file name and generated section for each page.
 fn pages(mut cli: clap::Command) -> Result<[(&'static str, String); 4], fmt::Error> {
     cli.build();
     Ok([
@@ -79,7 +80,8 @@ fn visible_arguments(command: &clap::Command) -> impl Iterator<Item = &Arg> {
     arguments.filter(move |arg| !arg.is_hide_set() && !is_builtin(arg))
 }
 
-/// A section for each command. A flag that several commands share has one row, which the other commands link to.
+/// Renders a section for each command. Shared flags are documented once, and linked to from the
+/// other commands.
 fn commands(cli: &clap::Command) -> Result<String, fmt::Error> {
     let mut text = String::new();
     let mut owners: BTreeMap<_, _> = settings(cli).map(|flag| (row(flag), SETTINGS)).collect();
@@ -133,7 +135,7 @@ fn output_words() -> String {
     )
 }
 
-/// The settings, in one table for each heading of `neighsteer agent --help`.
+/// Renders one settings table per heading in `neighsteer agent --help`.
 fn settings_tables(cli: &clap::Command) -> Result<String, fmt::Error> {
     let mut tables = Vec::<(&str, String)>::new();
     for flag in settings(cli) {
@@ -177,7 +179,7 @@ fn causes_table() -> Result<String, fmt::Error> {
     Ok(text)
 }
 
-/// A flag's row in a table that starts with [`FLAG_TABLE`].
+/// Renders a flag as a [`FLAG_TABLE`] row.
 fn row(arg: &Arg) -> String {
     let mut help = arg.get_help().cloned().unwrap_or_default().to_string();
     for value in arg.get_possible_values() {
@@ -197,7 +199,7 @@ fn row(arg: &Arg) -> String {
     format!("| {flag} | {default} | {env} | {help} |\n")
 }
 
-/// A table cell as Markdown code. An empty cell stays empty.
+/// Wraps a table cell in backticks, unless it is empty.
 fn code(cell: &str) -> String {
     match cell {
         "" => String::new(),
@@ -217,7 +219,7 @@ mod tests {
         for (name, generated) in pages(crate::cli::Cli::command()).unwrap() {
             let page = directory.join(name);
             assert!(
-                fs::read_to_string(&page).unwrap() == updated(&page, &generated).unwrap(),
+                fs::read_to_string(&page).unwrap() == render_page(&page, &generated).unwrap(),
                 "{name} is out of date: run `cargo run -p neighsteer -- reference docs/reference`"
             );
         }

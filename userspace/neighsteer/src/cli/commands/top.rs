@@ -1,4 +1,5 @@
-//! `neighsteer top`: the external network on one screen.
+//! Implements `neighsteer top`, a terminal dashboard showing frame rates, incidents and neighbours
+//! on the external network.
 
 use std::{
     cmp::Reverse,
@@ -41,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The number of samples over which the rate of sent frames is averaged.
 const SAMPLES: usize = 4;
-/// The most lines for incidents.
+/// Maximum number of lines in the incidents panel.
 const INCIDENT_LINES: usize = 8;
 const HEADER: [&str; 6] = ["address", "mac", "frames", "last seen", "routers", ""];
 
@@ -57,7 +58,7 @@ pub(crate) struct TopArgs {
     state: StateArgs,
 }
 
-/// The data on the screen, from the agent's last answers.
+/// The dashboard state, built from the agent's latest responses.
 #[derive(Debug, Default)]
 struct View {
     status: AgentStatus,
@@ -65,12 +66,12 @@ struct View {
     /// For each bridge, samples of (time in ms, ARP and NDP frames per second), oldest first.
     rates: BTreeMap<String, Vec<(i64, u64)>>,
     now_ms: i64,
-    /// For each bridge, samples of the time in ms and the total of frames that this node has sent, oldest first.
+    /// For each bridge, samples of (time in ms, total frames sent by this node), oldest first.
     sent: BTreeMap<String, VecDeque<(i64, u64)>>,
     table: TableState,
 }
 
-/// Shows the screen until `q` or Ctrl-C, or until the agent stops answering.
+/// Runs the dashboard until the user presses `q` or Ctrl-C, or the agent stops responding.
 pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<Finding> {
     ensure!(
         std::io::stdout().is_terminal() && !output.is_json(),
@@ -84,7 +85,7 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
         let mut due = Instant::now() + POLL_INTERVAL;
         loop {
             terminal.draw(|frame| view.draw(frame))?;
-            // Nothing else runs in this process, so waiting for a key may block.
+            // Blocking is fine here, since nothing else runs in this process.
             if !event::poll(due.saturating_duration_since(Instant::now()))? {
                 view.update(&args.state.state_dir).await?;
                 due = Instant::now() + POLL_INTERVAL;
@@ -112,11 +113,12 @@ fn frames(neighbour: &Neighbor) -> u64 {
         .sum()
 }
 
-/// The width of each column of [`HEADER`] within `room` characters; `None` for a column that does not fit. Columns are
-/// dropped before an address is cut, since IPv6 addresses often differ only at their end.
-fn widths(longest_address: u16, room: u16) -> [Option<u16>; 6] {
+/// Fits the [`HEADER`] columns into `max_width` characters, returning `None` for any that don't
+/// fit. Columns are dropped rather than truncating addresses, since IPv6 addresses often differ
+/// only in the last few digits.
+fn widths(longest_address: u16, max_width: u16) -> [Option<u16>; 6] {
     let address = longest_address.max(15);
-    let mut left = room.saturating_sub(address);
+    let mut left = max_width.saturating_sub(address);
     let by_importance = [17, 9, 9, 11, 7].map(|width| {
         left = left.checked_sub(width + 1)?;
         Some(width)
@@ -125,14 +127,14 @@ fn widths(longest_address: u16, room: u16) -> [Option<u16>; 6] {
     [Some(address), mac, frames, last_seen, routers, note]
 }
 
-/// The cells of a row whose columns fit on the screen.
+/// Filters out the cells in hidden columns.
 fn visible_cells<T>(cells: [T; 6], widths: [Option<u16>; 6]) -> impl Iterator<Item = T> {
     let cells = cells.into_iter().zip(widths);
     cells.filter_map(|(cell, width)| width.map(|_| cell))
 }
 
-/// Breaks a text into lines of at most `width` characters, between words if possible.
-fn wrapped(text: &str, width: usize) -> Vec<String> {
+/// Wraps `text` to `width` characters, breaking between words where possible.
+fn wrap_text(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ').map(|word| word.chars().collect::<Vec<_>>()) {
         match lines.last_mut() {
@@ -201,7 +203,8 @@ impl View {
         }
     }
 
-    /// The frames a second that this node sends, rounded; `None` until there are two samples, or if none are counted.
+    /// Returns this node's rounded send rate in frames per second, or `None` if there are fewer
+    /// than two samples or no frames were counted.
     fn sent_rate(&self, bridge: &str) -> Option<u64> {
         let samples = self.sent.get(bridge)?;
         let (from, before) = samples.front()?;
@@ -214,12 +217,12 @@ impl View {
     }
 
     fn incident_lines(&self, width: usize) -> Vec<String> {
-        let texts = self
+        let messages = self
             .status
             .incidents
             .iter()
             .map(|incident| format!("! {}", on_one_line(&incident.issue.what)));
-        let mut lines: Vec<_> = texts.flat_map(|text| wrapped(&text, width)).collect();
+        let mut lines: Vec<_> = messages.flat_map(|text| wrap_text(&text, width)).collect();
         if lines.is_empty() {
             lines.push("none".to_owned());
         } else if lines.len() > INCIDENT_LINES {
@@ -231,7 +234,7 @@ impl View {
 
     fn draw(&mut self, frame: &mut Frame<'_>) {
         let width = usize::from(frame.area().width);
-        let heading = wrapped(&self.head(), width);
+        let heading = wrap_text(&self.head(), width);
         let incidents = self.incident_lines(width.saturating_sub(2));
         let [head, rates, incidents_area, table_area] = Layout::vertical([
             Constraint::Length(height(&heading)),
@@ -338,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_has_room_on_a_small_terminal_without_colour() {
+    fn dashboard_fits_80x24_without_colour() {
         let claim = serde_json::json!({ "mac": "52:00:00:00:00:0a", "asked": 1, "answered": 2, "announced": 0, "first_ms": 0, "last_ms": 1_000 });
         let status = serde_json::json!({
             "steering_gate": true, "settled": true, "groups": [{}], "mirror": { "br-ex": { "lag_ms": 12 } },
@@ -371,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn the_screen_names_the_node_counts_what_it_sends_and_says_what_is_cut() {
+    fn dashboard_shows_node_name_send_rate_and_truncation_hints() {
         let incident = serde_json::json!({ "what": "word ".repeat(50) + "end" });
         let status = serde_json::json!({ "node": "worker-7", "incidents": vec![incident; 3] });
         let mut view = View {
@@ -404,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_without_a_bridge_is_not_said_to_steer() {
+    fn agent_without_bridges_is_shown_as_idle() {
         let mut view = View::default();
         view.status.steering_gate = true;
         assert_eq!(
@@ -414,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn no_address_is_cut_at_80_columns() {
+    fn addresses_are_not_truncated_at_80_columns() {
         let addresses = [
             "2001:1db8:aaaa:bbbb:cccc:dddd:eeee:1111",
             "2001:1db8:aaaa:bbbb:cccc:dddd:eeee:2222",

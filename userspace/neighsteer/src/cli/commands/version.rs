@@ -1,4 +1,4 @@
-//! `neighsteer version`, and the text of `--version`.
+//! Implements `neighsteer version` and builds the string for `--version`.
 
 use crate::cli::output::{Finding, print::Output};
 
@@ -19,7 +19,8 @@ pub(crate) fn run(commit: Option<&str>, output: &mut Output<'_>) -> anyhow::Resu
     Ok(Finding::Clean)
 }
 
-/// Formats ` (commit …)`, or nothing for `None`. It is printed last, so that the words that scripts parse do not move.
+/// Formats ` (commit …)`, or an empty string for `None`. This is printed last so that it doesn't
+/// shift the fields that scripts parse.
 fn suffix(commit: Option<&str>) -> String {
     commit.map_or_else(String::new, |commit| format!(" (commit {commit})"))
 }
@@ -29,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_is_the_first_word_with_and_without_a_commit() {
+    fn version_precedes_optional_commit() {
         assert_eq!(short(None), VERSION);
         assert_eq!(
             short(Some("5ecc4e67")),

@@ -1,4 +1,4 @@
-//! How commands print: text for people, JSON for programs.
+//! Output handling shared by all commands: human-readable text, JSON, logging and exit codes.
 
 pub(crate) mod log;
 pub(crate) mod node;
@@ -18,7 +18,7 @@ pub enum Format {
     Json,
 }
 
-/// Whether a command that ran to its end found a problem. This decides the exit code.
+/// Whether a completed command found a problem. Determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
     /// No problem: exit code 0.
@@ -28,7 +28,7 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// [`Finding::Found`] if something was found.
+    /// Returns [`Finding::Found`] if `found` is true.
     pub(super) const fn if_any(found: bool) -> Self {
         if found { Self::Found } else { Self::Clean }
     }
@@ -40,15 +40,15 @@ pub(super) mod tests {
 
     use super::{Format, print::Output};
 
-    /// Runs `print` in a format, and returns its result and its output.
+    /// Runs `print` with the given format and returns its result and captured output.
     pub(in crate::cli) fn printed_as<T, E: Debug>(
         format: Format,
         print: impl FnOnce(&mut Output<'_>) -> Result<T, E>,
     ) -> (T, String) {
         let mut bytes = Vec::new();
         let mut output = Output::new(format, &mut bytes);
-        let returned = print(&mut output).unwrap();
-        (returned, String::from_utf8(bytes).unwrap())
+        let result = print(&mut output).unwrap();
+        (result, String::from_utf8(bytes).unwrap())
     }
 
     /// Runs `print`, and returns its text output.

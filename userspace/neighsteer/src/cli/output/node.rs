@@ -1,4 +1,4 @@
-//! Names the node in JSON output.
+//! Determines the node's name and inserts it into JSON output.
 
 use std::{cell::OnceCell, collections::BTreeMap, path::PathBuf, thread};
 
@@ -16,15 +16,15 @@ use crate::{
 
 /// The node's name for JSON output.
 pub(crate) struct NodeName {
-    /// A bundle's node, or the value of `--node-name`.
+    /// The name from a bundle or from `--node-name`.
     pub(crate) given: Option<String>,
     state_dir: Option<PathBuf>,
-    queried: OnceCell<String>,
+    cached: OnceCell<String>,
 }
 
 impl NodeName {
-    /// Reads `--node-name` and `--state-dir`. For a command without these flags, their variables and the configuration
-    /// file count.
+    /// Reads `--node-name` and `--state-dir`. Commands that don't accept these flags fall back to
+    /// the environment and the configuration file.
     pub(in crate::cli) fn of(parsed: &Parsed) -> Self {
         fn value<T: Clone + Send + Sync + 'static>(
             sources: [&ArgMatches; 2],
@@ -49,17 +49,18 @@ impl NodeName {
         Self {
             given: value(all, "node_name"),
             state_dir: value(all, "state_dir"),
-            queried: OnceCell::new(),
+            cached: OnceCell::new(),
         }
     }
 
-    /// The given name, else the running agent's node (a blocking query), else the host name.
+    /// Returns the explicit name if there is one. Otherwise makes a blocking query to the running
+    /// agent, and falls back to the host name.
     pub(super) fn get(&self) -> &str {
         let query = || self.state_dir.clone().and_then(query_agent);
         match &self.given {
             Some(name) => name,
             None => self
-                .queried
+                .cached
                 .get_or_init(|| query().unwrap_or_else(host_name)),
         }
     }
@@ -70,7 +71,8 @@ fn query_agent(state_dir: PathBuf) -> Option<String> {
     struct Status {
         node: String,
     }
-    // The caller may be on a runtime, which cannot be blocked on.
+    // Use a separate thread, since the caller may already be inside a runtime where `block_on` is
+    // not allowed.
     let request = thread::Builder::new().spawn(move || {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build().ok()?;
@@ -80,8 +82,9 @@ fn query_agent(state_dir: PathBuf) -> Option<String> {
     request.ok()?.join().ok()?
 }
 
-/// Adds the node's name as `field` to a JSON object, or to each object of an array, unless the object has that field.
-/// The text is edited, because a `Value` would sort the other fields.
+/// Inserts the node name as `field` into a JSON object, or into each object in an array. Existing
+/// fields are not overwritten. This edits the text directly because a round trip through `Value`
+/// would sort the keys.
 pub(super) fn add<'a>(
     json: String,
     field: &str,
@@ -92,13 +95,13 @@ pub(super) fn add<'a>(
     } else {
         vec![serde_json::from_str(&json)?]
     };
-    let mut named = String::new();
+    let mut result = String::new();
     let mut rest = &*json;
     for value in values.iter().map(|raw| raw.get()) {
         let Some((before, after)) = rest.split_once(value) else {
             break;
         };
-        named += before;
+        result += before;
         rest = after;
         let fields = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(value).ok();
         let fields = fields.filter(|fields| !fields.contains_key(field));
@@ -108,12 +111,12 @@ pub(super) fn add<'a>(
                 let space = if indent.is_empty() { "" } else { " " };
                 let comma = if fields.is_empty() { "" } else { "," };
                 let name = serde_json::to_string(name)?;
-                named += &format!("{{{indent}\"{field}\":{space}{name}{comma}{body}");
+                result += &format!("{{{indent}\"{field}\":{space}{name}{comma}{body}");
             }
-            _ => named += value,
+            _ => result += value,
         }
     }
-    Ok(named + rest)
+    Ok(result + rest)
 }
 
 #[cfg(test)]
@@ -123,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_and_each_object_of_an_array_get_the_name_unless_they_have_the_field() {
+    fn name_is_added_to_top_level_objects_unless_present() {
         let name = "a \"b\"";
         for (given, expected) in [
             (json!({}), json!({ "node": name })),
@@ -139,16 +142,16 @@ mod tests {
             ),
         ] {
             for text in [format!("{given}"), format!("{given:#}")] {
-                let named = add(text, "node", || Some(name)).unwrap();
-                assert_eq!(serde_json::from_str::<Value>(&named).unwrap(), expected);
+                let result = add(text, "node", || Some(name)).unwrap();
+                assert_eq!(serde_json::from_str::<Value>(&result).unwrap(), expected);
             }
         }
     }
 
     #[test]
-    fn the_name_comes_first_and_the_other_fields_keep_their_order() {
-        let named = add("{\n  \"z\": 1,\n  \"a\": 2\n}".into(), "node", || Some("n"));
+    fn name_is_inserted_first_and_key_order_is_preserved() {
+        let result = add("{\n  \"z\": 1,\n  \"a\": 2\n}".into(), "node", || Some("n"));
         let expected = "{\n  \"node\": \"n\",\n  \"z\": 1,\n  \"a\": 2\n}";
-        assert_eq!(named.unwrap(), expected);
+        assert_eq!(result.unwrap(), expected);
     }
 }

@@ -14,18 +14,18 @@ use super::{
 };
 use crate::one_line::on_one_line;
 
-/// Standard output, and the requested format. `write!` and `writeln!` print text to it.
+/// A command's output stream and format. Use `write!` and `writeln!` to print text to it.
 pub(crate) struct Output<'a> {
-    /// Text or JSON, as `--output` has chosen.
+    /// The format selected by `--output`.
     pub(crate) format: Format,
     /// The destination: standard output, or a buffer in tests.
     pub(crate) writer: &'a mut dyn Write,
-    /// The node that JSON names.
+    /// The node name to include in JSON output.
     pub(crate) node: Option<NodeName>,
 }
 
 impl<'a> Output<'a> {
-    /// An output that names no node.
+    /// Creates an output without a node name.
     pub(crate) fn new(format: Format, writer: &'a mut dyn Write) -> Self {
         Self {
             format,
@@ -39,7 +39,8 @@ impl<'a> Output<'a> {
         self.format == Format::Json
     }
 
-    /// Prints a command's one result: as a JSON document with the node's name added, or by calling `text`.
+    /// Prints a command's final result. In JSON mode this serialises `report` and adds the node
+    /// name; otherwise it calls `text`.
     pub(crate) fn report(
         &mut self,
         report: &impl Serialize,
@@ -53,7 +54,8 @@ impl<'a> Output<'a> {
         writeln!(self.writer, "{json}")
     }
 
-    /// Prints one record of a stream: as a line of JSON with the node's name added, or by calling `text`.
+    /// Prints one record in a stream. In JSON mode this writes a single line that includes the node
+    /// name; otherwise it calls `text`.
     pub(crate) fn record(
         &mut self,
         record: &impl Serialize,
@@ -62,7 +64,8 @@ impl<'a> Output<'a> {
         self.record_naming(Some("node"), record, text)
     }
 
-    /// Like [`Self::record`], but adds the node's name as `field`, or not at all for `None`.
+    /// Like [`Self::record`], but stores the node name under `field`, or omits it if `field` is
+    /// `None`.
     pub(crate) fn record_naming(
         &mut self,
         field: Option<&str>,
@@ -79,8 +82,8 @@ impl<'a> Output<'a> {
         writeln!(self.writer, "{json}")
     }
 
-    /// Prints text for `write!` and `writeln!`. Every line break but a final one is escaped, since names from databases
-    /// may contain some.
+    /// Backs `write!` and `writeln!`. Newlines other than a trailing one are escaped, since names
+    /// read from the databases may contain them.
     pub(crate) fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> io::Result<()> {
         let text = text.to_string();
         match text.strip_suffix('\n') {
@@ -89,7 +92,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Prints each item as a line, with `prefix` in front.
+    /// Prints each item on its own line, preceded by `prefix`.
     pub(crate) fn lines(
         &mut self,
         prefix: &str,
@@ -101,13 +104,13 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Prints a table. `header` has the column titles, separated by `|`. The columns whose indices are in `numbers` are
-    /// aligned to the right.
+    /// Prints a table. `header` is a `|`-separated list of titles, and `right_aligned` lists the
+    /// indices of the columns to right-align.
     pub(crate) fn table<const N: usize>(
         &mut self,
         header: &str,
         rows: impl IntoIterator<Item = [String; N]>,
-        numbers: impl IntoIterator<Item = usize>,
+        right_aligned: impl IntoIterator<Item = usize>,
     ) -> io::Result<()> {
         let mut table = Table::new();
         table.load_style(presets::NOTHING);
@@ -118,8 +121,8 @@ impl<'a> Output<'a> {
         for column in table.column_iter_mut() {
             column.set_padding((0, 2));
         }
-        for number in numbers {
-            if let Some(column) = table.column_mut(number) {
+        for index in right_aligned {
+            if let Some(column) = table.column_mut(index) {
                 column.set_cell_alignment(CellAlignment::Right);
             }
         }

@@ -1,5 +1,5 @@
-//! Standard output and standard error, safe for a terminal: names from databases and messages of other programs may
-//! contain escape sequences.
+//! Sanitises standard output and standard error for display on a terminal. Names from the databases
+//! and messages from other programs may contain escape sequences.
 
 use std::io::{self, Write};
 
@@ -7,15 +7,15 @@ use crate::one_line::{escape, is_terminal_control, on_one_line};
 
 /// Prints one line on standard error, with terminal controls escaped.
 pub(crate) fn say(text: &str) {
-    // A closed standard error cannot be reported anywhere.
+    // If standard error is closed, there is nowhere left to report that.
     let _ = writeln!(io::stderr(), "{}", on_one_line(text));
 }
 
-fn is_escaped(c: char) -> bool {
+fn needs_escaping(c: char) -> bool {
     is_terminal_control(c) && !matches!(c, '\n' | '\t')
 }
 
-/// Escapes the terminal controls in a text, but keeps colour sequences, line breaks and tabs.
+/// Escapes terminal controls in `text`, except for colour sequences, newlines and tabs.
 fn escape_except_colours(text: &str) -> String {
     let is_parameter = |c: char| c.is_ascii_digit() || c == ';';
     let is_colour = |rest: &str| {
@@ -23,15 +23,16 @@ fn escape_except_colours(text: &str) -> String {
         rest.is_some_and(|rest| rest.trim_start_matches(is_parameter).starts_with('m'))
     };
     let mut parts = text.split('\x1b');
-    let mut kept = escape(parts.next().unwrap_or_default(), is_escaped).into_owned();
+    let mut kept = escape(parts.next().unwrap_or_default(), needs_escaping).into_owned();
     for part in parts {
         kept += if is_colour(part) { "\x1b" } else { "\\u001b" };
-        kept += &escape(part, is_escaped);
+        kept += &escape(part, needs_escaping);
     }
     kept
 }
 
-/// A writer that escapes terminal controls as `\uXXXX`, except line breaks and tabs. JSON keeps its meaning.
+/// A writer that escapes terminal controls other than newlines and tabs as `\uXXXX`. Escaped JSON
+/// still parses to the same value.
 #[derive(Debug)]
 pub(crate) struct Terminal<W> {
     inner: W,
@@ -48,7 +49,7 @@ impl<W: Write> Terminal<W> {
         }
     }
 
-    /// Sets whether colour sequences pass unescaped, as the log needs.
+    /// Sets whether to let colour sequences through, for use by the logger.
     pub(crate) const fn with_colours(mut self, has_colours: bool) -> Self {
         self.has_colours = has_colours;
         self
@@ -73,7 +74,7 @@ impl<W: Write> Write for Terminal<W> {
         let text = if self.has_colours {
             escape_except_colours(&text).into()
         } else {
-            escape(&text, is_escaped)
+            escape(&text, needs_escaping)
         };
         let result = self.inner.write_all(text.as_bytes());
         self.record_broken_pipe(result).map(|()| bytes.len())
@@ -89,7 +90,7 @@ impl<W: Write> Write for Terminal<W> {
 mod tests {
     use super::*;
 
-    fn written(parts: &[&[u8]]) -> String {
+    fn sanitised(parts: &[&[u8]]) -> String {
         let mut terminal = Terminal::new(Vec::new());
         for part in parts {
             terminal.write_all(part).unwrap();
@@ -98,40 +99,40 @@ mod tests {
     }
 
     #[test]
-    fn terminal_controls_are_escaped_and_the_rest_stays() {
+    fn only_terminal_controls_are_escaped() {
         let text = "GR_\x1b]0;evil\x07\x1b[31m\u{9b}1m \u{202e}net 😀 ü\tx\r\n";
         assert_eq!(
-            written(&[text.as_bytes()]),
+            sanitised(&[text.as_bytes()]),
             "GR_\\u001b]0;evil\\u0007\\u001b[31m\\u009b1m \\u202enet 😀 ü\tx\\u000d\n"
         );
     }
 
     #[test]
-    fn a_log_keeps_its_colours_and_no_other_terminal_control() {
+    fn colour_mode_still_escapes_other_controls() {
         let mut terminal = Terminal::new(Vec::new()).with_colours(true);
         let text = "\x1b[2mtime\x1b[0m \x1b[1;32mINFO\x1b[0m a\x1b]0;evil\x07 \x1b[2J\n";
         terminal.write_all(text.as_bytes()).unwrap();
-        let written = String::from_utf8(terminal.inner).unwrap();
+        let sanitised = String::from_utf8(terminal.inner).unwrap();
         let expected =
             "\x1b[2mtime\x1b[0m \x1b[1;32mINFO\x1b[0m a\\u001b]0;evil\\u0007 \\u001b[2J\n";
-        assert_eq!(written, expected);
+        assert_eq!(sanitised, expected);
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_replaced() {
-        assert_eq!(written(&[b"a\xffb"]), "a\u{fffd}b");
+    fn invalid_utf8_is_replaced() {
+        assert_eq!(sanitised(&[b"a\xffb"]), "a\u{fffd}b");
     }
 
     #[test]
-    fn json_is_the_same_json_after_it() {
+    fn escaped_json_round_trips() {
         let value = serde_json::json!({ "name": "\x1b[31m\u{7f}\u{9b}\n😀" });
         let text = serde_json::to_vec_pretty(&value).unwrap();
-        let read: serde_json::Value = serde_json::from_str(&written(&[&text])).unwrap();
-        assert_eq!(read, value);
+        let parsed: serde_json::Value = serde_json::from_str(&sanitised(&[&text])).unwrap();
+        assert_eq!(parsed, value);
     }
 
     #[test]
-    fn a_broken_pipe_is_recorded() {
+    fn broken_pipe_is_recorded() {
         struct Closed;
         impl Write for Closed {
             fn write(&mut self, _: &[u8]) -> io::Result<usize> {

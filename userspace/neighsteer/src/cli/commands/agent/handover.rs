@@ -1,11 +1,14 @@
-//! `--wait-for-lock`: an agent that starts beside another one checks that it could work, and requests the node's lock.
+//! Implements `--wait-for-lock`, which lets a new agent take over from a running one. The new agent
+//! runs preflight checks and then requests the node lock.
 //!
-//! The running agent releases the lock and stands by. If the new agent ends, the old one takes the lock back. An agent
-//! without this flag ignores the request, so the new one waits until that agent ends.
+//! The running agent releases the lock and enters standby, ready to take it back if the new agent
+//! exits. An agent started without this flag ignores the request, so the new agent has to wait for
+//! it to exit.
 //!
-//! Both pods share the host's ports, and the agent with the lock answers the probes of both. Kubernetes keeps the old pod, and
-//! stops the rollout, as long as the new agent ends within the initial delay of the chart's readiness probe. Once the old pod is gone,
-//! a failure of the new one no longer stops a DaemonSet with `maxSurge`. That is why the new agent takes over so early.
+//! Both pods share the host's ports, so whichever agent holds the lock answers the probes for both.
+//! If the new agent exits within the initial delay of the chart's readiness probe, Kubernetes keeps
+//! the old pod and halts the rollout. Once the old pod is gone, a failing new pod no longer halts a
+//! DaemonSet rollout that uses `maxSurge`, which is why the new agent takes over so early.
 
 use std::{
     env,
@@ -39,42 +42,44 @@ use crate::{
     datapath::load,
 };
 
-/// The timeout for a new agent's checks that it could replace the running one.
+/// Timeout for the new agent's preflight checks.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
-/// How often the lock is tried. The node has no agent for up to this time.
+/// How often to retry the lock. The node may be without an agent for up to this long.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
-/// How often a running agent checks whether a new agent requests the node's lock.
+/// How often a running agent polls for a handover request.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an agent in standby leaves its HTTP port free, so that the new agent gets the port if both have the same.
+/// How long a standby agent leaves its HTTP port unbound, so that a new agent using the same port
+/// can bind it first.
 const PORT_GRACE: Duration = Duration::from_secs(5);
 /// The file in the state directory that a new agent locks to request the node's lock.
 const REQUEST_FILE: &str = "handover.lock";
-/// The environment variable that marks an agent that has handed over, and re-executed itself to stand by. The leading
-/// `_` keeps it apart from the `NEIGHSTEER_` settings.
+/// Environment variable set when an agent re-executes itself into standby after a handover. The
+/// leading `_` distinguishes it from the `NEIGHSTEER_` settings.
 pub(super) const STANDBY_VARIABLE: &str = "_NEIGHSTEER_STANDBY";
 
 /// The handover of the node's lock from a running agent to a new one (`--wait-for-lock`). Both agents use this type.
 pub(super) struct Handover {
     config: Config,
-    /// The open [`REQUEST_FILE`]. Without this file, the agent makes no request and sees none.
+    /// The open [`REQUEST_FILE`]. If this is `None`, the agent can neither make nor detect
+    /// requests.
     requests: Option<File>,
 }
 
 impl Handover {
     pub(super) fn new(config: &Config) -> Self {
         let directory = &config.state_directory;
-        // The start reports a directory that is full or read-only.
+        // Ignore errors here; a full or read-only directory is reported during startup.
         let requests = lock::open(directory, &directory.join(REQUEST_FILE)).ok();
-        let requests = requests.map(|file| inherited(&file).unwrap_or(file));
+        let requests = requests.map(|file| inherited_request(&file).unwrap_or(file));
         let config = config.clone();
         Self { config, requests }
     }
 
-    /// Waits until the node's lock is free, without keeping it. If it is held, a new agent first checks that it could
-    /// take over, and requests a handover; an agent in standby only waits.
+    /// Waits until the node lock is free, but does not hold on to it. If the lock is held, a new
+    /// agent runs its preflight checks and requests a handover, whereas a standby agent just waits.
     ///
     /// # Errors
-    /// If another agent runs, and this one could not take its place.
+    /// Fails if another agent is running and this one would be unable to replace it.
     pub(super) async fn wait_for_lock(&self) -> anyhow::Result<()> {
         if env::var_os(STANDBY_VARIABLE).is_some() {
             self.stand_by().await;
@@ -98,7 +103,8 @@ impl Handover {
             "the checks have passed: waiting for the running agent to hand over or to end"
         );
         let released = wait_while(|| {
-            // A request that collides with another agent's look at the file is repeated.
+            // Retry on every poll, since the other agent briefly locks the file to check for
+            // requests.
             drop(self.requests.as_ref().map(File::try_lock));
             is_locked(config)
         });
@@ -114,7 +120,8 @@ impl Handover {
         let Some(requests) = &self.requests else {
             return pending().await;
         };
-        // By now this agent has the node's lock, so an agent in standby no longer needs the request to stay away.
+        // After this delay we hold the node lock, so the request is no longer needed to stop a
+        // standby agent from taking it.
         sleep(REQUEST_INTERVAL).await;
         drop(requests.unlock());
         while !self.is_requested() {
@@ -123,11 +130,12 @@ impl Handover {
         tracing::info!("a new agent has passed its checks: handing over");
     }
 
-    /// Requests the node's lock for this agent's next program, so that an agent in standby does not mistake a reload for
-    /// this agent's end. The request lasts across `exec` if the returned file becomes the standard input.
+    /// Reserves the node lock across a reload, so that a standby agent does not mistake the reload
+    /// for an exit. Pass the returned file as standard input to keep the request alive across
+    /// `exec`.
     pub(super) async fn request_for_reload(&self) -> Option<File> {
         let requests = self.requests.as_ref()?;
-        // A request that collides with another agent's look at the file is repeated.
+        // Retry, since another agent may have briefly locked the file to check for requests.
         let locked = wait_while(|| requests.try_lock().is_err());
         timeout(REQUEST_INTERVAL, locked).await.ok()?;
         requests.try_clone().ok()
@@ -148,23 +156,24 @@ impl Handover {
         })
     }
 
-    /// Returns once the agent that has taken over has ended.
+    /// Waits for the agent that took over to exit.
     async fn stand_by(&self) {
         tracing::info!("standing by until the new agent ends");
-        let answering = async {
+        let serve_probes = async {
             sleep(PORT_GRACE).await;
             probes::answer_if_free(self.config.http).await
         };
         tokio::select! {
             () = wait_while(|| self.is_taken()) => {}
-            never = answering => match never {},
+            never = serve_probes => match never {},
         }
         tracing::warn!("the new agent has ended: taking the node back");
     }
 }
 
-/// The standard input, if that is the same file as `requests`. After a reload, the standard input holds this agent's request.
-fn inherited(requests: &File) -> Option<File> {
+/// Returns standard input if it refers to the same file as `requests`. This is how an agent
+/// recovers its own request after a reload.
+fn inherited_request(requests: &File) -> Option<File> {
     let input = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
     let identity = |file: &File| file.metadata().ok().map(|file| (file.dev(), file.ino()));
     if identity(&input)? == identity(requests)? {
@@ -174,7 +183,7 @@ fn inherited(requests: &File) -> Option<File> {
     }
 }
 
-/// Waits while a condition holds, and feeds the watchdogs meanwhile.
+/// Waits for `condition` to become false, feeding the watchdogs in the meantime.
 async fn wait_while(condition: impl Fn() -> bool) {
     let mut heartbeat = Heartbeat::new();
     while condition() {
@@ -183,8 +192,8 @@ async fn wait_while(condition: impl Fn() -> bool) {
     }
 }
 
-/// Whether an agent holds the node's lock; a free lock is taken briefly. Other errors give `false`: the start reports
-/// them or waits.
+/// Checks whether an agent holds the node lock by briefly trying to acquire it. Returns `false` on
+/// any other error, since startup will report the error or wait for it to clear.
 fn is_locked(config: &Config) -> bool {
     let has_switch = config.connection.host.mode != NodeMode::DpuHost;
     let switch = if has_switch {
@@ -201,7 +210,8 @@ async fn check(config: &Config) -> anyhow::Result<()> {
     let Some(hook) = config.hook else {
         return Ok(());
     };
-    // An agent works without its eBPF program. If the kernel rejected the running agent's program too, do not block the upgrade.
+    // The agent can run without its eBPF program, so don't block the upgrade if the kernel already
+    // rejected the running agent's program.
     let running = request_as::<AgentStatus>(&config.state_directory, Command::Status).await;
     let lacks_program = |status: AgentStatus| {
         let mut interfaces = status.datapath.iter();
@@ -219,12 +229,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_chart_keeps_the_old_pod_for_longer_than_the_checks_or_a_hang_can_take() {
+    fn readiness_delay_outlasts_check_and_watchdog_timeouts() {
         let manifest = include_str!("../../../../../../deploy/manifests/steer.yaml");
         let mut lines = manifest.lines();
         let seconds = lines.find_map(|line| line.trim().strip_prefix("initialDelaySeconds: "));
-        let kept = Duration::from_secs(seconds.unwrap().parse().unwrap());
+        let readiness_delay = Duration::from_secs(seconds.unwrap().parse().unwrap());
         let longest = CHECK_TIMEOUT.max(crate::agent::process::watchdog::LONGEST_HANG);
-        assert!(kept >= longest + Duration::from_secs(5));
+        assert!(readiness_delay >= longest + Duration::from_secs(5));
     }
 }

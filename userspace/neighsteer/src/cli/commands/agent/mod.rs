@@ -1,4 +1,5 @@
-//! `neighsteer agent`: the daemon, or with `--dry-run` what it would write.
+//! Implements `neighsteer agent`, which runs the daemon or, with `--dry-run`, prints the changes it
+//! would make.
 
 pub(crate) mod dry_run;
 mod handover;
@@ -36,7 +37,8 @@ pub struct AgentArgs {
     dry_run: Option<dry_run::Detail>,
 }
 
-/// Runs the daemon, or prints what it would write. `command` defines all flags, to parse them again at SIGHUP.
+/// Runs the daemon or a dry run. `command` is the full CLI definition, used to reparse the flags on
+/// SIGHUP.
 pub(crate) async fn run(
     args: &AgentArgs,
     command: &clap::Command,

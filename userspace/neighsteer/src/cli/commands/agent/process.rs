@@ -1,4 +1,5 @@
-//! The agent's process: it ends at a signal, and re-executes itself at SIGHUP.
+//! Manages the agent's process lifecycle: it exits on SIGTERM or SIGINT, and re-executes itself on
+//! SIGHUP or after a handover.
 
 use std::{
     cell::Cell,
@@ -44,23 +45,23 @@ pub(super) async fn run(
     let ended = signals::ended()?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
     // SIGTERM or SIGINT may arrive after the agent has stopped for a reload.
-    let is_ending = Arc::new(AtomicBool::new(false));
+    let shutting_down = Arc::new(AtomicBool::new(false));
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
-        signal_hook::flag::register(signal as i32, Arc::clone(&is_ending))
+        signal_hook::flag::register(signal as i32, Arc::clone(&shutting_down))
             .context("cannot catch SIGTERM and SIGINT")?;
     }
     handled_signals()
         .thread_unblock()
         .context("cannot catch signals")?;
 
-    let former = config.clone();
-    let restarts = Cell::new(false);
+    let old_config = config.clone();
+    let should_restart = Cell::new(false);
     let reload = async {
         loop {
             hangup.recv().await;
-            let Err(error) = check_settings(&former, command).await else {
+            let Err(error) = check_settings(&old_config, command).await else {
                 tracing::info!("restarting with the current settings");
-                return restarts.set(true);
+                return should_restart.set(true);
             };
             let error = agent::chain(&*error);
             tracing::error!(%error, "not reloaded; keeping the former settings");
@@ -75,9 +76,10 @@ pub(super) async fn run(
     };
 
     watchdog::start().context("cannot start the watchdog's thread")?;
-    let stands_by = Cell::new(false);
+    let enter_standby = Cell::new(false);
     let request = Cell::new(None);
-    let has_successor = || stands_by.get() || (restarts.get() && !is_ending.load(Ordering::SeqCst));
+    let has_successor =
+        || enter_standby.get() || (should_restart.get() && !shutting_down.load(Ordering::SeqCst));
     let running = async {
         if !waits_for_lock {
             return agent::run_with(config, why::passive, stop, has_successor).await;
@@ -89,7 +91,7 @@ pub(super) async fn run(
                 waited = handover.wait_for_lock() => waited?,
                 () = &mut stop => {
                     // After a reload, an agent in standby must not request the lock from its successor.
-                    stands_by.set(restarts.get() && std::env::var_os(STANDBY_VARIABLE).is_some());
+                    enter_standby.set(should_restart.get() && std::env::var_os(STANDBY_VARIABLE).is_some());
                     return Ok(());
                 }
             }
@@ -97,11 +99,11 @@ pub(super) async fn run(
             let stop = async {
                 tokio::select! {
                     () = &mut stop => has_stopped.set(true),
-                    () = handover.requested() => stands_by.set(true),
+                    () = handover.requested() => enter_standby.set(true),
                 }
-                if restarts.get() {
+                if should_restart.get() {
                     match handover.request_for_reload().await {
-                        None => stands_by.set(handover.is_requested()),
+                        None => enter_standby.set(handover.is_requested()),
                         file => request.set(file),
                     }
                 }
@@ -110,7 +112,8 @@ pub(super) async fn run(
                 matches!(error.downcast_ref(), Some(LockError::Held { .. }))
             };
             match agent::run_with(config.clone(), why::passive, stop, has_successor).await {
-                // Another agent has taken the lock since this one found it free.
+                // Another agent grabbed the lock after we saw that it was free, so go back to
+                // waiting.
                 Err(error) if is_held(&error) && !has_stopped.get() => {}
                 ended => return ended,
             }
@@ -118,18 +121,18 @@ pub(super) async fn run(
     };
     watchdog::task("running the main loop", running).await?;
 
-    if restarts.get() || stands_by.get() {
-        // A standby needs a new process too: no thread of this one may go on writing.
+    if should_restart.get() || enter_standby.get() {
+        // Entering standby also requires an `exec`, so that none of our threads can keep writing.
         let mut command = this_command();
         if let Some(request) = request.take() {
             command.stdin(request);
         }
-        if stands_by.get() {
+        if enter_standby.get() {
             command.env(STANDBY_VARIABLE, "true");
         } else {
             command.env_remove(STANDBY_VARIABLE);
         }
-        restart(&mut command, &is_ending).context("cannot restart")?;
+        restart(&mut command, &shutting_down).context("cannot restart")?;
     }
     Ok(())
 }
@@ -148,31 +151,33 @@ fn this_command() -> Command {
     command
 }
 
-/// Replaces this process by `exec`, unless SIGTERM or SIGINT has arrived. The new program inherits the PID; signals
-/// stay blocked until it has handlers. The eBPF programs keep running.
-fn restart(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
-    // Only this thread blocks the signals. If another thread gets one, `exec` would discard the flag.
+/// Replaces this process using `exec`, unless SIGTERM or SIGINT has arrived. The PID is preserved,
+/// signals stay blocked until the new handlers are installed, and the eBPF programs keep running.
+fn restart(command: &mut Command, shutting_down: &AtomicBool) -> io::Result<()> {
+    // Signals are only blocked on this thread. If another thread handled one by setting the flag,
+    // `exec` would lose it, so exit immediately instead.
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
         signal_hook::flag::register_conditional_shutdown(signal as i32, 0, Arc::new(true.into()))?;
     }
     handled_signals().thread_block()?;
-    if is_ending.load(Ordering::SeqCst) {
+    if shutting_down.load(Ordering::SeqCst) {
         Ok(())
     } else {
         Err(command.exec())
     }
 }
 
-/// Fails if an agent with the current settings could not replace the running one, whose settings are `former`.
-async fn check_settings(former: &Config, command: &clap::Command) -> anyhow::Result<()> {
+/// Checks that an agent with the reloaded settings could replace the one started with `old_config`.
+async fn check_settings(old_config: &Config, command: &clap::Command) -> anyhow::Result<()> {
     let current = read_settings(command)?;
     anyhow::ensure!(
-        current.state_directory == former.state_directory
-            && current.connection.ovs_run_directory == former.connection.ovs_run_directory,
+        current.state_directory == old_config.state_directory
+            && current.connection.ovs_run_directory == old_config.connection.ovs_run_directory,
         "state-dir and ovs-rundir change only with a restart"
     );
     dry_run::check(&current).await?;
-    // The check may have taken seconds, and the new agent reads the configuration file again.
+    // The check can take seconds and the new agent will reread the configuration file, so make sure
+    // that it is still valid.
     read_settings(command).map(drop)
 }
 

@@ -1,4 +1,5 @@
-//! `neighsteer audit`: whether the bridges are what the design wants them to be.
+//! Implements `neighsteer audit`, which compares each bridge with its intended configuration and
+//! reports problems such as ARP/NDP fan-out or too many resubmits.
 
 #[cfg(test)]
 mod tests;
@@ -31,9 +32,11 @@ use crate::{
     topology::{BridgeGroup, Topology},
 };
 
-/// Pause between two audits. An audit with findings is repeated until they stay the same, at most `MAX_REPEATS` times.
+/// Delay between audits. An audit with findings is repeated until the findings stabilise, up to
+/// `MAX_REPEATS` times.
 ///
-/// ovnkube-node may have just removed our flows, and a new network gets its flows a moment after its port.
+/// Findings can be transient: ovnkube-node may have just removed our flows, and a new network's
+/// flows are installed shortly after its port appears.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const MAX_REPEATS: usize = 3;
 
@@ -63,22 +66,23 @@ pub struct AuditArgs {
     connection: ConnectionArgs,
 }
 
-/// The audit of a bridge, as it is printed.
+/// The printable audit result for one bridge.
 #[derive(Debug)]
 struct Report {
     audit: BridgeAudit,
     verdict: Verdict<String>,
-    /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows for the resolver. A missing lease
-    /// is no finding: the bridge is still what the design wants.
+    /// Whether an agent holds the resolver's lease, or `None` if the bridge has no resolver flows.
+    /// A missing lease is not a finding, since the bridge is still configured correctly.
     resolver_lease: Option<bool>,
     no_flood: Option<FollowerNoFlood>,
     node_faults: Vec<Fault>,
     /// A note if not all followers were traced.
     untraced: Option<String>,
-    /// Whether the bridge is steered, and followers rightly lack no-flood.
+    /// Whether the bridge is steered but no-flood is intentionally left unset on the followers.
     keeps_floods: bool,
-    /// Whether another program steers, and all findings are ARP bypasses of services within the resubmit limit.
-    /// OVN-Kubernetes' own steering keeps these flows.
+    /// Whether another program steers the bridge and the only findings are service ARP bypass flows
+    /// that stay within the resubmit limit. OVN-Kubernetes keeps these flows when it does the
+    /// steering itself.
     has_only_bypasses: bool,
 }
 
@@ -120,7 +124,8 @@ impl Report {
             .collect()
     }
 
-    /// The findings as text. The usual flows of a bridge that is not steered share one line.
+    /// Renders the findings as text. On an unsteered bridge, the standard fan-out flows are
+    /// collapsed into one line.
     fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let mut fan_out_sizes = Vec::new();
@@ -161,28 +166,29 @@ impl Report {
         self.resolver_lease == Some(false)
     }
 
-    /// The findings, and whether the resolver's lease is missing. The audit is not repeated once these stay the same.
+    /// Returns the findings and whether the resolver's lease is missing. Consecutive audits are
+    /// compared on this value to decide when to stop retrying.
     fn faults(&self) -> (Vec<AnyFinding<'_>>, bool) {
         (self.findings(), self.lacks_lease())
     }
 }
 
-/// Audits the bridges; [`Finding::Found`] if one has a finding. While the agent does not steer, a fan-out within the
-/// resubmit limit does not count.
+/// Audits the bridges and returns [`Finding::Found`] if there are any findings. If the agent is not
+/// steering, fan-out within the resubmit limit does not affect the result.
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let limit =
+    let caveat =
         "a bundle cannot tell whether a finding lasted, or the agent was just restoring a flow";
-    let source = Source::open(&args.from, (&args.connection, &args.state), limit, output)?;
-    let named = args.bridge.as_deref();
-    let mut audits = audit_once(&source, named).await?;
+    let source = Source::open(&args.from, (&args.connection, &args.state), caveat, output)?;
+    let bridge_filter = args.bridge.as_deref();
+    let mut audits = audit_once(&source, bridge_filter).await?;
     for _ in 0..MAX_REPEATS {
         let is_clean = !has_faults(&audits) && !audits.iter().any(Report::lacks_lease);
         if is_clean || source.bundle().is_some() {
             break;
         }
         sleep(SETTLE_TIME).await;
-        let former = std::mem::replace(&mut audits, audit_once(&source, named).await?);
-        if former
+        let previous = std::mem::replace(&mut audits, audit_once(&source, bridge_filter).await?);
+        if previous
             .iter()
             .map(Report::faults)
             .eq(audits.iter().map(Report::faults))
@@ -230,7 +236,7 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
     ))
 }
 
-/// Whether a bridge has no fault, or is not steered and has only `NotSteered` and `FanOut` findings.
+/// Whether the bridge is either healthy, or unsteered with only `NotSteered` and `FanOut` findings.
 fn has_only_expected_findings(report: &Report) -> bool {
     let audit = &report.audit;
     report.has_only_bypasses
@@ -245,12 +251,16 @@ fn has_only_expected_findings(report: &Report) -> bool {
             })
 }
 
-/// Whether a steered bridge has no finding but the fan-out of unicast ARP from inside the node.
+/// Whether the bridge is steered and the only findings are fan-out of unicast ARP sent from inside
+/// the node.
 fn lacks_only_inner_steering(report: &Report) -> bool {
-    /// The priority of OVN-Kubernetes' flow for the shared MAC. The steering flows take all frames from outside before it.
-    const SHARED_MAC: u16 = 10;
+    /// The priority of the OVN-Kubernetes flow for the shared MAC. External frames never reach it
+    /// because the steering flows match first.
+    const SHARED_MAC_PRIORITY: u16 = 10;
     let is_inner = |finding: &AnyFinding<'_>| match finding {
-        AnyFinding::Released(audit::Finding::FanOut(found)) => found.flow.priority == SHARED_MAC,
+        AnyFinding::Released(audit::Finding::FanOut(found)) => {
+            found.flow.priority == SHARED_MAC_PRIORITY
+        }
         _ => false,
     };
     report.audit.steered && report.findings().iter().all(is_inner)
@@ -262,12 +272,12 @@ fn has_faults(audits: &[Report]) -> bool {
         .any(|report| !report.has_only_bypasses && !report.findings().is_empty())
 }
 
-async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<Report>> {
+async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Result<Vec<Report>> {
     let model = source.model().await?;
     let mut left_out = audit::left_out(model.topology(), model.rows());
-    left_out.retain(|audit| named.is_none_or(|name| *audit.bridge == *name));
-    let groups = match chosen(model.topology(), named) {
-        // The findings say why there is no group.
+    left_out.retain(|audit| bridge_filter.is_none_or(|name| *audit.bridge == *name));
+    let groups = match chosen(model.topology(), bridge_filter) {
+        // The findings already explain why there is no group.
         Err(_) if !left_out.is_empty() => Vec::new(),
         chosen => chosen?,
     };
@@ -291,14 +301,15 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             lookups => lookups?,
         };
 
-        // The complete set: the design has the same rules beside a manager, which installs all but the
-        // steering flows.
+        // Audit against the complete plan. The same rules apply when a manager is present; it just
+        // installs everything except the steering flows.
         let plan = plan(group, gates, Install::Complete);
         let mut audit = audit::audit(group, &plan, &observed, lookups);
         let mut has_only_bypasses = false;
         let mut costs = Vec::new();
         if is_steered_by_others(&observed.flows) {
-            // What the other program has mirrored. `neighsteer bindings` looks at our own rows.
+            // Check the rows mirrored by the other program. Our own rows are covered by
+            // `neighsteer bindings`.
             let members = GroupMembers::of(group, Arc::default());
             let rows = source.binding_rows(&model, [&members]).await?;
             let ports = group
@@ -332,11 +343,11 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
         let (mut traces, mut node_faults) =
             bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
         match trace_node_requests(&subject, &mut traces, &mut control).await {
-            // The bundle of an earlier release lacks these traces.
+            // Bundles from older releases don't contain these traces.
             Err(error) if !error.is::<NotTraced>() => return Err(error),
             _ => {}
         }
-        // The rules for a steered bridge say more exactly why it loses frames.
+        // On a steered bridge, the audit findings explain dropped frames more precisely.
         if audit.steered && !audit.findings.is_empty() && !has_only_bypasses {
             node_faults.retain(|fault| !fault.is(Cause::FramesDropped));
         }
@@ -360,7 +371,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
     Ok(audits)
 }
 
-/// The group of the named bridge, or all groups for `None`. Fails instead of returning an empty list.
+/// Returns the group for `bridge`, or all groups if it is `None`. Fails if nothing matches.
 pub(crate) fn chosen<'a>(
     topology: &'a Topology,
     bridge: Option<&str>,
@@ -382,7 +393,8 @@ pub(crate) fn chosen<'a>(
     Ok(groups)
 }
 
-/// Whether OVN-Kubernetes has written a flow. Its flows for services, and its last one, have other cookies.
+/// Whether `flow` was installed by OVN-Kubernetes. Its service flows and its priority 0 flow use
+/// different cookies, so they are recognised by priority.
 fn is_ovnkube_flow(flow: &Flow) -> bool {
     flow.cookie == MANAGER_COOKIE || [0, BYPASS_PRIORITY].contains(&flow.priority)
 }

@@ -1,3 +1,6 @@
+//! Tests the findings and output of `neighsteer audit`, using both synthetic reports and recorded
+//! nodes.
+
 use super::*;
 use crate::{
     audit::{FanOut, Finding as Found, Lookups, TrafficKind, left_out},
@@ -95,7 +98,7 @@ const RECORDED: [Recorded; 6] = [
 ];
 
 #[test]
-fn a_recorded_fan_out_counts_each_router_once_includes_the_hosts_arp_and_is_no_flow_for_ipv4() {
+fn fan_out_counts_routers_once_covers_host_arp_and_ignores_ipv4() {
     for node in RECORDED {
         for group in &node.topology().groups {
             let plan = plan(group, Gates::new(true, true).unwrap(), Install::Complete);
@@ -113,7 +116,8 @@ fn a_recorded_fan_out_counts_each_router_once_includes_the_hosts_arp_and_is_no_f
                 fan_out.traffic.contains(&TrafficKind::UnicastArp)
                     && fan_out.in_ports.contains(&group.bridge)
             };
-            // On a VLAN the fan-out takes only tagged frames, and the host's port is an access port.
+            // With a VLAN, the fan-out only matches tagged frames, and the host is on an access
+            // port.
             let is_untagged = group.gateway_vlan.is_none();
             assert_eq!(
                 fan_outs.iter().any(is_from_host),
@@ -125,7 +129,7 @@ fn a_recorded_fan_out_counts_each_router_once_includes_the_hosts_arp_and_is_no_f
 }
 
 #[test]
-fn the_flows_of_an_earlier_release_need_no_lease() {
+fn flows_from_older_releases_need_no_lease() {
     for (_, flows) in Recorded::UPGRADED {
         let observed = audit::Observed {
             flows: crate::openflow::parse_dump(flows).unwrap(),
@@ -136,7 +140,7 @@ fn the_flows_of_an_earlier_release_need_no_lease() {
 }
 
 #[test]
-fn no_recorded_node_has_a_finding_once_the_plan_is_applied() {
+fn applying_plan_clears_findings_on_recorded_nodes() {
     let mut service_addresses = Vec::new();
     for node in RECORDED {
         for group in &node.topology().groups {
@@ -150,7 +154,8 @@ fn no_recorded_node_has_a_finding_once_the_plan_is_applied() {
             let is_known =
                 |finding: &Found| matches!(finding, Found::NotSteered | Found::FanOut(_));
             assert!(findings.iter().all(is_known), "{findings:?}");
-            // The recorded flags of an Uplink's bridge are the agent's, and need its flows.
+            // On an Uplink bridge, the recorded port flags were set by the agent and depend on its
+            // flows.
             let flags = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
             assert_eq!(flags.is_none(), group.source.network.is_none(), "{flags:?}");
 
@@ -167,7 +172,7 @@ fn no_recorded_node_has_a_finding_once_the_plan_is_applied() {
             let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
             assert_eq!(findings, []);
 
-            // The services are gone, and our flows for them are not.
+            // Delete the service flows (priority 110), leaving our matching flows orphaned.
             observed
                 .flows
                 .retain(|installed| installed.flow.priority != 110);

@@ -1,4 +1,4 @@
-//! The flags of `neighsteer bindings`.
+//! Defines the command-line arguments for `neighsteer bindings`.
 
 use std::net::IpAddr;
 

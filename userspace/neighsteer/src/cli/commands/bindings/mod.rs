@@ -1,4 +1,5 @@
-//! `neighsteer bindings`: compares the `MAC_Binding` rows of each bridge's followers with those of its source.
+//! Implements `neighsteer bindings`, which checks that the followers on each bridge have the same
+//! `MAC_Binding` rows as the source.
 
 mod args;
 mod not_mirrored;
@@ -35,37 +36,38 @@ use crate::{
     plan::is_steering,
 };
 
-/// How long a difference must last to count as a fault. The mirror leaves a row to OVN for 2 s after a request.
+/// How long a difference must persist before it is treated as a fault. After a request, the mirror
+/// waits 2 s for OVN to write the row itself.
 pub(super) const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Compares the followers' rows with the source's; [`Finding::Found`] if a row stays missing, stale or wrong for 4 s.
-/// If nothing mirrors, only a wrong MAC counts.
+/// Compares follower rows against the source, and returns [`Finding::Found`] if a row stays
+/// missing, stale or wrong for 4 s. When mirroring is off, only a wrong MAC is a fault.
 pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     if args.watch {
         return watch_loop::run(args, output).await;
     }
-    let limit = "ages count to then, and a bundle cannot tell what has changed since";
-    let mut source = Source::open(&args.from, (&args.connection, &args.state), limit, output)?;
+    let caveat = "ages count to then, and a bundle cannot tell what has changed since";
+    let mut source = Source::open(&args.from, (&args.connection, &args.state), caveat, output)?;
     let bridge = args.bridge.as_deref();
     let node_addresses = &*args.node_address;
 
     let mut reports = read(&source, bridge, node_addresses).await?;
     let is_unmirrored = is_unmirrored(&source, &reports).await;
-    let mut lasting = faults(&reports, is_unmirrored);
+    let mut persistent_faults = faults(&reports, is_unmirrored);
     let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
-    while !lasting.is_empty() {
+    while !persistent_faults.is_empty() {
         if source.bundle().is_none() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         } else if !source.advance() {
             break;
         }
         reports = read(&source, bridge, node_addresses).await?;
-        lasting = &lasting & &differences(&reports);
+        persistent_faults = &persistent_faults & &differences(&reports);
     }
 
     let shared = shared_rows(&source, &reports, is_unmirrored).await;
-    lasting.retain(|fault| !shared.contains(fault));
+    persistent_faults.retain(|fault| !shared.contains(fault));
     let controller = controller_fault(&source).await;
     output.report(&reports, |output| {
         table::print(&reports, args.all, output)?;
@@ -78,7 +80,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
                 "several MACs answer for {ip}: a row with any of them is no fault"
             )?;
         }
-        if !lasting.is_empty() || differences(&reports).is_subset(&shared) {
+        if !persistent_faults.is_empty() || differences(&reports).is_subset(&shared) {
             return Ok(());
         }
         if is_unmirrored {
@@ -93,11 +95,12 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
             )
         }
     })?;
-    Ok(Finding::if_any(!lasting.is_empty()))
+    Ok(Finding::if_any(!persistent_faults.is_empty()))
 }
 
-/// Whether a follower's row differs from the source's, so that `bindings` would read the rows again. If nothing
-/// mirrors, only a wrong MAC counts. `false` if the rows cannot be read.
+/// Whether any follower row differs from the source, in which case `bindings` would reread the
+/// rows. When mirroring is off, only wrong MACs are considered. Returns `false` if the rows cannot
+/// be read.
 pub(super) async fn has_differences(source: &Source) -> bool {
     let reports = read(source, None, &[]).await.unwrap_or_default();
     !faults(&reports, is_unmirrored(source, &reports).await).is_empty()
@@ -110,8 +113,9 @@ fn faults(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<(String, 
     faults
 }
 
-/// The followers' rows whose MAC differs from the source's although both MACs are current, as when hosts share the load
-/// of an address. A mirror gives all followers one MAC: after a stray frame, the old one that answers.
+/// Finds follower rows whose MAC differs from the source's but is still valid, for example because
+/// several hosts load-balance one address. With mirroring, all followers use the same MAC: after a
+/// stray frame, they keep the old MAC that still responds.
 async fn shared_rows(
     source: &Source,
     reports: &[BindingsReport],
@@ -148,7 +152,7 @@ async fn shared_rows(
     shared
 }
 
-/// The port, the neighbour's address and the state of each follower's row that differs from the source's.
+/// Returns `(port, neighbour address, state)` for every follower row that differs from the source.
 fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState)> {
     let followers = reports.iter().flat_map(|report| &report.followers);
     let rows = followers.flat_map(|follower| {
@@ -158,8 +162,8 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState
     rows.collect()
 }
 
-/// Whether nothing mirrors: the running agent only observes, and none of the bridges has steering flows. `false` if the
-/// agent or a bridge does not answer.
+/// Whether mirroring is off, meaning that the agent is only observing and no bridge has steering
+/// flows. Returns `false` if the agent or a bridge is unreachable.
 async fn is_unmirrored(source: &Source, reports: &[BindingsReport]) -> bool {
     let status = source.agent::<AgentStatus>(Command::Status).await;
     if !status.is_ok_and(|status| !status.steering_gate) {
@@ -185,7 +189,8 @@ async fn read(
         source.agent(Command::Nodes).await.unwrap_or_default(),
         source.agent(Command::Status).await.unwrap_or_default(),
     );
-    // The sources of other bridges are read too: their rows show which rows a router learned there.
+    // Read the other bridges too. We need their source rows to spot bindings that a router learned
+    // there.
     let all = model.topology().groups.iter();
     let members: BTreeMap<&str, GroupMembers> = all
         .map(|group| (&*group.bridge, agent.members(group, node_addresses)))

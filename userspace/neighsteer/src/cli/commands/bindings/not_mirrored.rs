@@ -1,4 +1,5 @@
-//! Queries the running agent for what it does not mirror, so that `bindings` expects no rows for it.
+//! Fetches the running agent's mirroring exclusions, so that `bindings` does not report those rows
+//! as missing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,12 +22,13 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// The addresses and followers that the running agent leaves out of mirroring. Empty if no agent answers.
+/// The addresses and followers that the running agent excludes from mirroring. Empty if the agent
+/// is unreachable.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NotMirrored {
-    /// The node IPs of each bridge.
+    /// Node IPs, keyed by bridge.
     nodes: BTreeMap<Arc<str>, NodeIps>,
-    /// The mirror's status of each bridge.
+    /// Mirror status, keyed by bridge.
     mirrors: BTreeMap<String, mirror::Status>,
     /// The bridges whose shared lookup is active.
     pub(super) shared: BTreeSet<Arc<str>>,
@@ -55,11 +57,11 @@ impl NotMirrored {
         }
     }
 
-    /// A bridge's routers as the agent mirrors them. `others` are further addresses that are not mirrored
-    /// (`--node-address`).
-    pub(super) fn members(&self, group: &BridgeGroup, others: &[IpAddr]) -> GroupMembers {
+    /// Returns the group's members with the agent's exclusions applied. `extra_exclusions` holds
+    /// the addresses passed to `--node-address`.
+    pub(super) fn members(&self, group: &BridgeGroup, extra_exclusions: &[IpAddr]) -> GroupMembers {
         let mut known = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
-        known.not_mirrored.extend(others);
+        known.not_mirrored.extend(extra_exclusions);
         let mirror = self.mirrors.get(&*group.bridge);
         GroupMembers {
             nodes: Arc::new(known.asked),
@@ -68,8 +70,8 @@ impl NotMirrored {
         }
     }
 
-    /// The settings by which a bridge's rows are judged. While refreshes wait for the agent's pace, a row is stale only
-    /// after the longest cooldown.
+    /// Returns the settings for evaluating a bridge's rows. While refreshes are queued behind the
+    /// agent's rate limit, a row is only considered stale after the maximum cooldown.
     pub(super) fn settings(&self, bridge: &str) -> mirror::Settings {
         let is_refreshing = self
             .mirrors
@@ -81,7 +83,7 @@ impl NotMirrored {
         }
     }
 
-    /// How many neighbours of a bridge are not mirrored because there are too many.
+    /// Returns how many neighbours on `bridge` exceed the mirror's limit and are not mirrored.
     pub(super) fn waiting(&self, bridge: &str) -> u64 {
         self.mirrors
             .get(bridge)

@@ -1,4 +1,5 @@
-//! Compares the `MAC_Binding` rows of one bridge's followers with those of its source, without I/O.
+//! Builds the `neighsteer bindings` report for one bridge by comparing each follower's
+//! `MAC_Binding` rows against the source. This module does no I/O.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -11,7 +12,7 @@ use crate::{
     time::Now,
 };
 
-/// The number of followers' rows in each state, compared with the source's rows.
+/// Follower row counts, grouped by how each row compares with the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Tally {
     /// Rows with the source's MAC that are not due for a refresh. They may still be about to expire.
@@ -20,15 +21,15 @@ pub(super) struct Tally {
     pub(super) shared: usize,
     /// Rows with the source's MAC that are due for a refresh.
     pub(super) stale: usize,
-    /// Rows that a follower should have and lacks.
+    /// Rows that should exist but don't.
     pub(super) missing: usize,
     /// Absent rows that are not written, because the source's row is about to expire.
     pub(super) expiring: usize,
     /// Absent rows that are not written, because the follower resolves the neighbour on demand.
     pub(super) unasked: usize,
-    /// Rows with another MAC than the source's, or with an invalid one.
+    /// Rows whose MAC is invalid or does not match the source.
     pub(super) wrong: usize,
-    /// Rows that a deleted router with the same port name has left.
+    /// Rows left behind by a deleted router with the same port name.
     pub(super) other_datapath: usize,
 }
 
@@ -45,7 +46,7 @@ impl Tally {
         } += 1;
     }
 
-    /// Counts the rows that are absent on purpose as served by the shared lookup.
+    /// Reclassifies intentionally absent rows as served by the shared lookup.
     pub(super) fn count_as_shared(&mut self) {
         self.shared += std::mem::take(&mut self.unasked) + std::mem::take(&mut self.expiring);
     }
@@ -71,7 +72,7 @@ impl std::iter::Sum for Tally {
     }
 }
 
-/// A `MAC_Binding` row of the source router, and the state of the followers' copies.
+/// One of the source's `MAC_Binding` rows, along with the state of its copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct SourceBinding {
     pub(super) ip: IpAddr,
@@ -79,7 +80,7 @@ pub(super) struct SourceBinding {
     pub(super) mac: Option<Mac>,
     /// The time since the row was last refreshed, in ms; `None` if the row has no timestamp.
     pub(super) age_ms: Option<i64>,
-    /// Whether `ip` is a node's address, for which the source's row is not mirrored.
+    /// Whether `ip` is a node address. These are not mirrored from the source.
     pub(super) node: bool,
     /// Always `source`. Earlier releases also had `node`.
     pub(super) origin: &'static str,
@@ -87,7 +88,7 @@ pub(super) struct SourceBinding {
     pub(super) refused: Option<Skip>,
     /// The other bridge on which the router learned this row before it moved here, if any. See [`report()`].
     pub(super) learned_on: Option<String>,
-    /// The states of the followers' rows for this neighbour.
+    /// Follower row counts for this neighbour.
     pub(super) followers: Tally,
 }
 
@@ -113,9 +114,9 @@ pub(super) struct Elsewhere {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FollowerBindings {
     pub(super) port: String,
-    /// The states of the follower's rows for the source's neighbours.
+    /// Row counts for the neighbours that the source has a binding for.
     pub(super) rows: Tally,
-    /// How many rows the follower has for neighbours that the source has no row for. OVN ages them out.
+    /// The number of rows with no counterpart on the source. OVN ages these out.
     pub(super) own: usize,
     /// The follower's rows that are missing, stale, wrong, or left by a former router.
     pub(super) differences: Vec<Difference>,
@@ -123,7 +124,7 @@ pub struct FollowerBindings {
     pub(super) learned_elsewhere: Vec<Elsewhere>,
 }
 
-/// The comparison of one bridge's followers with its source, as `neighsteer bindings` prints it.
+/// The `neighsteer bindings` report for one bridge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BindingsReport {
     pub(super) bridge: String,
@@ -131,25 +132,26 @@ pub struct BindingsReport {
     pub(super) source: Option<String>,
     /// The source's bindings, sorted by address.
     pub(super) bindings: Vec<SourceBinding>,
-    /// The rows of each follower, sorted by port name.
+    /// Per-follower results, sorted by port name.
     pub followers: Vec<FollowerBindings>,
-    /// The states of all followers' rows together.
+    /// Row counts summed over all followers.
     pub(super) total: Tally,
-    /// How many rows, the source's and the followers', were learned on another bridge.
+    /// The number of source and follower rows that were learned on another bridge.
     pub(super) learned_elsewhere: usize,
-    /// How many neighbours the running agent does not mirror because there are too many. With `--mirror all`, their
-    /// rows count as missing.
+    /// The number of neighbours that exceed the running agent's mirror limit. With `--mirror all`,
+    /// their rows are reported as missing.
     pub(super) left_out: u64,
 }
 
-/// Compares the rows of a bridge's followers with those of its source. Rows of other ports are ignored.
+/// Compares each follower's rows against the source. Rows for unrelated ports are ignored.
 ///
-/// A row counts as learned on another bridge if that bridge's source has the same address and MAC at least as recently,
-/// and this bridge's source has not learned them itself: it has no such row, or the older one. Of two rows within 5 s
-/// the later one is the copy, since a copy is stamped when it is written.
+/// A row is attributed to another bridge if the source there has an equally recent or newer row
+/// with the same address and MAC, and the local source did not learn the binding itself (its row is
+/// absent or older). When two rows are within 5 s of each other, the later one is taken to be the
+/// copy, since copies are timestamped when written.
 ///
-/// Node IPs are never mirrored, so their rows are no copies: routers of every bridge learn this node's addresses from
-/// OVN's announcements.
+/// Rows for node IPs are never treated as copies. They are not mirrored, and routers on every
+/// bridge learn this node's addresses from OVN's announcements.
 #[must_use]
 pub fn report(
     bridge: &str,
@@ -217,7 +219,8 @@ pub fn report(
     }
 }
 
-/// The source's rows by address. If several rows spell the same address, the newest one with a valid MAC counts.
+/// Indexes the source's rows by address. If several rows parse to the same address, the newest one
+/// with a valid MAC wins.
 fn source_bindings(
     members: &GroupMembers,
     rows: &[&BindingRow],

@@ -1,4 +1,4 @@
-//! Prints the report of `neighsteer bindings` as text.
+//! Renders the `neighsteer bindings` report as text tables.
 
 use std::{collections::BTreeMap, io};
 
@@ -67,18 +67,18 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
         let header = "neighbour|mac|age|right|shared|stale|missing|wrong|";
         output.table(header, rows, 2..8)?;
     }
-    let listed = |follower: &&FollowerBindings| {
+    let should_list = |follower: &&FollowerBindings| {
         all || !follower.rows.is_settled() || !follower.learned_elsewhere.is_empty()
     };
-    let mut followers = report.followers.iter().filter(listed).peekable();
+    let mut followers = report.followers.iter().filter(should_list).peekable();
     if followers.peek().is_some() {
         writeln!(output)?;
         let rows = followers.map(|follower| {
             let [right, shared, stale, missing, wrong] = counts(follower.rows);
             let port = follower.port.clone();
             let own = follower.own.to_string();
-            let what = describe_differences(follower);
-            [port, right, shared, stale, missing, wrong, own, what]
+            let details = describe_differences(follower);
+            [port, right, shared, stale, missing, wrong, own, details]
         });
         let header = "follower|right|shared|stale|missing|wrong|own|what";
         output.table(header, rows, 1..7)?;
@@ -91,7 +91,7 @@ fn counts(tally: Tally) -> [String; 5] {
     [tally.right, tally.shared, tally.stale, tally.missing, wrong].map(|count| count.to_string())
 }
 
-/// Formats the counts as `3 right, 1 missing`. Zero counts are left out, except for `right`.
+/// Formats the counts as `3 right, 1 missing`. Zero counts other than `right` are omitted.
 pub(super) fn sum(tally: Tally) -> String {
     let mut text = format!("{} right", tally.right);
     for (count, kind) in [
@@ -134,7 +134,9 @@ fn describe_differences(follower: &FollowerBindings) -> String {
     let mut kinds: Vec<(String, Vec<String>)> = Vec::new();
     for (state, name) in states {
         let differences = follower.differences.iter();
-        let differences = differences.filter(|row| row.state == state).map(name_row);
+        let differences = differences
+            .filter(|row| row.state == state)
+            .map(describe_row);
         kinds.push((name.to_owned(), differences.collect()));
     }
     let mut by_bridge: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -144,17 +146,17 @@ fn describe_differences(follower: &FollowerBindings) -> String {
     }
     let by_bridge = by_bridge.into_iter();
     kinds.extend(by_bridge.map(|(bridge, ips)| (format!("learned on {bridge}"), ips)));
-    let named = kinds.iter().filter(|(_, rows)| !rows.is_empty());
-    let named = named.map(|(kind, rows)| match rows.split_at_checked(MAX_LISTED) {
+    let descriptions = kinds.iter().filter(|(_, rows)| !rows.is_empty());
+    let descriptions = descriptions.map(|(kind, rows)| match rows.split_at_checked(MAX_LISTED) {
         Some((first, more @ [_, ..])) => {
             format!("{kind}: {} and {} more", first.join(", "), more.len())
         }
         _ => format!("{kind}: {}", rows.join(", ")),
     });
-    named.collect::<Vec<_>>().join("; ")
+    descriptions.collect::<Vec<_>>().join("; ")
 }
 
-fn name_row(difference: &Difference) -> String {
+fn describe_row(difference: &Difference) -> String {
     let ip = difference.ip;
     match (difference.state, difference.mac) {
         (RowState::Wrong, Some(mac)) => format!("{ip} is {mac}"),

@@ -1,3 +1,6 @@
+//! Tests the `neighsteer bindings` report: how follower rows are classified and printed, and how
+//! rows learned on another bridge are detected.
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{report::Tally, *};
@@ -50,7 +53,7 @@ fn row(port: &str, datapath: u128, ip: &str, mac: &str, age: i64) -> BindingRow 
     }
 }
 
-/// blue has everything, green one stale and one wrong row and lacks one, red has nothing.
+/// Blue is fully in sync. Green has one stale, one wrong and one missing row. Red has no rows.
 fn rows() -> Vec<BindingRow> {
     let gateway = "02:42:ac:12:00:01";
     let mut rows = vec![
@@ -74,7 +77,7 @@ fn rows() -> Vec<BindingRow> {
     rows
 }
 
-fn reported(members: &GroupMembers) -> BindingsReport {
+fn build_report(members: &GroupMembers) -> BindingsReport {
     report_for_rows(members, &rows(), &[])
 }
 
@@ -106,8 +109,8 @@ fn printed(report: BindingsReport) -> (String, bool) {
 }
 
 #[test]
-fn the_report_says_which_follower_lacks_what() {
-    let report = reported(&members());
+fn report_lists_differences_per_follower() {
+    let report = build_report(&members());
     assert_eq!(
         report.total,
         Tally {
@@ -137,7 +140,7 @@ fn the_report_says_which_follower_lacks_what() {
 
 #[test]
 fn the_table_names_followers_that_need_something() {
-    let (text, settled) = printed(reported(&members()));
+    let (text, settled) = printed(build_report(&members()));
     insta::assert_snapshot!(text);
     assert!(!settled);
 }
@@ -146,18 +149,18 @@ fn the_table_names_followers_that_need_something() {
 fn a_settled_group_needs_no_list_of_followers() {
     let mut members = members();
     members.followers.truncate(1);
-    let (text, settled) = printed(reported(&members));
+    let (text, settled) = printed(build_report(&members));
     insta::assert_snapshot!(text);
     assert!(settled);
-    let all = output::printed(|output| table::print(&[reported(&members)], true, output));
+    let all = output::printed(|output| table::print(&[build_report(&members)], true, output));
     assert!(all.contains("rtoe-GR_blue_node"), "{all}");
 }
 
 #[test]
-fn a_group_without_a_source_says_so() {
+fn missing_source_is_reported() {
     let mut members = members();
     members.source = None;
-    let (text, settled) = printed(reported(&members));
+    let (text, settled) = printed(build_report(&members));
     assert_eq!(
         text,
         "bridge breth0: the source has no datapath yet, nothing is mirrored\n"
@@ -166,8 +169,8 @@ fn a_group_without_a_source_says_so() {
 }
 
 #[test]
-fn the_document_has_the_same_as_data() {
-    let document = serde_json::to_value([reported(&members())]).unwrap();
+fn report_serialises_to_json() {
+    let document = serde_json::to_value([build_report(&members())]).unwrap();
     assert_eq!(document[0]["total"]["missing"], 4);
     assert_eq!(document[0]["bindings"][0]["ip"], "172.18.0.1");
     assert_eq!(document[0]["bindings"][1]["node"], true);
@@ -182,7 +185,8 @@ const SOURCE: &str = "rtoe-GR_node";
 const BLUE: &str = "rtoe-GR_blue_node";
 const OTHER: &str = "rtoe-GR_up_node";
 
-/// The addresses that the source and blue are reported to have learned on breth1, whose source is [`OTHER`].
+/// Returns the addresses reported as learned on breth1, first for the source and then for blue.
+/// [`OTHER`] is the source on breth1.
 fn learned_elsewhere_ips(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
     let report = report_for_rows(&members(), rows, &[("breth1", &member(OTHER, 8))]);
     let source: Vec<IpAddr> = report
@@ -212,14 +216,14 @@ fn learned_elsewhere_ips(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
 }
 
 #[test]
-fn a_followers_row_that_only_another_bridges_source_knows_is_learned_elsewhere() {
+fn follower_row_from_other_bridge_is_flagged() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
     let (_, blue) = learned_elsewhere_ips(&[
         row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
         row(OTHER, 8, "172.18.7.7", GATEWAY, 8_000),
     ]);
     assert_eq!(blue, [neighbour]);
-    // The mirror has stamped it a little later than its source.
+    // A mirrored copy is timestamped slightly later than the original.
     let (_, blue) = learned_elsewhere_ips(&[
         row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
         row(OTHER, 8, "172.18.7.7", GATEWAY, 9_020),
@@ -228,7 +232,7 @@ fn a_followers_row_that_only_another_bridges_source_knows_is_learned_elsewhere()
 }
 
 #[test]
-fn a_row_is_not_learned_elsewhere_if_the_other_source_has_another_mac_or_an_older_row() {
+fn different_mac_or_older_row_on_other_bridge_is_ignored() {
     for (mac, age) in [("02:42:ac:12:00:99", 8_000), (GATEWAY, 15_000)] {
         let (source, blue) = learned_elsewhere_ips(&[
             row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
@@ -239,7 +243,7 @@ fn a_row_is_not_learned_elsewhere_if_the_other_source_has_another_mac_or_an_olde
 }
 
 #[test]
-fn a_followers_row_of_its_own_sources_learning_is_not_learned_elsewhere() {
+fn row_learned_by_local_source_is_not_flagged() {
     let (source, blue) = learned_elsewhere_ips(&[
         row(SOURCE, 1, "172.18.7.7", GATEWAY, 1_000),
         row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
@@ -249,7 +253,7 @@ fn a_followers_row_of_its_own_sources_learning_is_not_learned_elsewhere() {
 }
 
 #[test]
-fn the_default_router_has_learned_what_it_knows_even_in_the_same_millisecond() {
+fn default_router_rows_are_never_copies() {
     let rows = [
         row(SOURCE, 1, "172.18.7.7", GATEWAY, 9_000),
         row(OTHER, 8, "172.18.7.7", GATEWAY, 9_000),
@@ -266,7 +270,7 @@ fn the_default_router_has_learned_what_it_knows_even_in_the_same_millisecond() {
 }
 
 #[test]
-fn of_two_sources_with_the_same_neighbour_one_has_learned_it() {
+fn timestamps_decide_which_source_has_the_copy() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
     for (own, other, is_copy) in [
         (9_000, 9_010, true),
@@ -284,7 +288,7 @@ fn of_two_sources_with_the_same_neighbour_one_has_learned_it() {
 }
 
 #[test]
-fn a_source_that_came_from_another_bridge_has_its_rows_and_its_followers_flagged() {
+fn moved_source_and_its_followers_are_flagged() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
     let rows = [
         row(SOURCE, 1, "172.18.7.7", GATEWAY, 9_000),
@@ -295,14 +299,14 @@ fn a_source_that_came_from_another_bridge_has_its_rows_and_its_followers_flagged
         learned_elsewhere_ips(&rows),
         (vec![neighbour], vec![neighbour])
     );
-    // Later on, the source that has learned it refreshes its own row.
+    // The result is the same after the original source refreshes its row.
     let mut refreshed = rows.clone();
     refreshed[2].timestamp = WALL_MS;
     assert_eq!(
         learned_elsewhere_ips(&refreshed),
         (vec![neighbour], vec![neighbour])
     );
-    // A row that a former router with the other source's port has left says nothing.
+    // A row left behind by a deleted router with the same port name is ignored.
     let mut rows = rows;
     rows[2].datapath = uuid(99);
     assert_eq!(learned_elsewhere_ips(&rows), (vec![], vec![]));
@@ -315,10 +319,10 @@ fn the_table_and_the_document_say_where_rows_were_learned() {
         row(OTHER, 8, "fc00::1", GATEWAY, 1_000),
         row(OTHER, 8, "172.18.0.77", GATEWAY, 3),
     ]);
-    let reported = || report_for_rows(&members(), &rows, &[("breth1", &member(OTHER, 8))]);
-    let (text, _) = printed(reported());
+    let build_report = || report_for_rows(&members(), &rows, &[("breth1", &member(OTHER, 8))]);
+    let (text, _) = printed(build_report());
     insta::assert_snapshot!(text);
-    let document = serde_json::to_value([reported()]).unwrap();
+    let document = serde_json::to_value([build_report()]).unwrap();
     assert_eq!(document[0]["learned_elsewhere"], 3);
     assert_eq!(document[0]["bindings"][3]["learned_on"], "breth1");
     let green = &document[0]["followers"][1]["learned_elsewhere"];

@@ -1,4 +1,5 @@
-//! `neighsteer bindings --watch`: monitors the databases, and prints the changes of bindings.
+//! The event loop for `neighsteer bindings --watch`. It monitors the databases and prints binding
+//! changes as they happen.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,8 +32,8 @@ use crate::{
     rows::Database,
 };
 
-/// How long changes are collected before they are printed. A neighbour that is learnt and mirrored within this time is
-/// one line.
+/// How long to batch changes before printing. A neighbour that is learnt and mirrored within this
+/// window produces a single line.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Prints changes until SIGTERM or SIGINT, or until standard output is closed.
@@ -43,7 +44,7 @@ pub(super) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     }
 }
 
-/// Prints the changes of bindings that the OVSDB monitors report. Returns only with an error.
+/// Prints binding changes from the OVSDB monitors. Only returns on error.
 async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     if connection.host.mode == NodeMode::DpuHost {
@@ -109,7 +110,8 @@ impl Watcher<'_> {
                 self.event(database, event).await?;
             }
         }
-        // After a change of the monitor's conditions, the rows may arrive in several updates.
+        // Wait for all rows, which may be spread over several updates after the monitor conditions
+        // change.
         if self.print_at.is_none() && self.covered.are_known() && self.watch.is_pending() {
             self.print_at = Some(Instant::now() + DEBOUNCE);
         }
@@ -151,7 +153,7 @@ impl Watcher<'_> {
             .filter(|change| &*change.table == MAC_BINDING)
         {
             let row = change.new.as_ref();
-            // The mirror ignores rows without an address, and on a DPU rows of IPv6.
+            // Match the mirror, which ignores rows without an address, and ignores IPv6 on a DPU.
             match row.map(|row| BindingRow::parse(change.uuid, row)) {
                 Some(Ok(row)) if self.host.is_some() && row.ip.is_ipv6() => {}
                 Some(Ok(row)) => self.watch.upsert(row, live, now),
@@ -192,7 +194,8 @@ impl Watcher<'_> {
     fn print(&mut self, output: &mut Output<'_>) -> io::Result<()> {
         self.print_at = None;
         for record in self.watch.take(self.clock.now()) {
-            // A record's `node` is released as a boolean.
+            // Use `node_name`, because `node` is already a boolean field in the stable output
+            // format.
             output.record_naming(Some("node_name"), &record, |output| {
                 writeln!(output, "{record}")
             })?;

@@ -1,14 +1,14 @@
-//! Adds a part to a bundle, or the reason why the part is missing.
+//! Helpers for adding a part to a bundle, or recording why it is missing.
 
 use crate::{
     agent::{chain, clock::Clock},
     cli::bundle::Bundle,
 };
 
-/// The bytes of a bundle's part, or why they could not be read.
+/// The contents of a bundle part, or the reason it could not be read.
 pub(super) type Content = Result<Vec<u8>, String>;
 
-/// Formats an error with its causes, as the manifest's reason for a missing part.
+/// Formats an error chain for the manifest's list of missing parts.
 pub(super) fn reason(error: impl Into<anyhow::Error>) -> String {
     chain(&*error.into())
 }

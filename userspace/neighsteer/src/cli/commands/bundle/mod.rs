@@ -1,4 +1,5 @@
-//! `neighsteer bundle`: records the node in one archive.
+//! Implements `neighsteer bundle`, which saves the node's state to a single archive for offline
+//! analysis with `--from`.
 
 mod add_part;
 mod record;
@@ -48,7 +49,7 @@ pub(crate) struct BundleArgs {
     connection: ConnectionArgs,
 }
 
-/// Writes the bundle, and warns of each part that it lacks.
+/// Writes the bundle and warns about any missing parts.
 pub(crate) async fn run(
     args: &BundleArgs,
     parsed: &Parsed,
@@ -62,7 +63,7 @@ pub(crate) async fn run(
     );
     let bundle = record::node(&args.state.state_dir, &args.address, &connection, parsed).await?;
     let manifest = &bundle.manifest;
-    let packed = bundle.pack()?;
+    let archive = bundle.pack()?;
 
     let mut by_reason = std::collections::BTreeMap::<&str, Vec<&str>>::new();
     for (part, reason) in &manifest.missing {
@@ -84,41 +85,41 @@ pub(crate) async fn run(
     }
 
     if is_piped {
-        // `output` would escape the bytes for a terminal.
+        // Bypass `output`, which would escape the binary data for display on a terminal.
         let mut stdout = io::stdout().lock();
-        let written = stdout.write_all(&packed).and_then(|()| stdout.flush());
-        written.context("cannot write the bundle to standard output")?;
+        let result = stdout.write_all(&archive).and_then(|()| stdout.flush());
+        result.context("cannot write the bundle to standard output")?;
         return Ok(Finding::Clean);
     }
 
     let default = || format!("{}.tar.gz", bundle.folder()).into();
     let path = args.file.clone().unwrap_or_else(default);
-    write_new(&path, &packed)?;
+    write_new(&path, &archive)?;
     let report = serde_json::json!({
         "node": manifest.node,
         "file": path.to_string_lossy(),
-        "bytes": packed.len(),
+        "bytes": archive.len(),
         "missing": manifest.missing,
     });
     output.report(&report, |output| {
-        let kib = packed.len().div_ceil(1 << 10);
+        let kib = archive.len().div_ceil(1 << 10);
         writeln!(output, "wrote {} ({kib} KiB)", path.display())
     })?;
     Ok(Finding::Clean)
 }
 
-/// Creates the bundle's file, and fails if it exists. Only the owner can read it: it names tenants' networks, pods and
-/// addresses.
+/// Writes the bundle to a new file, failing if it already exists. The file is only readable by its
+/// owner because it lists tenant networks, pods and addresses.
 fn write_new(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let failed = |error: io::Error| {
+    let write_error = |error: io::Error| {
         let path = path.display();
         anyhow!("cannot write {path}: {error}; name a new file, or `-` for standard output")
     };
     let mut options = OpenOptions::new();
     let file = options.write(true).create_new(true).mode(0o600).open(path);
-    let written = file.map_err(failed)?.write_all(bytes);
-    written.map_err(|error| {
+    let result = file.map_err(write_error)?.write_all(bytes);
+    result.map_err(|error| {
         drop(fs::remove_file(path));
-        failed(error)
+        write_error(error)
     })
 }

@@ -1,4 +1,5 @@
-//! Reads all parts of a node. A daemon that has failed once is not queried again: each attempt may be a timeout.
+//! Collects the node's state into a bundle. Once a daemon has failed it is not queried again, since
+//! every attempt could cost a full timeout.
 
 use std::{io, net::IpAddr, path::Path};
 
@@ -56,7 +57,7 @@ pub(super) async fn node(
     let settings = config::settings(parsed).and_then(|settings| Ok(parts::json(&settings)?));
     add(&mut bundle, parts::SETTINGS, settings.map_err(reason));
     match plain_file::read(&state_dir.join("state.json"), MAX_STATE_BYTES) {
-        // An agent that has changed nothing has no state file.
+        // The state file doesn't exist until the agent has changed something.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         state => add(&mut bundle, parts::STATE, state.map_err(reason)),
     }
@@ -89,15 +90,15 @@ pub(super) async fn node(
 }
 
 async fn agent(bundle: &mut Bundle, state_dir: &Path) {
-    let mut failed = None;
+    let mut fatal_error = None;
     for (command, name) in parts::ANSWERS {
-        let answer = match failed.clone() {
+        let answer = match fatal_error.clone() {
             Some(reason) => Err(reason),
             None => request(state_dir, command).await.map_err(|error| {
-                // The error's text already includes its cause.
+                // The error message already includes the cause.
                 let reason = error.to_string();
                 if !matches!(error, ControlError::Refused { .. }) {
-                    failed = Some(reason.clone());
+                    fatal_error = Some(reason.clone());
                 }
                 reason
             }),
@@ -127,16 +128,16 @@ fn pcapng(events: Value) -> io::Result<Vec<u8>> {
 
 fn host(connection: &Connection, model: &Model) -> Host {
     let configured = &connection.host.representors;
-    let named = configured.bridges();
-    let named =
-        named.filter_map(|bridge| Some(format!("{bridge}={}", configured.of(bridge, false)?)));
+    let per_bridge = configured.bridges();
+    let per_bridge =
+        per_bridge.filter_map(|bridge| Some(format!("{bridge}={}", configured.of(bridge, false)?)));
     let default_representor = configured.of("", true).map(ToString::to_string);
     let readings = model.dpu.iter().flat_map(|dpu| dpu.representors.readings());
     Host {
         mode: connection.host.mode,
         addresses: kernel::addresses(),
         without_carrier: without_carrier(),
-        representors: named.chain(default_representor).collect(),
+        representors: per_bridge.chain(default_representor).collect(),
         switch_ports: readings
             .map(|(name, reading)| (name.clone(), reading.clone()))
             .collect(),

@@ -1,4 +1,4 @@
-//! Records the rows of the three databases.
+//! Adds rows from the Open vSwitch, northbound and southbound databases to a bundle.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -25,10 +25,10 @@ use crate::{
     rows::Database,
 };
 
-/// The maximum size of each table of bindings in a bundle: about 100,000 rows. In a pod, this command shares the
-/// agent's memory limit.
+/// Size limit for each binding table in a bundle, roughly 100,000 rows. When run in the pod, this
+/// command shares the agent's memory limit.
 const MAX_BINDINGS_BYTES: usize = 24 << 20;
-/// How many rows one database request should return, to bound this command's memory.
+/// Target number of rows per database request, to bound memory use.
 const ROWS_PER_REQUEST: usize = 20_000;
 
 /// A table of MAC bindings: its database, its name and its recorded columns.
@@ -40,7 +40,8 @@ const STATIC: BindingTable = (
     &STATIC_MAC_BINDING_COLUMNS,
 );
 
-/// Adds the rows of the three databases to the bundle. Returns the model of the databases that have answered.
+/// Adds rows from all three databases to the bundle, and returns a model built from the ones that
+/// responded.
 pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Model {
     let mut model = Model::default();
     let encode = |changes: Vec<Change>| parts::encode_rows(&changes).map_err(reason);
@@ -115,8 +116,8 @@ pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model:
     bundle
 }
 
-/// Reads and encodes one table's rows of all gateway routers, the sources first. Stops before the total exceeds the
-/// size limit, and adds all remaining external ports to `left_out`.
+/// Reads and encodes one table's rows for all gateway routers, starting with the sources. If the
+/// size limit would be exceeded, stops and adds the remaining external ports to `left_out`.
 async fn read_router_rows(
     connection: &Connection,
     model: &Model,
@@ -143,7 +144,7 @@ async fn read_router_rows(
             break;
         }
         bytes.extend(rows);
-        // The other routers have about as many rows as these.
+        // Size the next batch assuming that the remaining routers have a similar number of rows.
         let rows_per_port = changes.len().div_ceil(batch.len()).max(1);
         rest = later;
         batch_size = (ROWS_PER_REQUEST / rows_per_port).clamp(1, 100);

@@ -33,12 +33,12 @@ use crate::{
     },
 };
 
-/// The time limit for all of `why`'s traces together. Each trace blocks the main thread of ovs-vswitchd.
+/// Total time budget for the `why` traces. Each trace blocks the ovs-vswitchd main thread.
 const MAX_TRACING_TIME: Duration = Duration::from_secs(10);
-/// The size limit for all traces together. One trace has up to 1 MiB.
+/// Total size budget for traces. A single trace can be up to 1 MiB.
 const MAX_TRACES_BYTES: usize = 24 << 20;
 
-/// The connection to the control socket of ovs-vswitchd, or the error that ended it.
+/// The ovs-vswitchd control connection, or the error that made it unusable.
 struct Control(Result<UnixCtlSession, String>);
 
 impl Control {
@@ -74,7 +74,8 @@ pub(super) async fn record(
     let ports = control.call("dpif/show", &[]).await;
     add(bundle, parts::DATAPATH_PORTS, ports.map(String::into_bytes));
 
-    // The integration bridge has hundreds of thousands of flows, and the traces show those that matter.
+    // Skip the integration bridge. It has hundreds of thousands of flows, and the relevant ones
+    // show up in the traces.
     let integration =
         live::id(model, "ovn-bridge").unwrap_or_else(|_| DEFAULT_INTEGRATION_BRIDGE.into());
     let bridges = model.rows().bridges.values().map(|bridge| &bridge.name);
@@ -112,14 +113,14 @@ pub(super) async fn record(
         bytes: 0,
         deadline: None,
     };
-    let traced = recorder.trace_all(bundle, model, addresses).await;
-    bundle.manifest.traces_left_out = traced.err().map(reason);
+    let trace_result = recorder.trace_all(bundle, model, addresses).await;
+    bundle.manifest.traces_left_out = trace_result.err().map(reason);
     let traces = parts::json(&recorder.traces).map_err(reason);
     add(bundle, parts::TRACES, traces);
 }
 
-/// Runs `ofproto/trace` once for each bridge and set of packet fields, and keeps the output for the bundle. Fails once
-/// the limit of time or size is reached.
+/// Runs `ofproto/trace` once per distinct bridge and packet, and saves the output for the bundle.
+/// Fails once the time or size budget is exhausted.
 struct Recorder {
     control: Control,
     traces: Traces,
@@ -141,7 +142,8 @@ impl Recorder {
             trace_node_requests(&subject, &mut traces, self).await?;
         }
         let record = async |bridge: &str, flow: &str| {
-            // The time limit starts at the first trace: parsing the rows before it costs ovs-vswitchd nothing.
+            // Start the clock at the first trace, since parsing the rows beforehand puts no load on
+            // ovs-vswitchd.
             self.deadline
                 .get_or_insert_with(|| Instant::now() + MAX_TRACING_TIME);
             self.record(bridge, flow).await.map(drop)

@@ -1,4 +1,4 @@
-//! The addresses in an ARP or NDP message, as `classify` and `events` print them.
+//! Extracts and formats the addresses in an ARP or NDP message for `classify` and `events`.
 
 use std::{
     fmt,

@@ -1,4 +1,5 @@
-//! `neighsteer classify`: one verdict for each frame of a capture.
+//! Implements `neighsteer classify`, which reads a packet capture and prints the classifier's
+//! verdict for each frame.
 
 pub(super) mod addresses;
 #[cfg(test)]
@@ -25,7 +26,7 @@ use crate::{
     ids::Mac,
 };
 
-/// The fixed part of the longest NDP message, a Redirect (bytes).
+/// Size in bytes of the longest fixed NDP header (Redirect).
 const MAX_NDP_HEADER: usize = 40;
 
 /// The flags of `neighsteer classify`.
@@ -45,7 +46,7 @@ pub struct ClassifyArgs {
     policy: PolicyArgs,
 }
 
-/// The classifier's verdict on a frame, as names for printing.
+/// A classifier verdict in printable form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Classified {
     pub(crate) kind: &'static str,
@@ -73,7 +74,8 @@ struct Line {
     length: usize,
     /// How many bytes were captured. Only these are classified.
     captured: usize,
-    /// The time of capture in RFC 3339 and UTC; `None` if the input has none, such as hex text.
+    /// The capture time as an RFC 3339 UTC timestamp, or `None` for input without timestamps, such
+    /// as a hex dump.
     time: Option<String>,
     source: Option<Mac>,
     destination: Option<Mac>,
@@ -81,25 +83,25 @@ struct Line {
     addresses: Addresses,
 }
 
-/// Prints a verdict for each frame; [`Finding::Found`] if a frame cannot be read.
+/// Prints a verdict for each frame. Returns [`Finding::Found`] if any frame was unreadable.
 pub(crate) fn run(args: &ClassifyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let input = read::open(args.file.as_deref())?;
-    let (_, unread) = print_all(args.policy.policy().as_ref(), input, output)?;
-    if let Some(unread) = &unread {
-        say(&format!("error: {unread}"));
+    let (_, unreadable) = print_all(args.policy.policy().as_ref(), input, output)?;
+    if let Some(unreadable) = &unreadable {
+        say(&format!("error: {unreadable}"));
     }
-    Ok(Finding::if_any(unread.is_some()))
+    Ok(Finding::if_any(unreadable.is_some()))
 }
 
-/// Prints a line for each readable frame, as soon as it is read. Returns the number of all frames, and an error text if
-/// some were unreadable.
+/// Prints each frame as soon as it is read. Returns the total frame count, plus an error message if
+/// any frames were unreadable.
 fn print_all(
     policy: Option<&Policy>,
     input: impl Read,
     output: &mut Output<'_>,
 ) -> anyhow::Result<(u64, Option<String>)> {
     let mut index = 0;
-    let mut unread = 0;
+    let mut unreadable = 0;
     let mut first = None;
     let mut capture = Capture::new(input)?;
     loop {
@@ -108,7 +110,7 @@ fn print_all(
             Ok(Some(frame)) => frame,
             Err(CaptureError::Frame(problem)) => {
                 index += 1;
-                unread += 1;
+                unreadable += 1;
                 first.get_or_insert((index, problem));
                 continue;
             }
@@ -129,22 +131,22 @@ fn print_all(
             destination: frame.destination,
             addresses: Addresses::of(&frame.bytes),
         };
-        // The record names no node, because a capture may come from any.
-        let printed = output.record_naming(None, &line, |output| {
+        // Omit the node name, since the capture could have been taken anywhere.
+        let result = output.record_naming(None, &line, |output| {
             print(&line, verdict, frame.is_cut, output)
         });
-        printed.context("cannot write the verdicts")?;
+        result.context("cannot write the verdicts")?;
     }
-    let unread = first.map(|(first, problem)| {
+    let unreadable = first.map(|(first, problem)| {
         format!(
-            "{unread} of {index} frames cannot be read, the first of them frame {first}: {problem}"
+            "{unreadable} of {index} frames cannot be read, the first of them frame {first}: {problem}"
         )
     });
-    Ok((index, unread))
+    Ok((index, unreadable))
 }
 
-/// Classifies a frame, without the failed checks that only truncation or a cooked header has caused. `policy` is
-/// ignored for a cooked frame (captured on `any`), so it gets no decision.
+/// Classifies a frame, suppressing notes that are only artefacts of truncation or a cooked header.
+/// Cooked frames (captured on `any`) ignore `policy` and are left undecided.
 pub(super) fn verdict(frame: &CapturedFrame, policy: Option<&Policy>) -> Verdict {
     let policy = if frame.is_cooked { None } else { policy };
     let mut verdict = classify(&Bytes::from(&*frame.bytes), policy);
@@ -152,13 +154,14 @@ pub(super) fn verdict(frame: &CapturedFrame, policy: Option<&Policy>) -> Verdict
         verdict.notes.0 &= !(Notes::ODD_SENDER | Notes::SENDER_MAC_DIFFERS).0;
     }
     if frame.is_cut && verdict.notes.contains(Notes::TOO_SHORT) {
-        // With the missing bytes filled in, only the frame's own lengths can be too short.
+        // Pad the frame and classify it again. If it is still too short, the frame itself is at
+        // fault rather than the capture.
         let missing = match frame.length.saturating_sub(frame.bytes.len()) {
             0 => MAX_NDP_HEADER,
             missing => missing.min(MAX_NDP_HEADER),
         };
-        let filled = [&*frame.bytes, &vec![0; missing]].concat();
-        let notes = classify(&Bytes::from(&*filled), None).notes;
+        let padded = [&*frame.bytes, &vec![0; missing]].concat();
+        let notes = classify(&Bytes::from(&*padded), None).notes;
         if !notes.contains(Notes::TOO_SHORT) {
             verdict.notes.0 &= !Notes::TOO_SHORT.0;
         }

@@ -1,3 +1,5 @@
+//! Tests the output formats, argument validation and I/O error handling of `neighsteer classify`.
+
 use std::{cell::RefCell, io::Write};
 
 use clap::Parser;
@@ -16,7 +18,7 @@ struct Cli {
 
 pub(super) const BRIDGE: &str = "--bridge-mac=02:42:ac:12:00:03";
 
-/// Frames to the bridge MAC and others, one of each sort.
+/// One frame of each kind, addressed to the bridge MAC or to broadcast.
 const FRAMES: &str = "\
 # ARP reply
 0242ac120003 0242ac120063 0806 0001080006040002 0242ac120063 ac120063 0242ac120003 ac120003
@@ -30,15 +32,15 @@ ffffffffffff 0242ac120063 0806 0001080006040001 0242ac120063 ac120063 0000000000
 0242ac120003 0242ac120063 0800 4500
 ";
 
-type Printed = anyhow::Result<(u64, Option<String>)>;
+type PrintResult = anyhow::Result<(u64, Option<String>)>;
 
 /// Classifies without a policy.
-fn print_to(writer: &mut dyn Write, json: bool, input: impl Read) -> Printed {
+fn print_to(writer: &mut dyn Write, json: bool, input: impl Read) -> PrintResult {
     let format = if json { Format::Json } else { Format::Text };
     print_all(None, input, &mut Output::new(format, writer))
 }
 
-pub(super) fn run_on(flags: &[&str], format: Format, input: impl Read) -> (String, Printed) {
+pub(super) fn run_on(flags: &[&str], format: Format, input: impl Read) -> (String, PrintResult) {
     let args = Cli::try_parse_from(["classify"].iter().chain(flags));
     let policy = args.unwrap().args.policy.policy();
     let mut bytes = Vec::new();
@@ -62,7 +64,7 @@ fn json_is_one_object_a_frame() {
 }
 
 #[test]
-fn without_a_bridge_mac_nothing_is_decided() {
+fn frames_are_undecided_without_bridge_mac() {
     let (output, result) = run_on(&[], Format::Text, FRAMES.as_bytes());
     result.unwrap();
     assert!(
@@ -72,7 +74,7 @@ fn without_a_bridge_mac_nothing_is_decided() {
 }
 
 #[test]
-fn a_vlan_needs_a_bridge_mac_and_an_id_that_names_a_vlan() {
+fn invalid_policy_flags_are_rejected() {
     for flags in [
         vec!["--vlan=5"],
         vec![BRIDGE, "--vlan=0"],
@@ -94,13 +96,13 @@ fn good_frames_before_and_behind_a_bad_line_are_printed() {
          1  arp-other               flood      truncated  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
          3  not-neighbour           normal     -  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
     ");
-    let unread = "1 of 3 frames cannot be read, the first of them frame 2: line 2 is not a frame in hex: \
+    let expected_error = "1 of 3 frames cannot be read, the first of them frame 2: line 2 is not a frame in hex: \
          the byte that ends at column 3 has one digit";
-    assert_eq!(result.unwrap(), (3, Some(unread.to_owned())));
+    assert_eq!(result.unwrap(), (3, Some(expected_error.to_owned())));
 }
 
 #[test]
-fn a_cut_pcap_prints_its_frames_and_says_where_it_ends() {
+fn truncated_pcap_prints_frames_then_reports_offset() {
     let frame = [[0xff; 12].as_slice(), &[8, 6]].concat();
     let file = pcap(LITTLE, 0xa1b2_c3d4, 1, &[&frame, &frame]);
     let (output, result) = run_on(&[BRIDGE], Format::Text, &file[..file.len() - 5]);
@@ -127,10 +129,10 @@ fn a_frame_that_the_capture_cut_says_so() {
     insta::assert_snapshot!(output, @"     1  arp-other               undecided  truncated,odd-sender  1970-01-01T00:00:00.000000Z  ff:ff:ff:ff:ff:ff > ff:ff:ff:ff:ff:ff  (14 of 60 bytes captured)");
 }
 
-/// A writer whose reader has gone away after some bytes.
-struct Closing(usize);
+/// A writer that fails with `BrokenPipe` after accepting the given number of bytes.
+struct ClosingPipe(usize);
 
-impl Write for Closing {
+impl Write for ClosingPipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0 == 0 {
             return Err(io::ErrorKind::BrokenPipe.into());
@@ -146,21 +148,21 @@ impl Write for Closing {
 }
 
 #[test]
-fn a_closed_output_ends_it_and_counts_as_a_reader_that_left() {
+fn broken_pipe_is_detected_and_stops_output() {
     for json in [false, true] {
-        for room in [0, 10, 100, 20_000] {
+        for capacity in [0, 10, 100, 20_000] {
             let text = FRAMES.repeat(1_000);
-            let mut output = Terminal::new(Closing(room));
+            let mut output = Terminal::new(ClosingPipe(capacity));
             print_to(&mut output, json, text.as_bytes()).unwrap_err();
-            assert!(output.reader_left(), "{room}");
+            assert!(output.reader_left(), "{capacity}");
         }
     }
 }
 
-/// A full disk.
-struct Full;
+/// A writer that behaves like a full disk.
+struct FullDisk;
 
-impl Write for Full {
+impl Write for FullDisk {
     fn write(&mut self, _: &[u8]) -> io::Result<usize> {
         Err(io::ErrorKind::StorageFull.into())
     }
@@ -171,19 +173,19 @@ impl Write for Full {
 }
 
 #[test]
-fn an_output_that_cannot_be_written_is_an_error() {
-    let error = print_to(&mut Full, false, FRAMES.as_bytes()).unwrap_err();
+fn write_error_is_reported() {
+    let error = print_to(&mut FullDisk, false, FRAMES.as_bytes()).unwrap_err();
     assert_eq!(error.to_string(), "cannot write the verdicts");
 }
 
-/// A live capture, which asserts at each read that all earlier frames have been printed.
-struct Live<'a> {
+/// Simulates a live capture. Each read asserts that all earlier frames have been printed.
+struct LiveCapture<'a> {
     lines: std::slice::Iter<'a, &'a str>,
     shown: &'a RefCell<Vec<u8>>,
-    given: usize,
+    lines_sent: usize,
 }
 
-impl Read for Live<'_> {
+impl Read for LiveCapture<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let shown = self
             .shown
@@ -191,19 +193,19 @@ impl Read for Live<'_> {
             .iter()
             .filter(|byte| **byte == b'\n')
             .count();
-        assert_eq!(shown, self.given);
+        assert_eq!(shown, self.lines_sent);
         let Some(line) = self.lines.next() else {
             return Ok(0);
         };
-        self.given += 1;
+        self.lines_sent += 1;
         buffer[..line.len()].copy_from_slice(line.as_bytes());
         Ok(line.len())
     }
 }
 
-struct Shown<'a>(&'a RefCell<Vec<u8>>);
+struct SharedBuffer<'a>(&'a RefCell<Vec<u8>>);
 
-impl Write for Shown<'_> {
+impl Write for SharedBuffer<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.borrow_mut().write(bytes)
     }
@@ -214,19 +216,19 @@ impl Write for Shown<'_> {
 }
 
 #[test]
-fn a_live_capture_is_shown_live() {
+fn frames_are_printed_as_they_arrive() {
     let shown = RefCell::new(Vec::new());
-    let live = Live {
+    let live = LiveCapture {
         lines: ["0a0b\n", "0c0d\n", "0e\n"].iter(),
         shown: &shown,
-        given: 0,
+        lines_sent: 0,
     };
-    let printed = print_to(&mut Shown(&shown), false, live);
-    assert_eq!(printed.unwrap(), (3, None));
+    let outcome = print_to(&mut SharedBuffer(&shown), false, live);
+    assert_eq!(outcome.unwrap(), (3, None));
 }
 
 #[test]
-fn a_missing_file_is_named() {
+fn missing_file_error_includes_path() {
     let args = Cli::try_parse_from(["classify", "/nonexistent.pcap"])
         .unwrap()
         .args;
@@ -235,7 +237,7 @@ fn a_missing_file_is_named() {
 }
 
 #[test]
-fn ovns_recorded_probes_and_their_replies_have_nothing_odd() {
+fn recorded_ovn_probes_and_replies_pass_all_checks() {
     let capture = crate::fixtures::Recorded::STALE_PROBES;
     let (output, result) = run_on(&[BRIDGE], Format::Json, capture);
     assert_eq!(result.unwrap(), (60, None));

@@ -1,4 +1,5 @@
-//! Files that other tools wrote. Those named `real-*` show the same ARP request and Neighbor Solicitation.
+//! Tests that `classify` can read captures and hex dumps from tcpdump, Wireshark, xxd and similar
+//! tools. The `real-*` files are all based on the same ARP request and Neighbor Solicitation.
 
 use std::fs;
 
@@ -7,22 +8,22 @@ use serde_json::{Value, json};
 use super::tests::{BRIDGE, run_on};
 use crate::cli::output::Format;
 
-fn file(name: &str) -> Vec<u8> {
+fn read_fixture(name: &str) -> Vec<u8> {
     let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/corpus/capture");
     fs::read(format!("{corpus}/{name}")).unwrap()
 }
 
-/// The JSON of each frame, and the error text about unreadable frames.
-fn classified(bytes: &[u8]) -> (Vec<Value>, String) {
+/// Runs `classify` and returns each frame's JSON along with any error message.
+fn classify_to_json(bytes: &[u8]) -> (Vec<Value>, String) {
     let (output, result) = run_on(&[BRIDGE], Format::Json, bytes);
     let frames = output.lines().map(|line| line.parse().unwrap()).collect();
     let error = result.map(|(_, unread)| unread.unwrap_or_default());
     (frames, error.unwrap_or_else(|error| format!("{error:#}")))
 }
 
-/// Kind, decision, failed checks, length and target of each frame.
+/// Summarises each frame as its kind, decision, failed checks, length and target.
 fn summary(bytes: &[u8]) -> Vec<String> {
-    let (frames, error) = classified(bytes);
+    let (frames, error) = classify_to_json(bytes);
     let fields = ["kind", "decision", "notes", "captured", "target_ip"];
     let line = |frame: &Value| {
         fields
@@ -75,16 +76,16 @@ const FILES: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn each_tools_file_gives_its_frames() {
+fn all_supported_formats_are_parsed() {
     for (name, expected) in FILES {
-        assert_eq!(summary(&file(name)), *expected, "{name}");
+        assert_eq!(summary(&read_fixture(name)), *expected, "{name}");
     }
 }
 
 #[test]
-fn a_dump_gives_the_same_frames_when_it_is_saved_on_windows_or_pasted_from_a_page() {
+fn hex_dumps_survive_windows_encoding_and_copy_paste() {
     for (name, expected) in FILES.iter().filter(|(name, _)| name.ends_with(".txt")) {
-        let text = String::from_utf8(file(name)).unwrap();
+        let text = String::from_utf8(read_fixture(name)).unwrap();
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         let utf16: Vec<_> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(summary(&utf16), *expected, "{name}");
@@ -107,7 +108,7 @@ fn a_dump_gives_the_same_frames_when_it_is_saved_on_windows_or_pasted_from_a_pag
 }
 
 #[test]
-fn a_dump_that_would_be_misread_is_refused_with_what_to_do() {
+fn unsupported_dumps_are_rejected_with_advice() {
     for (name, advice) in [
         ("real-tcpdump-x.txt", "2 of 2 frames cannot be read"),
         ("real-tcpdump-x-ascii.txt", "use tcpdump's -xx or -XX"),
@@ -115,13 +116,13 @@ fn a_dump_that_would_be_misread_is_refused_with_what_to_do() {
         ("real-od-x.txt", "words of several bytes"),
         ("real-od.txt", "words of several bytes"),
     ] {
-        let (frames, error) = classified(&file(name));
+        let (frames, error) = classify_to_json(&read_fixture(name));
         assert!(
             frames.is_empty() && error.contains(advice),
             "{name}: {frames:?} {error}"
         );
     }
-    let (frames, error) = classified(b"07:46:36.666019 ARP, Request who-has 10.0.0.1\n");
+    let (frames, error) = classify_to_json(b"07:46:36.666019 ARP, Request who-has 10.0.0.1\n");
     assert!(
         frames.is_empty() && error.contains("tcpdump prints hex with -xx"),
         "{error}"
@@ -129,9 +130,9 @@ fn a_dump_that_would_be_misread_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn a_dump_with_a_missing_row_is_an_error_and_the_next_dump_is_read() {
+fn parsing_resumes_after_dump_with_missing_row() {
     for name in ["real-tcpdump-xx.txt", "real-tshark-x.txt"] {
-        let text = String::from_utf8(file(name)).unwrap();
+        let text = String::from_utf8(read_fixture(name)).unwrap();
         let mut lines: Vec<_> = text.lines().collect();
         lines.remove(lines.iter().position(|line| line.contains("0010")).unwrap());
         let read = summary(lines.join("\n").as_bytes());
@@ -144,15 +145,15 @@ fn a_dump_with_a_missing_row_is_an_error_and_the_next_dump_is_read() {
 }
 
 #[test]
-fn plain_hex_that_starts_like_an_offset_is_one_frame() {
+fn leading_zeros_in_plain_hex_are_not_an_offset() {
     let vrrp = "0000 5e00 0101 0242 ac12 0003 0806 0001 0800 0604 0001 0242 ac12 0003 ac12 0003 0000 \
          0000 0000 ac12 0001";
     assert_eq!(summary(vrrp.as_bytes()), [ARP.replace("flood", "normal")]);
 }
 
 #[test]
-fn time_and_addresses_are_printed_in_any_precision() {
-    let (frames, _) = classified(&file("real-tcpdump.pcap"));
+fn output_is_independent_of_timestamp_precision() {
+    let (frames, _) = classify_to_json(&read_fixture("real-tcpdump.pcap"));
     let expected = json!({
         "index": 1, "kind": "arp-request", "decision": "flood", "notes": [], "length": 42, "captured": 42,
         "time": "2026-12-26T13:04:49.328438Z", "source": "02:42:ac:12:00:03", "destination": "ff:ff:ff:ff:ff:ff",
@@ -160,21 +161,21 @@ fn time_and_addresses_are_printed_in_any_precision() {
     });
     assert_eq!(frames[0], expected);
     for name in ["real-editcap.pcapng", "real-editcap-ns.pcapng"] {
-        assert_eq!(classified(&file(name)).0, frames, "{name}");
+        assert_eq!(classify_to_json(&read_fixture(name)).0, frames, "{name}");
     }
 }
 
 #[test]
-fn a_message_that_was_too_short_on_the_wire_fails_the_check_in_a_cut_capture_too() {
-    let mut capture = file("made-snaplen-64.pcap");
-    // The IPv6 payload length, after the headers of the file, the record and Ethernet.
+fn short_message_is_still_flagged_in_truncated_capture() {
+    let mut capture = read_fixture("made-snaplen-64.pcap");
+    // Shrink the IPv6 payload length. The offset skips the pcap file, record and Ethernet headers.
     capture[24 + 16 + 14 + 5] = 16;
     assert_eq!(summary(&capture), [CUT_NS.replace("[]", "[too-short]")]);
 }
 
 #[test]
-fn a_cut_gzip_file_is_an_error() {
-    let capture = file("real-editcap.pcapng.gz");
-    let (_, error) = classified(&capture[..capture.len() - 4]);
+fn truncated_gzip_is_an_error() {
+    let capture = read_fixture("real-editcap.pcapng.gz");
+    let (_, error) = classify_to_json(&capture[..capture.len() - 4]);
     assert!(error.contains("cannot"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! The flags of `neighsteer cleanup`.
+//! Defines the command-line arguments and help text for `neighsteer cleanup`.
 
 use crate::{
     cli::args::{

@@ -1,4 +1,4 @@
-//! `neighsteer cleanup`: removes neighsteer's changes from the node.
+//! Implements `neighsteer cleanup`, which undoes neighsteer's changes to the node.
 
 mod args;
 pub(super) mod report;
@@ -28,12 +28,14 @@ use crate::{
     rows::Database,
 };
 
-/// Removes our flows, meters, port flags, FDB entries, eBPF programs, static bindings and scan limits, and ends a pause.
+/// Removes our flows, meters, port flags, FDB entries, eBPF programs, static bindings and scan
+/// limits, and clears any pause.
 ///
 /// # Errors
-/// If an agent runs, except with `--dry-run`. Also if a step has failed; the steps that do not depend on it have run.
+/// Fails if an agent is running (unless `--dry-run` is set) or if any step fails. A failed step
+/// does not prevent independent steps from running.
 pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    // The host of a DPU has only eBPF programs to remove.
+    // On a DPU host, only the eBPF programs need to be removed.
     let has_switch = args.connection.host.mode != NodeMode::DpuHost;
     let switch = if has_switch {
         Some(&*args.connection.ovs_rundir)
@@ -51,8 +53,8 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
         ..Report::default()
     };
     if has_switch {
-        let cleaned = clean_bridges(args, &mut report).await;
-        report.step(cleaned);
+        let result = clean_bridges(args, &mut report).await;
+        report.step(result);
     }
 
     let bpffs = &args.bpffs.bpffs;
@@ -68,7 +70,7 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
         static_rows::clean(args, &mut report).await;
         let deleted = clean_limits(args).await;
         let deleted = deleted.context("could not delete scan limits");
-        // An unreachable database is reported only once.
+        // Avoid reporting an unreachable database twice.
         if deleted.is_ok() || report.static_bindings_unknown.is_none() {
             report.limits_deleted = report.step(deleted).unwrap_or_default();
         }
@@ -105,7 +107,8 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     let switch = Switch::new(&connection.ovs_run_directory);
     let skipped_note = "no-flood flags and static FDB entries were left as they are";
     let state = report.step(StateFile::open(&args.state.state_dir).context(skipped_note));
-    // OVN's rows show which FDB entries ovnkube-node needs too. The rest is cleaned without them.
+    // The northbound rows are only needed to find the FDB entries that ovnkube-node also relies on.
+    // Everything else can be cleaned up without them.
     let model = match live::model_up_to(Database::Northbound, &connection).await {
         Ok(model) => Ok(model),
         Err(_) => live::model_up_to(Database::OpenVSwitch, &connection).await,
@@ -127,7 +130,8 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
 
     let bridges = model.unsteered();
     for recorded_bridge in state.state().bridges.keys() {
-        // A later bridge of the same name has nothing of ours.
+        // Forget deleted bridges, since our state would not apply to a new bridge with the same
+        // name.
         if !args.dry_run && !bridges.contains_key(recorded_bridge.as_str()) {
             report.step(state.record(recorded_bridge, BridgeState::default()));
         }
@@ -144,7 +148,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         };
         let difference = match bridge.compare_for(Purpose::Cleanup).await {
             Ok(difference) if !args.dry_run => bridge.write(difference).await,
-            compared => compared,
+            other => other,
         };
         if let Some(done) = report.step(difference) {
             let redirects = clean_cookie(&switch, name, redirect::COOKIE, args.dry_run).await;
@@ -165,7 +169,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     Ok(())
 }
 
-/// Deletes a bridge's flows with this cookie. Returns their number, also in a dry run.
+/// Deletes the flows matching `cookie` and returns how many there were. A dry run only counts them.
 async fn clean_cookie(
     switch: &Switch,
     bridge: &str,
@@ -179,7 +183,8 @@ async fn clean_cookie(
     Ok(flows)
 }
 
-/// Deletes the shared lookup, if the bridge has it. Returns its flows and meters, also in a dry run.
+/// Deletes the shared lookup, if present, and returns its flows and meters. A dry run returns them
+/// without deleting anything.
 async fn clean_lookup(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow::Result<Parts> {
     let installed = Parts::installed(switch, bridge).await?;
     if !dry_run {
@@ -188,8 +193,9 @@ async fn clean_lookup(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow::R
     Ok(installed)
 }
 
-/// Deletes our ARP rate limits on routers that scan (northbound `Copp` and `Meter` rows), and restores those routers'
-/// former control-plane policy. Returns the number of limits, also in a dry run.
+/// Deletes our ARP rate limits on scanning routers (northbound `Copp` and `Meter` rows) and
+/// restores their previous control-plane policy. Returns the number of limits; a dry run only
+/// counts them.
 async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::OpenVSwitch, &connection).await?;
@@ -197,8 +203,11 @@ async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
     scan_limits::converge(&connection, &chassis, &[].into(), args.dry_run).await
 }
 
-/// If `Open_vSwitch` or the state file is unreadable: deletes our flows (by cookie) and meters on every
-/// bridge with a management socket, since steering must not stay without a mirror. The fallback flows stay with the flags.
+/// Best-effort cleanup for when `Open_vSwitch` or the state file is unreadable.
+///
+/// Steering must not outlive the mirror, so this deletes our flows (by cookie) and meters from
+/// every bridge that has a management socket. The fallback flows are left in place along with the
+/// no-flood flags.
 async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
     let directory = switch.rundir();
     let entries = std::fs::read_dir(directory)

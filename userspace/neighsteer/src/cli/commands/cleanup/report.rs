@@ -1,4 +1,4 @@
-//! The output of `neighsteer cleanup`.
+//! Collects the results of each `neighsteer cleanup` step and prints them.
 
 use std::{io, net::IpAddr, sync::Arc};
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::{agent::chain, cli::output::print::Output, plural::count, statics::StaticRow};
 
-/// The text output lists at most this many static bindings that neighsteer is not known to have written.
+/// Maximum number of unrecognised static bindings to list in the text output.
 const MAX_LISTED: usize = 10;
 /// A shell command that prints the deletion command for each entry of `static_bindings_not_ours`.
 pub(crate) const LIST_NOT_OURS: &str =
@@ -15,26 +15,27 @@ pub(crate) const LIST_NOT_OURS: &str =
 /// The output of `cleanup`: what was removed, and what was not.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
-    /// Whether the report only says what would be removed.
+    /// Whether this was a dry run, in which case nothing was actually removed.
     pub(super) dry_run: bool,
     pub(super) bridges: Vec<BridgeReport>,
     /// The interfaces from which the eBPF program was detached.
     pub(super) detached: Vec<String>,
     pub(super) static_bindings_deleted: usize,
-    /// How many static bindings of ours stay, because of `--keep-rows` or because another program steers.
+    /// How many of our static bindings were kept, either because of `--keep-rows` or because
+    /// another program is steering.
     pub(super) static_bindings_kept: usize,
-    /// The static bindings that stay because nothing shows that neighsteer wrote them. OVN-Kubernetes' own are listed
-    /// only if their router port is deleted.
+    /// Static bindings that were kept because they could not be attributed to neighsteer. Rows
+    /// owned by OVN-Kubernetes are only listed if their router port has been deleted.
     pub(super) static_bindings_not_ours: Vec<NotOurs>,
-    /// Whether anything suggests that static bindings of ours exist, such as flows of ours.
+    /// Whether we may have written static bindings, for example because our flows were present.
     #[serde(skip)]
     pub(super) may_have_rows: bool,
-    /// Why static bindings and scan limits could not be checked. Set only if nothing suggests static bindings of ours;
-    /// otherwise the reason is in `errors`.
+    /// Why static bindings and scan limits could not be checked. If we may have written static
+    /// bindings, the reason is recorded in `errors` instead.
     pub(super) static_bindings_unknown: Option<String>,
-    /// How many ARP rate limits on routers that scan were deleted.
+    /// The number of ARP rate limits removed from scanning routers.
     pub(super) limits_deleted: usize,
-    /// Whether a pause was ended, which would have kept the next agent from steering.
+    /// Whether a pause was cleared. It would otherwise have stopped the next agent from steering.
     pub(super) pause_ended: bool,
     pub(super) errors: Vec<String>,
 }
@@ -50,8 +51,9 @@ pub(super) struct BridgeReport {
 
 impl Report {
     /// Returns a step's value, or records its error and returns `None`.
-    pub(super) fn step<T>(&mut self, part: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
-        part.map_err(|error| self.errors.push(chain(error.into().as_ref())))
+    pub(super) fn step<T>(&mut self, result: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
+        result
+            .map_err(|error| self.errors.push(chain(error.into().as_ref())))
             .ok()
     }
 
@@ -68,7 +70,7 @@ impl Report {
     }
 }
 
-/// A `Static_MAC_Binding` row that stays, because nothing shows that neighsteer wrote it.
+/// A `Static_MAC_Binding` row that was kept because it could not be attributed to neighsteer.
 #[derive(Debug, Serialize)]
 pub(super) struct NotOurs {
     port: Arc<str>,

@@ -1,4 +1,4 @@
-//! Deletes our static bindings of node IPs, and lists those that cannot be shown to be ours.
+//! Deletes our static bindings for node IPs, and lists any rows that cannot be attributed to us.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -24,8 +24,8 @@ use crate::{
 /// The maximum number of rows that one transaction deletes.
 const ROWS_PER_TRANSACTION: usize = 5_000;
 
-/// Deletes our static bindings. A failure is an error only if something suggests that such rows exist: most nodes never
-/// had any.
+/// Deletes our static bindings. Most nodes never had any, so a failure is only treated as an error
+/// if there is reason to think that some exist.
 pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     let state = StateFile::open(&args.state.state_dir).ok();
     report.may_have_rows = report.bridges.iter().any(|bridge| bridge.flows_deleted > 0);
@@ -46,8 +46,9 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     }
 }
 
-/// Deletes our static bindings, except with `--keep-rows` or on bridges that OVN-Kubernetes steers. Returns whether the
-/// state file may drop `recorded`, the ports at which an earlier release wrote rows.
+/// Deletes our static bindings, except with `--keep-rows` or on bridges that OVN-Kubernetes steers.
+/// `recorded` lists the ports that an older release wrote rows for. Returns `true` if they can now
+/// be removed from the state file.
 async fn delete(
     args: &CleanupArgs,
     recorded: &BTreeSet<Arc<str>>,
@@ -61,7 +62,7 @@ async fn delete(
         .iter()
         .filter(|bridge| bridge.flows_deleted > 0)
     {
-        // The bridge has no flows only because this command has just deleted ours.
+        // The bridge is only empty because we just deleted our flows.
         if let Some(gate @ Gate::NoFlows) = gates.get_mut(&*cleaned.bridge) {
             *gate = Gate::Off;
         }
@@ -89,14 +90,14 @@ async fn delete(
         let rows = recompute(&survey.rows, targets, None, Mode::Withdraw, &masquerade);
         rows.iter().map(RowOperation::operation).collect()
     };
-    let all = deletions(&targets).len();
+    let total = deletions(&targets).len();
     for target in &mut targets {
         match target
             .bridge
             .as_ref()
             .and_then(|bridge| survey.gates.get(bridge))
         {
-            // OVN-Kubernetes relies on the rows too, and may not write them again.
+            // OVN-Kubernetes also relies on these rows and might not recreate them.
             Some(Gate::On) => target.leave_alone(),
             Some(Gate::Unknown(error)) => {
                 anyhow::bail!(
@@ -111,10 +112,10 @@ async fn delete(
 
     let deletions = deletions(&targets);
     if !args.dry_run {
-        let written = oneshot::write(&connection, deletions.chunks(ROWS_PER_TRANSACTION)).await;
-        written.context("static bindings of node IPs could not be deleted")?;
+        let result = oneshot::write(&connection, deletions.chunks(ROWS_PER_TRANSACTION)).await;
+        result.context("static bindings of node IPs could not be deleted")?;
     }
     report.static_bindings_deleted = deletions.len();
-    report.static_bindings_kept = all - deletions.len();
-    Ok(all == deletions.len() && survey.is_conclusive())
+    report.static_bindings_kept = total - deletions.len();
+    Ok(total == deletions.len() && survey.is_conclusive())
 }

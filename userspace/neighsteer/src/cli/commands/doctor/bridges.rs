@@ -1,4 +1,5 @@
-//! `doctor`'s checks of the bridges that gateway routers share: their ports, and which program steers.
+//! Checks each bridge shared by gateway routers for `doctor`: whether its ports are set up
+//! correctly, and whether the expected program is steering it.
 
 use super::{node_checks, report::Report};
 use crate::{
@@ -15,12 +16,12 @@ use crate::{
     topology::{BridgeGroup, HostEndpoint, SkipReason, UplinkPath},
 };
 
-/// Whether `doctor` expects the bridges to be steered, with which flows, and whether an agent runs.
+/// The steering state that `doctor` expects to find.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
     /// Whether the bridges should be steered now.
     pub(super) steering: bool,
-    /// Whether an agent runs, even if it does not answer.
+    /// Whether an agent is running, even if it is unresponsive.
     pub(super) is_running: bool,
     /// The set of flows that the agent installs (`--flows`).
     pub(super) install: Install,
@@ -111,7 +112,7 @@ pub(super) async fn check(
                 .await;
                 if let Some(flags) = audit::FollowerNoFlood::find(group, &flows, &ports) {
                     let check = format!("no-flood on {}", group.bridge);
-                    // The flags are harmless as soon as the agent steers.
+                    // The flags become harmless once the agent is steering.
                     if expected.steering {
                         report.warn(check, flags.trouble(), flags.advice());
                     } else {
@@ -165,7 +166,8 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     }
 }
 
-/// Warns about a clsact qdisc from before `hw-offload`. It may hold offloaded flows by now, so the agent leaves it.
+/// Warns about clsact qdiscs created before `hw-offload` was enabled. The agent does not remove
+/// them, since they may now contain offloaded flows.
 fn check_qdiscs(report: &mut Report, group: &BridgeGroup) {
     let interfaces = group
         .counted_interfaces()
@@ -206,7 +208,8 @@ fn describe_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath) {
     }
 }
 
-/// Reports which program steers a bridge, judged by its flows, and whether that is as expected.
+/// Infers from the flows which program is steering a bridge, and reports whether that matches
+/// `expected`.
 pub(super) fn check_steering(
     report: &mut Report,
     check: &str,
@@ -231,7 +234,7 @@ pub(super) fn check_steering(
         None => String::new(),
     };
 
-    // With the complete set and the gate off, our flows do not steer.
+    // With `--flows complete` and the feature gate off, our flows are installed but don't steer.
     let may_steer = steering || expected.install == Install::Overlay;
     if ours > 0 && may_steer && !expected.is_running {
         let effect = if manager.is_empty() {

@@ -1,4 +1,5 @@
-//! `doctor`'s checks of the kernel: its version, whether it loads the eBPF program, and the BPF file system.
+//! Kernel checks for `doctor`. These report the kernel version, try loading the eBPF program and
+//! verify that bpffs is mounted.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! `doctor`'s checks of mirroring: whether this OVN release is tested, and which mirror mode the agent would use.
+//! Mirroring checks for `doctor`. These warn about untested OVN releases and report the mirror mode
+//! that the agent would use.
 
 use super::report::Report;
 use crate::{agent::model::Model, cli::commands::status::describe_mode, mirror::Mode};

@@ -1,4 +1,5 @@
-//! `neighsteer doctor`: whether the agent would find what it needs here.
+//! Implements `neighsteer doctor`, which checks that the node has everything the agent needs and
+//! suggests a fix for each problem.
 
 mod bridges;
 mod kernel;
@@ -50,7 +51,8 @@ pub struct DoctorArgs {
     settings: AgentSettings,
 }
 
-/// Runs every check, even after one has failed; [`Finding::Found`] if there is an error.
+/// Runs all checks, continuing past failures. Returns [`Finding::Found`] if any of them reported an
+/// error.
 pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let settings = &args.settings;
     let connection = settings.connection.parse(live::TIMEOUT)?;
@@ -78,12 +80,12 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
         )
         .await;
         let nodes = settings.node_config();
-        let annotated = nodes::check(&mut report, &nodes, model.as_ref()).await;
+        let node_subnets = nodes::check(&mut report, &nodes, model.as_ref()).await;
         if let Some(model) = &model {
             let masquerade = nodes
                 .settings
                 .masquerade
-                .with(annotated.unwrap_or_default());
+                .with(node_subnets.unwrap_or_default());
             static_rows::check(&mut report, settings, &connection, model, &masquerade).await;
         }
     }
@@ -92,8 +94,8 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     Ok(Finding::if_any(report.has_errors()))
 }
 
-/// Validates the agent's settings, and reports whether they enable steering, and the node's `--mode`. Returns the
-/// configuration if it is valid.
+/// Validates the agent's settings, then reports the node mode and whether steering is enabled.
+/// Returns the configuration if it is valid.
 fn check_flags(report: &mut Report, settings: &AgentSettings) -> Option<Config> {
     let config = settings.config();
     match config.as_ref().map(|config| config.gates.steering()) {
@@ -140,8 +142,8 @@ fn check_interfaces(report: &mut Report, host: &HostConfig) {
     }
 }
 
-/// Checks ovs-vswitchd and the databases and, if all databases answer, ovn-northd, the bridges and the mirror. Returns
-/// `None` if a database does not answer.
+/// Checks ovs-vswitchd and the databases, followed by ovn-northd, the bridges and the mirror. Stops
+/// early and returns `None` if a database is unreachable.
 async fn check_ovs_and_ovn(
     report: &mut Report,
     config: Option<&Config>,
@@ -149,7 +151,7 @@ async fn check_ovs_and_ovn(
     connection: &Connection,
     expected: Expected,
 ) -> Option<Model> {
-    // A daemon that hangs still accepts connections.
+    // Send a real request, since a hung daemon still accepts connections.
     let control = match UnixCtl::of_vswitchd(&connection.ovs_run_directory) {
         Ok(control) => control.call("version", &[]).await,
         Err(error) => Err(error),
@@ -157,7 +159,7 @@ async fn check_ovs_and_ovn(
     let advice = "start Open vSwitch, or correct --ovs-rundir";
     match control {
         Ok(version) => report.ok("ovs-vswitchd", format!("answers: {}", version.trim())),
-        Err(error) => report.unreached("ovs-vswitchd", &error, advice),
+        Err(error) => report.unreachable("ovs-vswitchd", &error, advice),
     }
     let model = check_databases(report, connection).await?;
     northd::check(report, connection, &model).await;
@@ -173,7 +175,7 @@ async fn check_ovs_and_ovn(
     Some(model)
 }
 
-/// Reads the databases one after another, so that the report names the one that fails.
+/// Reads the databases one at a time so that the report can identify which one failed.
 async fn check_databases(report: &mut Report, connection: &Connection) -> Option<Model> {
     let mut model = None;
     for database in live::DATABASES {
@@ -195,7 +197,7 @@ async fn check_databases(report: &mut Report, connection: &Connection) -> Option
                         "check that this zone's southbound database runs and answers, or correct --ovn-sb"
                     }
                 };
-                report.unreached(name, error.as_ref(), advice);
+                report.unreachable(name, error.as_ref(), advice);
                 for other in live::DATABASES
                     .into_iter()
                     .filter(|other| *other > database)

@@ -1,4 +1,5 @@
-//! `doctor`'s lines for the checks of the node itself: ovn-controller, the paths on a bridge, its resubmits and its verdict.
+//! Runs the node health checks for `doctor`. These cover ovn-controller and, for each bridge, its
+//! packet paths, resubmit count and overall verdict.
 
 use neighsteer_contract::need::{Answer, Load};
 use neighsteer_ovn::node_checks::{Daemon, DaemonState, Subject, load};
@@ -41,7 +42,8 @@ pub(super) async fn check_controller(report: &mut Report, connection: &Connectio
     }
 }
 
-/// Checks a bridge's flows and resubmits, and reports its verdict. `will_steer` means that an agent with these settings is about to replace the paths of ARP and NDP.
+/// Checks a bridge's flows and resubmits, and reports its verdict. `will_steer` means that an agent
+/// with these settings is about to replace the current ARP and NDP paths.
 pub(super) async fn check_bridge(
     report: &mut Report,
     connection: &Connection,
@@ -51,19 +53,19 @@ pub(super) async fn check_bridge(
 ) {
     let bridge = &subject.group.bridge;
     let flags = FollowerNoFlood::find(&subject.group, flows, ports);
-    // The check of ovs-vswitchd has reported a control socket that does not answer.
+    // The ovs-vswitchd check has already reported an unresponsive control socket.
     let Ok(mut control) = live::control(connection).await else {
         return;
     };
     let check = format!("flows on {bridge}");
-    let checked = async {
+    let result = async {
         let (mut traces, faults) =
             bridge_faults(subject, flows, flags.as_ref(), &mut control).await?;
         trace_node_requests(subject, &mut traces, &mut control).await?;
         anyhow::Ok((traces, faults))
     };
-    let (traces, faults) = match checked.await {
-        Ok(checked) => checked,
+    let (traces, faults) = match result.await {
+        Ok(result) => result,
         Err(error) => {
             return report.warn(check, format!("{error:#}"), "read the log of ovs-vswitchd");
         }

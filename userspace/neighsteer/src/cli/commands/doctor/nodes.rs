@@ -1,4 +1,4 @@
-//! `doctor`'s check of the Node and UplinkState objects.
+//! Checks that the Node and UplinkState objects are readable and usable, as part of `doctor`.
 
 use super::report::Report;
 use crate::{
@@ -9,8 +9,10 @@ use crate::{
     topology::Prefix,
 };
 
-/// Checks the Node and `UplinkState` objects from `--nodes`. Returns the masquerade subnets in this node's Node object;
-/// `None` without `--nodes` or `model`, or if that object is missing or unreadable.
+/// Checks the Node and `UplinkState` objects from `--nodes`, and returns the masquerade subnets
+/// from the local Node object.
+///
+/// Returns `None` if `--nodes` is unset, `model` is `None`, or the object is missing or unreadable.
 pub(super) async fn check(
     report: &mut Report,
     config: &NodeConfig,

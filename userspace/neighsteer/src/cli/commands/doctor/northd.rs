@@ -1,4 +1,5 @@
-//! `doctor`'s check of ovn-northd, without which no northbound row reaches a router.
+//! Checks that ovn-northd is working, as part of `doctor`. Without it, northbound changes never
+//! reach the routers.
 
 use std::{
     collections::BTreeSet,
@@ -17,20 +18,21 @@ use crate::{
 };
 
 const DAEMON: &str = "ovn-northd";
-/// How many times northd is probed before it counts as failed. Its `--monitor` process restarts it within a second, and
-/// a northbound change takes a moment to reach the southbound database.
+/// How many times to probe northd before reporting a failure. Its `--monitor` process restarts it
+/// within a second, and northbound changes take a moment to reach the southbound database.
 const TRIES: usize = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The key in `NB_Global.options` that ovnkube sets to the current time every 30 s.
 const HEARTBEAT: &str = "e2e_timestamp";
-/// The maximum age, in seconds, of `SB_Global.options:e2e_timestamp` that still shows that northd works.
+/// How recent `SB_Global.options:e2e_timestamp` must be, in seconds, to prove that northd is
+/// working.
 const MAX_HEARTBEAT_AGE: u64 = 120;
 
-/// Whether ovn-northd works, with the evidence as text.
+/// The health of ovn-northd, with a description of the evidence.
 #[derive(Debug, PartialEq, Eq)]
-enum Northd {
-    Works(String),
-    Fails(String),
+enum NorthdHealth {
+    Healthy(String),
+    Unhealthy(String),
     Unknown,
 }
 
@@ -38,20 +40,20 @@ pub(super) async fn check(report: &mut Report, connection: &Connection, model: &
     let directories = ovn_directories(connection);
     let mut found = probe(&directories, connection, model).await;
     for _ in 1..TRIES {
-        if !matches!(found, Northd::Fails(_)) {
+        if !matches!(found, NorthdHealth::Unhealthy(_)) {
             break;
         }
         sleep(RETRY_INTERVAL).await;
         found = probe(&directories, connection, model).await;
     }
     match found {
-        Northd::Works(how) => report.ok(DAEMON, how),
-        Northd::Fails(why) => report.error(
+        NorthdHealth::Healthy(how) => report.ok(DAEMON, how),
+        NorthdHealth::Unhealthy(why) => report.error(
             DAEMON,
             format!("{why}: static bindings and new networks do not reach the routers"),
             "see its log, then restart or resume it",
         ),
-        Northd::Unknown => {
+        NorthdHealth::Unknown => {
             let names = directories
                 .iter()
                 .map(|directory| directory.display().to_string());
@@ -66,7 +68,11 @@ pub(super) async fn check(report: &mut Report, connection: &Connection, model: &
     }
 }
 
-async fn probe(directories: &BTreeSet<PathBuf>, connection: &Connection, model: &Model) -> Northd {
+async fn probe(
+    directories: &BTreeSet<PathBuf>,
+    connection: &Connection,
+    model: &Model,
+) -> NorthdHealth {
     let mut sockets = directories
         .iter()
         .map(|path| UnixCtl::of_daemon(path, DAEMON));
@@ -76,31 +82,37 @@ async fn probe(directories: &BTreeSet<PathBuf>, connection: &Connection, model: 
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     match live::zone_options(connection, model).await {
         Ok([wanted, copied]) => from_options(&wanted, &copied, now.unwrap_or_default().as_secs()),
-        Err(_) => Northd::Unknown,
+        Err(_) => NorthdHealth::Unknown,
     }
 }
 
-/// Judges northd by `ovn-appctl status`: it fails if it is paused or the call failed. Any other reply means it works.
-fn from_status(status: Result<String, UnixCtlError>) -> Northd {
+/// Interprets the reply to `ovn-appctl status`. northd is healthy unless it is paused or the call
+/// failed.
+fn from_status(status: Result<String, UnixCtlError>) -> NorthdHealth {
     match status {
-        Ok(status) if status.contains("paused") => Northd::Fails("it is paused".to_owned()),
-        Ok(status) => Northd::Works(format!("answers: {}", status.trim())),
-        // The text of this error names ovs-vswitchd.
-        Err(UnixCtlError::SocketMissing { socket }) => {
-            Northd::Fails(format!("no control socket at {}", socket.display()))
+        Ok(status) if status.contains("paused") => {
+            NorthdHealth::Unhealthy("it is paused".to_owned())
         }
-        Err(error) => Northd::Fails(chain(&error)),
+        Ok(status) => NorthdHealth::Healthy(format!("answers: {}", status.trim())),
+        // The default message for this error mentions ovs-vswitchd, which would be misleading here.
+        Err(UnixCtlError::SocketMissing { socket }) => {
+            NorthdHealth::Unhealthy(format!("no control socket at {}", socket.display()))
+        }
+        Err(error) => NorthdHealth::Unhealthy(chain(&error)),
     }
 }
 
-/// `Fails` if `copied` (southbound options) lacks a value of `wanted` (northbound). Else `Works` if `e2e_timestamp` is
-/// at most 120 s before `now` (Unix seconds), else `Unknown`.
-fn from_options(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
+/// Infers northd's health from whether it has copied the northbound options (`wanted`) to the
+/// southbound database (`copied`).
+///
+/// Any missing value is a failure. Otherwise, northd is healthy if `e2e_timestamp` is at most 120 s
+/// older than `now` (Unix seconds), and its state is unknown if not.
+fn from_options(wanted: &StringMap, copied: &StringMap, now: u64) -> NorthdHealth {
     if let Some((key, _)) = wanted
         .iter()
         .find(|(key, value)| copied.get(*key) != Some(value))
     {
-        return Northd::Fails(format!(
+        return NorthdHealth::Unhealthy(format!(
             "it has not copied NB_Global.options:{key} to the southbound database"
         ));
     }
@@ -109,9 +121,9 @@ fn from_options(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
         .and_then(|time| time.parse::<u64>().ok());
     match heartbeat.map(|time| now.saturating_sub(time)) {
         Some(age) if age <= MAX_HEARTBEAT_AGE => {
-            Northd::Works(format!("copied what ovnkube wrote {age} s ago"))
+            NorthdHealth::Healthy(format!("copied what ovnkube wrote {age} s ago"))
         }
-        _ => Northd::Unknown,
+        _ => NorthdHealth::Unknown,
     }
 }
 
@@ -128,33 +140,35 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_socket_does_not_blame_ovs_vswitchd() {
+    fn missing_socket_error_does_not_mention_vswitchd() {
         let socket = "northd.ctl".into();
         let northd = from_status(Err(UnixCtlError::SocketMissing { socket }));
-        assert!(matches!(northd, Northd::Fails(text) if text == "no control socket at northd.ctl"));
-    }
-
-    #[test]
-    fn without_its_socket_northd_is_judged_by_what_it_copied() {
-        let copied = |wanted, copied| from_options(&options(wanted), &options(copied), 1_000);
-        assert!(matches!(copied("990", "990"), Northd::Works(_)));
-        assert!(matches!(copied("990", "960"), Northd::Fails(_)));
-        // ovnkube is down too, so northd had nothing to copy.
-        assert_eq!(copied("500", "500"), Northd::Unknown);
-        assert_eq!(
-            from_options(&StringMap::new(), &options("990"), 5_000),
-            Northd::Unknown
+        assert!(
+            matches!(northd, NorthdHealth::Unhealthy(text) if text == "no control socket at northd.ctl")
         );
     }
 
     #[test]
-    fn a_paused_northd_does_not_work_and_a_standby_does() {
+    fn health_is_inferred_from_copied_options() {
+        let copied = |wanted, copied| from_options(&options(wanted), &options(copied), 1_000);
+        assert!(matches!(copied("990", "990"), NorthdHealth::Healthy(_)));
+        assert!(matches!(copied("990", "960"), NorthdHealth::Unhealthy(_)));
+        // ovnkube is down too, so northd had nothing to copy.
+        assert_eq!(copied("500", "500"), NorthdHealth::Unknown);
+        assert_eq!(
+            from_options(&StringMap::new(), &options("990"), 5_000),
+            NorthdHealth::Unknown
+        );
+    }
+
+    #[test]
+    fn standby_is_healthy_but_paused_is_not() {
         let from_reply = |status: &str| from_status(Ok(format!("Status: {status}\n")));
         assert_eq!(
             from_reply("active"),
-            Northd::Works("answers: Status: active".to_owned())
+            NorthdHealth::Healthy("answers: Status: active".to_owned())
         );
-        assert!(matches!(from_reply("standby"), Northd::Works(_)));
-        assert!(matches!(from_reply("paused"), Northd::Fails(_)));
+        assert!(matches!(from_reply("standby"), NorthdHealth::Healthy(_)));
+        assert!(matches!(from_reply("paused"), NorthdHealth::Unhealthy(_)));
     }
 }

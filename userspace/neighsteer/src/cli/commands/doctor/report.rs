@@ -1,4 +1,4 @@
-//! The output of `doctor`: one line for each check.
+//! Collects the results of the `doctor` checks and prints one line for each.
 
 use std::{error::Error, fmt::Display, io, iter::successors};
 
@@ -9,7 +9,7 @@ use crate::{agent::chain, cli::output::print::Output};
 
 type Check = neighsteer_contract::doctor::Check<String>;
 
-/// The results of all checks of `doctor`, in the order in which they ran.
+/// The check results, in execution order.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(transparent)]
 pub(super) struct Report {
@@ -29,8 +29,9 @@ impl Report {
         self.add(check, Verdict::Error, found, Some(advice.to_string()));
     }
 
-    /// Reports an unreachable daemon as an error. If a permission is missing, the advice is to run as root instead.
-    pub(super) fn unreached(
+    /// Reports an unreachable daemon as an error. For permission errors, `advice` is replaced with
+    /// a suggestion to run as root.
+    pub(super) fn unreachable(
         &mut self,
         check: impl Display,
         error: &(dyn Error + 'static),
@@ -63,7 +64,7 @@ impl Report {
     }
 
     /// Whether `found` contains the text of an earlier warning or error.
-    pub(super) fn lists(&self, found: &str) -> bool {
+    pub(super) fn already_reported(&self, found: &str) -> bool {
         let mut faults = self
             .checks
             .iter()
@@ -93,13 +94,13 @@ mod tests {
     use crate::openflow::unixctl::UnixCtlError;
 
     #[test]
-    fn only_a_missing_permission_gets_the_advice_to_run_as_root() {
+    fn root_is_suggested_only_for_permission_errors() {
         let advice = |socket: &str, kind: io::ErrorKind| {
             let socket = socket.into();
             let source = kind.into();
             let error = UnixCtlError::Connection { socket, source };
             let mut report = Report::default();
-            report.unreached("ovs-vswitchd", &error, "start it");
+            report.unreachable("ovs-vswitchd", &error, "start it");
             report.checks.remove(0).advice.unwrap()
         };
         assert_eq!(

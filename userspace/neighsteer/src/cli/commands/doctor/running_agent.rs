@@ -1,4 +1,5 @@
-//! `doctor`'s check of the running agent: whether it answers, has problems, or has other settings than `doctor`.
+//! Checks that the running agent responds, reports no problems and uses the same settings as
+//! `doctor`.
 
 use std::path::Path;
 
@@ -15,11 +16,12 @@ use crate::{
     cli::{args::agent::AgentSettings, commands::status::describe_lookup},
 };
 
-/// The running agent's status, or why it cannot be queried.
+/// The result of querying the running agent's status.
 pub(super) type Answer = Result<AgentStatus, ControlError>;
 
-/// Whether the bridges should be steered now. The running agent's status decides; without one, the feature gate `gate`
-/// and a pause in the state file do.
+/// Whether the bridges should currently be steered. Uses the running agent's status if available.
+/// Otherwise, steering is expected if the feature gate is on and the state file does not record a
+/// pause.
 pub(super) fn steers(agent: &Answer, directory: &Path, gate: bool) -> bool {
     match agent {
         Ok(status) => status.should_steer(),
@@ -76,26 +78,27 @@ pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSetting
     }
 }
 
-/// Warns if the running agent has problems, is paused, or has another `--mode` or steering feature gate than `doctor`.
+/// Warns if the running agent has problems or is paused, or if its `--mode` or steering feature
+/// gate differs from `settings`.
 fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
     let mode = settings.connection.host.mode;
     let is_on = status.steering_gate;
     let other_mode = Some(status.mode).filter(|running| *running != mode);
-    let other_gate = settings
+    let gate_differs = settings
         .gates()
         .is_ok_and(|gates| gates.steering() != is_on);
     if let Some(mode) = other_mode {
         let found = format!("it runs in mode {mode}, and this check has another mode");
         report.warn("agent", found, format!("run `doctor` with --mode {mode}"));
     }
-    if other_gate && is_on {
+    if gate_differs && is_on {
         let advice = "run `doctor` with --steer, or without flags, to check the running agent";
         report.warn(
             "agent",
             "it steers, and this check is for an agent that observes",
             advice,
         );
-    } else if other_gate {
+    } else if gate_differs {
         let advice = "run `doctor` without flags to check the running agent, or restart the agent with \
              --steer";
         report.warn(
@@ -110,7 +113,7 @@ fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSetti
     }
 
     for problem in problems(status) {
-        if !report.lists(&problem.found) {
+        if !report.already_reported(&problem.found) {
             let advice = problem
                 .advice
                 .as_deref()
@@ -133,10 +136,11 @@ fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSetti
         }
     }
     for (bridge, healing) in &status.healing {
-        // An uplink without evidence, such as one with DPDK or offload, is no fault.
+        // Some uplinks, such as those using DPDK or offload, provide no evidence for healing. That
+        // is not a fault.
         report.ok(format!("healing on {bridge}"), healing.to_string());
     }
-    if other_mode.is_none() && !other_gate {
+    if other_mode.is_none() && !gate_differs {
         report.ok("agent", "it runs; see `neighsteer status`");
     }
 }

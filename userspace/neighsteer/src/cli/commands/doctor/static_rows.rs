@@ -1,4 +1,5 @@
-//! `doctor`'s check of `Static_MAC_Binding` rows: those that stop northd before OVN 25.03, and those without our mark.
+//! Checks `Static_MAC_Binding` rows for `doctor`. It reports orphaned rows, which stall northd
+//! before OVN 25.03, and rows that are not marked as ours.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -45,14 +46,14 @@ pub(super) async fn check(
     let is_orphan = |row: &&StaticRow| survey.gone.contains(&row.port);
     let ours = survey.rows.iter().filter(|row| row.owner != Owner::Foreign);
     let ours: Vec<_> = ours.filter(is_orphan).collect();
-    if let Some(found) = orphans(&ours) {
+    if let Some(found) = describe_orphans(&ours) {
         let advice = "run `neighsteer cleanup` while no agent runs, then start the agent again";
         report.error(CHECK, found, advice);
     }
     let (orphaned, others): (Vec<_>, Vec<_>) = survey.unexplained().partition(is_orphan);
-    if let Some((found, first)) = orphans(&orphaned).zip(orphaned.first()) {
+    if let Some((found, first)) = describe_orphans(&orphaned).zip(orphaned.first()) {
         let found = format!("{found}; nothing shows that neighsteer wrote them");
-        report.error(CHECK, found, removal(first));
+        report.error(CHECK, found, removal_advice(first));
     }
     if let Some(first) = others.first() {
         let found = format!(
@@ -63,14 +64,15 @@ pub(super) async fn check(
         );
         let advice = format!(
             "nothing if a program needs them; otherwise {}",
-            removal(first)
+            removal_advice(first)
         );
         report.warn(CHECK, found, advice);
     }
 }
 
-/// The error text for static bindings whose router ports are deleted; `None` if `rows` is empty.
-fn orphans(rows: &[&StaticRow]) -> Option<String> {
+/// Builds the error message for static bindings on deleted router ports. Returns `None` if `rows`
+/// is empty.
+fn describe_orphans(rows: &[&StaticRow]) -> Option<String> {
     let ports: BTreeSet<&Arc<str>> = rows.iter().map(|row| &row.port).collect();
     Some(format!(
         "rows remain for {}, the first for {}: before OVN 25.03, northd processes no change \
@@ -80,7 +82,7 @@ fn orphans(rows: &[&StaticRow]) -> Option<String> {
     ))
 }
 
-fn removal(first: &StaticRow) -> String {
+fn removal_advice(first: &StaticRow) -> String {
     let command = first.removal_command();
     format!("run `{command}` for that one; `{LIST_NOT_OURS}` prints the commands for all")
 }

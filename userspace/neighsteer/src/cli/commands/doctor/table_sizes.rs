@@ -1,5 +1,5 @@
-//! `doctor`'s checks of the tables that can fill up: the kernel's neighbour tables, each bridge's FDB, and
-//! `MAC_Binding`.
+//! Capacity checks for `doctor`, covering the kernel's neighbour tables, each bridge's FDB and the
+//! `MAC_Binding` table.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub(super) fn check_kernel(report: &mut Report) {
 /// Checks how full each bridge's FDB is, and how many `MAC_Binding` rows its routers have.
 pub(super) async fn check_bridges(report: &mut Report, connection: &Connection, model: &Model) {
     for group in &model.topology().groups {
-        // Another check reports an ovs-vswitchd that does not answer.
+        // An unresponsive ovs-vswitchd is reported by another check.
         if let Ok(control) = UnixCtl::of_vswitchd(&connection.ovs_run_directory)
             && let Ok(stats) = control.call("fdb/stats-show", &[&*group.bridge]).await
             && let Some(fdb) = fdb_size(&stats)
@@ -49,11 +49,11 @@ pub(super) async fn check_bridges(report: &mut Report, connection: &Connection, 
                 report.ok(check, found);
             }
         }
-        bindings(report, connection, model, group).await;
+        check_bindings(report, connection, model, group).await;
     }
 }
 
-async fn bindings(
+async fn check_bindings(
     report: &mut Report,
     connection: &Connection,
     model: &Model,

@@ -1,3 +1,5 @@
+//! Tests the verdicts and output of `neighsteer doctor` without a running OVS or OVN.
+
 use std::sync::Arc;
 
 use super::{
@@ -18,13 +20,13 @@ fn verdicts(report: &Report) -> Vec<(&str, Verdict)> {
     checks.map(|check| (&*check.check, check.verdict)).collect()
 }
 
-/// The arguments of `neighsteer doctor`.
+/// Parses `flags` as a `neighsteer doctor` command line.
 fn arguments(flags: impl IntoIterator<Item = String>) -> DoctorArgs {
     let command = ["neighsteer", "doctor"].map(str::to_owned);
     let command = command.into_iter().chain(flags);
     let cli = <crate::cli::Cli as clap::Parser>::try_parse_from(command).unwrap();
     let crate::cli::Command::Doctor(args) = cli.command else {
-        panic!("another command");
+        panic!("expected the doctor command");
     };
     *args
 }
@@ -37,7 +39,7 @@ fn flags_report(text: &str) -> Report {
 }
 
 #[test]
-fn a_dpu_gets_a_warning_about_ipv6_and_its_host_an_error_about_steering() {
+fn dpu_warns_about_ipv6_and_dpu_host_rejects_steering() {
     let on = "--enable-network-segmentation --disable-udn-arp-ndp-flood";
     let dpu = flags_report(&format!("--mode dpu {on}"));
     assert_eq!(
@@ -58,7 +60,7 @@ fn group() -> BridgeGroup {
     node.topology().group("breth0").unwrap().clone()
 }
 
-fn installed(cookie: &str) -> Vec<InstalledFlow> {
+fn flows_with_cookie(cookie: &str) -> Vec<InstalledFlow> {
     let plan = plan(&group(), Gates::new(true, true).unwrap(), Install::Overlay);
     let flows = plan.flows.iter().map(|flow| {
         let text = flow.to_string();
@@ -69,7 +71,7 @@ fn installed(cookie: &str) -> Vec<InstalledFlow> {
 }
 
 #[test]
-fn the_flows_of_a_bridge_show_which_program_steers() {
+fn steering_verdict_depends_on_flow_owner() {
     let ours = format!("{}", crate::plan::COOKIE);
     let expected = |steering, is_running| Expected {
         steering,
@@ -79,13 +81,13 @@ fn the_flows_of_a_bridge_show_which_program_steers() {
     for (flows, steering, is_running, verdict) in [
         (Vec::new(), false, false, Verdict::Ok),
         (Vec::new(), true, false, Verdict::Warning),
-        (installed(&ours), true, true, Verdict::Ok),
-        (installed(&ours), false, true, Verdict::Warning),
-        // Nothing mirrors what the source learns.
-        (installed(&ours), true, false, Verdict::Error),
-        (installed(&ours), false, false, Verdict::Error),
-        (installed("0xdeff105"), true, true, Verdict::Warning),
-        (installed("0xdeff105"), false, false, Verdict::Ok),
+        (flows_with_cookie(&ours), true, true, Verdict::Ok),
+        (flows_with_cookie(&ours), false, true, Verdict::Warning),
+        // Our flows are installed, but no agent is running to mirror the source's bindings.
+        (flows_with_cookie(&ours), true, false, Verdict::Error),
+        (flows_with_cookie(&ours), false, false, Verdict::Error),
+        (flows_with_cookie("0xdeff105"), true, true, Verdict::Warning),
+        (flows_with_cookie("0xdeff105"), false, false, Verdict::Ok),
     ] {
         let mut report = Report::default();
         let expected = expected(steering, is_running);
@@ -101,14 +103,14 @@ fn the_flows_of_a_bridge_show_which_program_steers() {
         &mut report,
         "fan-out",
         &group(),
-        &installed(&ours),
+        &flows_with_cookie(&ours),
         complete,
     );
     assert_eq!(verdicts(&report), [("fan-out", Verdict::Ok)], "{report:?}");
 }
 
 #[test]
-fn kernels_are_told_apart_by_their_release() {
+fn tcx_support_is_detected_from_kernel_release() {
     for (release, found) in [
         ("6.1.0-18-amd64", "6.1.0-18-amd64: clsact instead of TCX"),
         (
@@ -126,7 +128,7 @@ fn kernels_are_told_apart_by_their_release() {
 }
 
 #[test]
-fn a_line_says_verdict_finding_and_what_to_do_and_json_the_same() {
+fn text_and_json_include_verdict_finding_and_advice() {
     let mut report = Report::default();
     report.ok("kernel", "6.12.9: TCX");
     report.error("bpffs", "none", "mount it");
@@ -146,7 +148,7 @@ fn a_line_says_verdict_finding_and_what_to_do_and_json_the_same() {
 }
 
 #[tokio::test]
-async fn a_node_without_anything_has_a_line_for_each_part_that_is_missing() {
+async fn empty_node_reports_each_missing_component() {
     let directory = tempfile::tempdir().unwrap();
     let socket_in_directory =
         |name: &str| format!("unix:{}", directory.path().join(name).display());
@@ -180,7 +182,7 @@ async fn a_node_without_anything_has_a_line_for_each_part_that_is_missing() {
 }
 
 #[test]
-fn what_the_checks_and_the_running_agent_both_find_is_listed_once() {
+fn duplicate_agent_warnings_are_listed_once() {
     let status = serde_json::json!({
         "mirror": { "br-ex": { "mode": { "packet_ins": true, "warning": "11 probes" } } },
         "nodes": { "warnings": ["node a has no MAC", "node b has no MAC"] },

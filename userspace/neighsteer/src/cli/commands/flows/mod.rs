@@ -1,4 +1,5 @@
-//! `neighsteer flows`: which flows a bridge should have, and whether it has them.
+//! Implements `neighsteer flows`, which prints the desired flows for each bridge or diffs them
+//! against the installed ones.
 
 mod shared_lookup;
 #[cfg(test)]
@@ -61,14 +62,14 @@ struct BridgeFlows {
     /// With `--diff`: the additions and deletions that turn the installed flows into the desired ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     changes: Option<FlowChanges>,
-    /// The flows on the integration bridge for this bridge's followers. They are no entry of their own, because scripts
-    /// pass each entry's flows to ovs-ofctl.
+    /// The integration bridge flows for this bridge's followers. These are nested rather than
+    /// listed as a separate entry, because scripts pass each entry's flows to ovs-ofctl.
     #[serde(skip_serializing_if = "Option::is_none")]
     shared_lookup: Option<LookupFlows>,
 }
 
-/// Prints the flows that the bridges should have with steering on, even if it is off. With `--diff`, [`Finding::Found`]
-/// if the installed ones differ.
+/// Prints the flows that steering requires, whether or not it is enabled. With `--diff`, returns
+/// [`Finding::Found`] if the installed flows differ.
 pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model(&connection).await?;
@@ -80,10 +81,10 @@ pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Re
     let installed = async |bridge: &str| switch.dump_flows(bridge, None).await;
     let mut bridges = planned(&groups, args.flows, args.diff, installed).await?;
     if args.bridge.is_none() && !args.diff {
-        for (shown, group) in bridges.iter_mut().zip(groups) {
+        for (entry, group) in bridges.iter_mut().zip(groups) {
             match LookupFlows::planned(&switch, &model, &[group]).await {
                 Ok(lookup) => {
-                    shown.shared_lookup = Some(lookup).filter(|lookup| !lookup.is_empty())
+                    entry.shared_lookup = Some(lookup).filter(|lookup| !lookup.is_empty())
                 }
                 Err(error) => {
                     tracing::warn!(error = %chain(&*error), "the flows of the shared lookup are not shown")
@@ -135,14 +136,14 @@ fn show(bridges: &[BridgeFlows], output: &mut Output<'_>) -> anyhow::Result<Find
     Ok(Finding::if_any(differs))
 }
 
-/// Prints one bridge's desired flows, or with `--diff` how the installed ones differ. Comments begin with `#`, so that
-/// the output without `--diff` is a file for `ovs-ofctl add-flows`.
-fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
-    let BridgeFlows { bridge, flows, .. } = shown;
-    let Some(changes) = &shown.changes else {
+/// Prints the desired flows or the diff for one bridge. Comments start with `#` so that the plain
+/// output can be fed to `ovs-ofctl add-flows`.
+fn print(entry: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
+    let BridgeFlows { bridge, flows, .. } = entry;
+    let Some(changes) = &entry.changes else {
         writeln!(output, "# bridge {bridge}, {}", count(flows.len(), "flow"))?;
         output.lines("", flows)?;
-        return match &shown.shared_lookup {
+        return match &entry.shared_lookup {
             Some(lookup) => lookup.print("# ", output),
             None => Ok(()),
         };
@@ -159,7 +160,7 @@ fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
     output.lines("-", &changes.delete)?;
     for flow in flows {
         let key = flow.key();
-        let existing = shown
+        let existing = entry
             .installed
             .iter()
             .find(|installed| installed.flow.key() == key);

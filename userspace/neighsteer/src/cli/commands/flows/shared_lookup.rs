@@ -1,4 +1,4 @@
-//! The part of `neighsteer flows` that is about the integration bridge.
+//! Prints or diffs the shared lookup flows on the integration bridge for `neighsteer flows`.
 
 use std::{collections::BTreeSet, io, sync::Arc};
 
@@ -55,7 +55,7 @@ impl LookupFlows {
         self.flows.is_empty()
     }
 
-    /// Prints the desired flows, each after `prefix`, or with `--diff` how the installed ones differ.
+    /// Prints the diff if there is one, or else the desired flows with `prefix` before each line.
     pub(super) fn print(&self, prefix: &str, output: &mut Output<'_>) -> io::Result<()> {
         let bridge = &self.bridge;
         let flows = count(self.flows.len(), "flow");
@@ -82,7 +82,8 @@ impl LookupFlows {
     }
 }
 
-/// Prints the integration bridge alone. With `compare`, [`Finding::Found`] if its flows differ.
+/// Prints only the integration bridge. If `compare` is set, returns [`Finding::Found`] when the
+/// installed flows differ.
 pub(super) async fn show(
     switch: &Switch,
     model: &Model,
@@ -102,20 +103,20 @@ pub(super) async fn show(
         });
     }
     let differs = changes.as_ref().is_some_and(|changes| !changes.is_empty());
-    let shown = LookupFlows {
+    let lookup = LookupFlows {
         changes,
         ..LookupFlows::new(bridge, planned)
     };
-    output.report(&[&shown], |output| shown.print("", output))?;
+    output.report(&[&lookup], |output| lookup.print("", output))?;
     Ok(Finding::if_any(differs))
 }
 
 async fn plan(switch: &Switch, model: &Model, groups: &[&BridgeGroup]) -> anyhow::Result<Parts> {
-    let sharing = groups
+    let with_followers = groups
         .iter()
         .copied()
         .filter(|group| !group.followers.is_empty());
-    let groups = shared_lookup::groups(sharing, model.rows());
+    let groups = shared_lookup::groups(with_followers, model.rows());
     if groups.is_empty() {
         return Ok(Parts::default());
     }

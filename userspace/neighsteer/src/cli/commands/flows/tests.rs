@@ -1,3 +1,5 @@
+//! Tests the text, JSON and diff output of `neighsteer flows` on a single-network node.
+
 use super::*;
 use crate::{
     cli::output::Format,
@@ -5,7 +7,7 @@ use crate::{
     openflow::parse_dump,
 };
 
-async fn shown(compare: bool, format: Format, installed: &str) -> (bool, String) {
+async fn run_flows(compare: bool, format: Format, installed: &str) -> (bool, String) {
     let topology = Node::new(&[Network::default_network()]).topology();
     let groups = chosen(&topology, None).unwrap();
     let installed = parse_dump(installed).unwrap();
@@ -20,20 +22,20 @@ async fn shown(compare: bool, format: Format, installed: &str) -> (bool, String)
 
 #[tokio::test]
 async fn flows_are_shown_as_a_file_that_ovs_ofctl_takes() {
-    let (differs, text) = shown(false, Format::Text, "").await;
+    let (differs, text) = run_flows(false, Format::Text, "").await;
     assert!(!differs);
     insta::assert_snapshot!(text);
 }
 
 #[tokio::test]
 async fn flows_are_shown_as_json() {
-    let (_, text) = shown(true, Format::Json, "").await;
+    let (_, text) = run_flows(true, Format::Json, "").await;
     insta::assert_snapshot!(text);
 }
 
 #[tokio::test]
 async fn a_difference_names_what_is_missing_what_is_to_go_and_what_another_has() {
-    let (_, desired) = shown(false, Format::Text, "").await;
+    let (_, desired) = run_flows(false, Format::Text, "").await;
     let mut installed: Vec<String> = desired.lines().skip(1).map(str::to_owned).collect();
     installed.remove(0);
     installed[0] = installed[0].replace("output:2", "output:3");
@@ -42,16 +44,16 @@ async fn a_difference_names_what_is_missing_what_is_to_go_and_what_another_has()
         "cookie={COOKIE}, priority=52, table=0, in_port=9, arp, actions=drop"
     ));
     installed.push("cookie=0x0, priority=0, table=0, actions=NORMAL".to_owned());
-    let (differs, text) = shown(true, Format::Text, &installed.join("\n")).await;
+    let (differs, text) = run_flows(true, Format::Text, &installed.join("\n")).await;
     assert!(differs);
     insta::assert_snapshot!(text);
 }
 
 #[tokio::test]
-async fn installed_flows_that_are_the_desired_ones_are_no_difference() {
-    let (_, desired) = shown(false, Format::Text, "").await;
+async fn matching_flows_produce_empty_diff() {
+    let (_, desired) = run_flows(false, Format::Text, "").await;
     let installed: Vec<&str> = desired.lines().skip(1).collect();
-    let (differs, text) = shown(true, Format::Text, &installed.join("\n")).await;
+    let (differs, text) = run_flows(true, Format::Text, &installed.join("\n")).await;
     assert!(!differs);
     assert!(
         text.lines().count() == 1 && text.contains("no difference"),
@@ -60,7 +62,7 @@ async fn installed_flows_that_are_the_desired_ones_are_no_difference() {
 }
 
 #[test]
-fn a_bridge_without_a_group_is_an_error_that_says_why() {
+fn missing_group_error_includes_reason() {
     let mut network = Network::default_network();
     network.ofport = -1;
     let topology = Node::new(&[network]).topology();

@@ -1,4 +1,5 @@
-//! `neighsteer status`: the state of the running agent.
+//! Implements `neighsteer status`, which queries the running agent and prints a health summary,
+//! optionally followed by per-bridge details.
 
 pub(crate) mod nodes;
 mod summary;
@@ -53,27 +54,27 @@ pub struct StatusArgs {
     details: bool,
 }
 
-/// Prints the agent's status; [`Finding::Found`] if there is a problem.
+/// Prints the agent's status and returns [`Finding::Found`] if there are any problems.
 pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let mut status: Answer<AgentStatus> =
         request_as(&args.state.state_dir, Command::Status).await?;
     let problems = problems(&status);
-    // An older agent's status has no `problems`.
+    // Older agents don't send `problems`, so fill it in here.
     status.set("problems", serde_json::to_value(&problems)?);
     let mut incidents = IncidentsAnswer::default();
     if !output.is_json() {
-        // An agent on the host of a DPU has no incidents.
+        // Ignore errors, since an agent on a DPU host does not track incidents.
         incidents = request_as(&args.state.state_dir, Command::Incidents)
             .await
             .unwrap_or_default();
     }
-    let starting = incidents
+    let startup_faults = incidents
         .not_seen
         .values()
         .filter(|note| note.contains(Fault::STARTUP_ADVICE));
-    let starting: Vec<_> = starting.map(|note| &**note).collect();
+    let startup_faults: Vec<_> = startup_faults.map(|note| &**note).collect();
     output.report(&status, |output| {
-        output.lines("", summary::lines(&status, &starting, args.details))?;
+        output.lines("", summary::lines(&status, &startup_faults, args.details))?;
         if args.details {
             print_details(&status, output)?;
         }
@@ -82,7 +83,7 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     Ok(Finding::if_any(!problems.is_empty()))
 }
 
-/// Describes what the agent does now, in words that follow "the agent is".
+/// Describes the agent's current activity as a phrase that completes "the agent is ...".
 pub(super) fn activity(status: &AgentStatus) -> String {
     if let Some((bridge, reason)) = status.suspended.first_key_value() {
         return format!("not steering {bridge}, because it cannot mirror: {reason}");
@@ -90,29 +91,31 @@ pub(super) fn activity(status: &AgentStatus) -> String {
     let bridges = &status.steering;
     let is_left_to_others =
         !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);
-    let waits = bridges.iter().any(|bridge| bridge.waits_for_manager);
+    let is_waiting = bridges.iter().any(|bridge| bridge.waits_for_manager);
     let mut incidents = status.incidents.iter();
     let lost_port = incidents.find(|incident| incident.cause() == Cause::PortMissing);
-    let heals = status
+    let is_healing = status
         .healing
         .values()
         .any(|bridge| bridge.state == healing::State::Active);
-    let words = match (status.steering_gate, status.paused) {
+    let phrase = match (status.steering_gate, status.paused) {
         (false, true) => "observing, and paused until `neighsteer resume`",
         (true, true) => "paused until `neighsteer resume`",
         (true, false) if status.groups.is_empty() => match lost_port {
             Some(incident) => return format!("not steering: {}", incident.issue.what),
             None => "idle: there is nothing to steer",
         },
-        (_, false) if is_left_to_others && heals => "healing: another program steers every bridge",
+        (_, false) if is_left_to_others && is_healing => {
+            "healing: another program steers every bridge"
+        }
         (_, false) if is_left_to_others => "observing: another program steers every bridge",
-        (false, false) if heals => "healing, without steering",
+        (false, false) if is_healing => "healing, without steering",
         (false, false) => "observing",
-        (true, false) if waits => "waiting for the flows of ovnkube-node",
+        (true, false) if is_waiting => "waiting for the flows of ovnkube-node",
         (true, false) if !status.settled => "steering, but a bridge has not converged yet",
         (true, false) => "steering and mirroring",
     };
-    words.to_owned()
+    phrase.to_owned()
 }
 
 fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
@@ -159,7 +162,7 @@ fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()
 }
 
 fn heading(status: &AgentStatus) -> String {
-    // Older agents do not name their node.
+    // Older agents don't report their node name.
     let node = match &*status.node {
         "" => String::new(),
         node => format!(" on {node}"),
@@ -171,7 +174,8 @@ fn heading(status: &AgentStatus) -> String {
     format!("agent {}{node} (pid {}{mode})", status.version, status.pid)
 }
 
-/// The line about an interface's eBPF program; `None` if attaching failed, which is listed as a problem instead.
+/// Describes an interface's eBPF program. Returns `None` if attaching failed, since that is
+/// reported as a problem instead.
 fn datapath_line(datapath: &DatapathStatus) -> Option<String> {
     let invalid = match datapath.validate {
         "off" => "NDP is not validated".to_owned(),
@@ -244,14 +248,14 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
     lines
 }
 
-/// One line on which neighbours the followers get.
+/// Describes the mirror mode, which determines the neighbours copied to the followers.
 pub(super) fn describe_mode(mode: &mirror::ModeStatus) -> String {
     let name = mode.setting.to_possible_value();
     let name = name.as_ref().map_or("", |value| value.get_name());
     format!("mode {name} ({})", mode.why)
 }
 
-/// One line on whether the shared lookup is in use, and why not.
+/// Describes the state of the shared lookup, including the reason if it is not in use.
 pub(super) fn describe_lookup(lookup: &shared_lookup::Status) -> String {
     let state = match lookup.state {
         State::Active => "in use: a follower without a row uses the source's binding",
@@ -323,13 +327,13 @@ mod tests {
             .collect()
     }
 
-    pub(super) fn read(json: Value) -> AgentStatus {
+    pub(super) fn parse_status(json: Value) -> AgentStatus {
         serde_json::from_value(json).unwrap()
     }
 
     #[test]
-    fn numbers_agree_with_their_nouns_and_what_is_normal_has_no_line() {
-        let status = read(json!({
+    fn details_pluralise_counts_and_omit_normal_state() {
+        let status = parse_status(json!({
             "version": "1.0.0", "node": "a", "pid": 7, "steering_gate": true, "settled": true,
             "groups": [{ "bridge": "br-ex", "bridge_mac": "02:00:00:00:00:01", "host": "LOCAL",
                 "source": "GR_a", "followers": ["GR_blue"], "external_ingress_ports": ["eth1"] }],
@@ -349,25 +353,25 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
     }
 
     #[test]
-    fn only_an_unavailable_shared_lookup_is_a_warning_and_none_is_a_problem() {
+    fn shared_lookup_warns_only_when_unavailable() {
         for state in ["active", "starting", "off", "unavailable"] {
             let lookup = json!({ "state": state, "reason": "no table" });
-            let status = read(json!({ "shared_lookup": { "br-ex": lookup } }));
+            let status = parse_status(json!({ "shared_lookup": { "br-ex": lookup } }));
             let text = summary::lines(&status, &[], true).join("\n")
                 + &printed(|output| print_details(&status, output));
             assert!(text.contains("no table"), "{text}");
-            for words in ["warning: ", "may wait a second"] {
-                assert_eq!(text.contains(words), state == "unavailable", "{text}");
+            for phrase in ["warning: ", "may wait a second"] {
+                assert_eq!(text.contains(phrase), state == "unavailable", "{text}");
             }
             assert_eq!(problems(&status), Vec::<String>::new());
         }
     }
 
     #[test]
-    fn a_pause_is_shown_with_the_gate_off_too() {
+    fn pause_is_shown_regardless_of_steering_gate() {
         let activity_with = |steering_gate, paused| {
             let groups = json!([{}]);
-            activity(&read(json!({
+            activity(&parse_status(json!({
                 "steering_gate": steering_gate, "paused": paused, "groups": groups, "settled": true,
             })))
         };
@@ -378,9 +382,10 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
     }
 
     #[test]
-    fn a_node_that_should_be_steered_and_is_not_is_a_problem() {
-        let status =
-            |gate, groups: &[Value]| read(json!({ "steering_gate": gate, "groups": groups }));
+    fn steering_without_groups_is_a_problem() {
+        let status = |gate, groups: &[Value]| {
+            parse_status(json!({ "steering_gate": gate, "groups": groups }))
+        };
         assert_eq!(problems(&status(false, &[])), Vec::<String>::new());
         assert_eq!(problems(&status(true, &[json!({})])), Vec::<String>::new());
         assert!(problems(&status(true, &[]))[0].contains("no bridge is steered"));
@@ -391,9 +396,9 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
     }
 
     #[test]
-    fn a_bridge_without_packet_ins_is_a_problem() {
+    fn missing_packet_ins_are_a_problem() {
         let problems_with = |mirror: Value| {
-            problems(&read(
+            problems(&parse_status(
                 json!({ "settled": true, "mirror": { "br-ex": mirror } }),
             ))
         };
@@ -409,11 +414,11 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
     }
 
     #[test]
-    fn an_incident_is_a_problem() {
+    fn incidents_are_listed_as_problems() {
         let incident = json!({
             "bridge": "br-ex", "what": "a is claimed by b", "effect": "pods lose a", "advice": "find b",
         });
-        let status = read(json!({ "incidents": [incident] }));
+        let status = parse_status(json!({ "incidents": [incident] }));
         assert_eq!(
             problems(&status),
             ["a is claimed by b; pods lose a; to do: find b"]

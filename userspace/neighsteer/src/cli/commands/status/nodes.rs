@@ -1,11 +1,12 @@
-//! The part of `neighsteer status` about Node objects and static bindings of node IPs.
+//! Formats the section of `neighsteer status` that covers Node objects and static bindings for node
+//! IPs.
 
 use crate::{
     agent::api::agent_status::AgentStatus, cli::commands::plural::count, statics::Strategy,
 };
 
-/// The line that says how followers get the MACs of node IPs, and why.
-pub(in crate::cli) fn sentence(strategy: Strategy, why: &str) -> String {
+/// Describes how followers resolve node IPs and why that strategy was chosen.
+pub(in crate::cli) fn describe_strategy(strategy: Strategy, why: &str) -> String {
     let how = match strategy {
         Strategy::Asked => "each gateway router resolves them by ARP or NDP",
         Strategy::Static => "followers have static bindings",
@@ -13,7 +14,8 @@ pub(in crate::cli) fn sentence(strategy: Strategy, why: &str) -> String {
     format!("node IPs: {how}, because {why}")
 }
 
-/// The lines about node IPs; none if the agent has no `--nodes` and no static bindings to keep or delete.
+/// Returns the status lines for node IPs. The result is empty if `--nodes` is unset and there are
+/// no static bindings to keep or delete.
 pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
     let Some(nodes) = &status.nodes else {
         return Vec::new();
@@ -46,7 +48,7 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
         (true, _) => nodes
             .strategy
             .zip(nodes.why.as_ref())
-            .map(|(strategy, why)| sentence(strategy, why)),
+            .map(|(strategy, why)| describe_strategy(strategy, why)),
     };
     let rows_line = format!(
         "static bindings: neighsteer owns {} of {}; {} since the start",
@@ -63,21 +65,21 @@ mod tests {
     use serde_json::json;
 
     use super::{
-        super::tests::{problems, read},
+        super::tests::{parse_status, problems},
         lines,
     };
 
     #[test]
-    fn an_agent_without_a_source_of_nodes_says_nothing_of_them() {
-        for status in [json!({}), json!({ "nodes": null })].map(read) {
+    fn section_is_omitted_without_node_source() {
+        for status in [json!({}), json!({ "nodes": null })].map(parse_status) {
             assert!(lines(&status).is_empty());
             assert!(problems(&status).is_empty());
         }
     }
 
     #[test]
-    fn nodes_that_are_not_known_and_what_is_wrong_with_them_are_problems() {
-        let status = read(json!({"steering_gate": true, "groups": [{}], "nodes": {
+    fn sync_errors_and_node_warnings_are_problems() {
+        let status = parse_status(json!({"steering_gate": true, "groups": [{}], "nodes": {
             "source": {"source": "manifests in /nodes", "synced": false, "last_error": "no such file",
                 "nodes": {"known": 0, "current": false}, "uplink_states": {"known": 0}},
             "strategy": null, "warnings": ["node a has no binding"], "lock": "waiting",
@@ -91,9 +93,9 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_node_object_of_this_node_comes_with_what_to_do() {
+    fn missing_local_node_object_includes_advice() {
         let warning = crate::statics::Warning::OwnNodeUnknown.to_string();
-        let problems = problems(&read(json!({"nodes": {"warnings": [warning]}})));
+        let problems = problems(&parse_status(json!({"nodes": {"warnings": [warning]}})));
         assert!(
             problems[0].contains("; to do: add this node's Node object"),
             "{problems:?}"
@@ -101,8 +103,8 @@ mod tests {
     }
 
     #[test]
-    fn the_strategy_is_shown_with_its_reason() {
-        let status = read(json!({"steering_gate": true, "groups": [{}], "nodes": {
+    fn strategy_is_shown_with_reason() {
+        let status = parse_status(json!({"steering_gate": true, "groups": [{}], "nodes": {
             "source": null, "strategy": "asked", "why": "9000 static bindings are too many", "warnings": [],
             "lock": "held", "static_rows": {"ours": 6, "rows": 10, "counters": {"transactions": 1}},
         }}));
@@ -117,14 +119,15 @@ mod tests {
     }
 
     #[test]
-    fn no_strategy_is_in_force_while_nothing_is_written() {
+    fn strategy_is_hidden_when_not_steering() {
         let nodes = json!({"source": null, "withdraws": true, "strategy": "static",
             "why": "6 static bindings are few", "lock": "held", "static_rows": {"ours": 0, "rows": 0}});
         for (gate, paused) in [(true, true), (false, false)] {
-            let status = read(json!({"steering_gate": gate, "paused": paused, "nodes": nodes}));
+            let status =
+                parse_status(json!({"steering_gate": gate, "paused": paused, "nodes": nodes}));
             assert!(lines(&status)[1].starts_with("node IPs: no bindings"));
         }
-        let only_foreign_rows = read(json!({"nodes": {"source": null, "withdraws": false,
+        let only_foreign_rows = parse_status(json!({"nodes": {"source": null, "withdraws": false,
             "static_rows": {"ours": 0, "rows": 4}}}));
         assert!(lines(&only_foreign_rows).is_empty());
     }

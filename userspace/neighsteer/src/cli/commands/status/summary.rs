@@ -1,4 +1,5 @@
-//! The first screen of `status`: one word for the node, what is wrong, and what to do.
+//! Formats the summary at the top of `neighsteer status`: the node's overall health, followed by
+//! any problems and how to fix them.
 
 use neighsteer_contract::need::{Answer, Need, Step};
 use neighsteer_ovn::shared_lookup::State;
@@ -13,14 +14,23 @@ use crate::{
     scans::RATE,
 };
 
-/// The most incidents that are listed without `--details`.
+/// Maximum number of incidents to list without `--details`.
 const MAX_INCIDENTS: usize = 4;
 
-/// Formats the summary. `starting` has the faults that are no incident yet, because ovnkube-node is starting.
-pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) -> Vec<String> {
-    let faults = faults(status, has_details);
+/// Formats the summary. `startup_faults` are faults that have not been raised as incidents yet
+/// because ovnkube-node is still starting.
+pub(super) fn lines(
+    status: &AgentStatus,
+    startup_faults: &[&str],
+    show_details: bool,
+) -> Vec<String> {
+    let faults = faults(status, show_details);
     let mut warnings = warnings(status);
-    warnings.extend(starting.iter().map(|fault| format!("warning: {fault}")));
+    warnings.extend(
+        startup_faults
+            .iter()
+            .map(|fault| format!("warning: {fault}")),
+    );
     let health = if !faults.is_empty() {
         "NOT OK"
     } else if !warnings.is_empty() {
@@ -33,14 +43,14 @@ pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) 
         heading(status),
         activity(status)
     )];
-    // Below a fault, "is steered" reads as an all-clear.
-    let hides_steered = !faults.is_empty() && !has_details;
+    // Hide "is steered" when there are faults, since it could be mistaken for an all-clear.
+    let hides_steered = !faults.is_empty() && !show_details;
     lines.extend(faults);
     lines.extend(warnings);
     for (bridge, need) in status.need.iter().flatten() {
         if need.answer != Answer::Yes && !(hides_steered && need.answer == Answer::Steered) {
             lines.push(format!("verdict: {bridge} {}", need.summary));
-            lines.extend(explanation(status, bridge, need, has_details));
+            lines.extend(explanation(status, bridge, need, show_details));
         }
     }
     for group in &status.groups {
@@ -55,7 +65,7 @@ pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) 
             uplink.map_or("unknown", String::as_str)
         ));
         if let Some(healing) = status.healing.get(&**bridge)
-            && (has_details || healing.state != healing::State::Off)
+            && (show_details || healing.state != healing::State::Off)
         {
             lines.push(format!("healing {bridge}: {healing}"));
         }
@@ -67,7 +77,7 @@ pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) 
             ));
         }
     }
-    if !has_details && !status.skipped.is_empty() {
+    if !show_details && !status.skipped.is_empty() {
         lines.push(format!(
             "left out: {}; see --details",
             count(status.skipped.len(), "object")
@@ -76,7 +86,7 @@ pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) 
     lines
 }
 
-fn faults(status: &AgentStatus, has_details: bool) -> Vec<String> {
+fn faults(status: &AgentStatus, show_details: bool) -> Vec<String> {
     let mut lines = Vec::new();
     let mut has_advice = !status.incidents.is_empty();
     for problem in problems(status)
@@ -95,18 +105,18 @@ fn faults(status: &AgentStatus, has_details: bool) -> Vec<String> {
         );
     }
 
-    let listed = if has_details {
+    let max_listed = if show_details {
         usize::MAX
     } else {
         MAX_INCIDENTS
     };
-    for incident in status.incidents.iter().take(listed) {
+    for incident in status.incidents.iter().take(max_listed) {
         let issue = &incident.issue;
         lines.push(format!("incident: {} ({})", issue.what, issue.cause));
         lines.push(format!("  effect: {}", issue.effect));
         lines.push(format!("  to do: {}", issue.advice));
     }
-    let more = status.incidents.len().saturating_sub(listed);
+    let more = status.incidents.len().saturating_sub(max_listed);
     if more > 0 {
         lines.push(format!(
             "{}: see `neighsteer incidents`",
@@ -126,7 +136,7 @@ fn warnings(status: &AgentStatus) -> Vec<String> {
         }
     }
     for (bridge, cost) in status.resubmits.iter().flatten() {
-        // Over the limit, an incident has the advice.
+        // Once the limit is exceeded, the advice appears in an incident instead.
         if let Some(advice) = &cost.advice
             && cost.is_near_limit()
         {
@@ -169,22 +179,23 @@ fn warnings(status: &AgentStatus) -> Vec<String> {
     lines
 }
 
-/// The lines below a verdict: its reasons, and how to take its step. The last reason is about resubmits.
+/// Formats the reasons for a verdict and the recommended next step. The last reason is the one
+/// about resubmits.
 fn explanation(
     status: &AgentStatus,
     bridge: &str,
     need: &Need<String>,
-    has_all_reasons: bool,
+    show_all_reasons: bool,
 ) -> Vec<String> {
-    let listed = match need.answer {
-        Answer::Steered if !has_all_reasons => 0,
-        Answer::No if !has_all_reasons => need.reasons.len().saturating_sub(1),
+    let max_listed = match need.answer {
+        Answer::Steered if !show_all_reasons => 0,
+        Answer::No if !show_all_reasons => need.reasons.len().saturating_sub(1),
         _ => usize::MAX,
     };
     let mut lines: Vec<_> = need
         .reasons
         .iter()
-        .take(listed)
+        .take(max_listed)
         .map(|reason| format!("  {reason}"))
         .collect();
     let healing = status.healing.get(bridge).map(|healing| healing.state);
@@ -208,11 +219,11 @@ fn explanation(
 mod tests {
     use serde_json::json;
 
-    use super::{super::tests::read, lines};
+    use super::{super::tests::parse_status, lines};
 
     #[test]
-    fn a_healthy_node_is_ok_in_three_lines() {
-        let status = read(json!({
+    fn healthy_node_prints_three_lines() {
+        let status = parse_status(json!({
             "version": "1.0.0", "node": "a", "pid": 7, "steering_gate": true, "settled": true,
             "groups": [{ "bridge": "br-ex", "followers": ["GR_blue"], "external_ingress_ports": ["eth1"] }],
             "need": { "br-ex": { "answer": "steered", "summary": "is steered", "reasons": ["a figure"] } },
@@ -228,8 +239,8 @@ mod tests {
     }
 
     #[test]
-    fn no_all_clear_follows_an_incident() {
-        let status = read(json!({
+    fn incident_hides_steered_verdict() {
+        let status = parse_status(json!({
             "need": { "br-ex": { "answer": "steered", "summary": "is steered" } },
             "incidents": [{}],
         }));
@@ -238,9 +249,9 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_heals_gets_no_advice_to_heal() {
+    fn heal_is_not_suggested_when_already_active() {
         for (state, has_advice) in [("off", true), ("active", false)] {
-            let status = read(json!({
+            let status = parse_status(json!({
                 "need": { "br-ex": { "answer": "no", "step": "heal" } },
                 "healing": { "br-ex": { "state": state } },
             }));
@@ -252,12 +263,12 @@ mod tests {
     }
 
     #[test]
-    fn a_need_for_steering_is_a_warning_and_many_incidents_fit_on_a_screen() {
-        assert!(lines(&read(json!({})), &["a start"], false)[0].starts_with("WARNING: "));
+    fn summary_escalates_and_fits_on_one_screen() {
+        assert!(lines(&parse_status(json!({})), &["a start"], false)[0].starts_with("WARNING: "));
         let mut status = json!({ "need": { "br-ex": { "answer": "yes" } } });
-        assert!(lines(&read(status.clone()), &[], false)[0].starts_with("WARNING: "));
+        assert!(lines(&parse_status(status.clone()), &[], false)[0].starts_with("WARNING: "));
         status["incidents"] = vec![json!({}); 50].into();
-        let lines = lines(&read(status), &[], false);
+        let lines = lines(&parse_status(status), &[], false);
         assert!(lines[0].starts_with("NOT OK: ") && lines[1].starts_with("incident: "));
         assert!(lines.len() < 24, "{lines:?}");
     }

@@ -1,4 +1,5 @@
-//! `neighsteer topology`: which gateway routers share which bridge, and what was left out.
+//! Implements `neighsteer topology`, which lists the gateway routers on each bridge and explains
+//! why any objects were skipped.
 
 #[cfg(test)]
 mod tests;
@@ -7,7 +8,7 @@ use std::{collections::BTreeMap, io};
 
 use serde::Serialize;
 
-use super::{plural::count, status::nodes::sentence};
+use super::{plural::count, status::nodes::describe_strategy};
 use crate::{
     agent::api::{agent_status::AgentStatus, socket::Command},
     cli::{
@@ -42,28 +43,29 @@ pub struct TopologyArgs {
 struct Report<'a> {
     #[serde(flatten)]
     topology: &'a Topology,
-    /// How followers get the MACs of node IPs; `None` if no agent steers, or if it runs without `--nodes`.
+    /// How followers resolve node IPs. `None` unless an agent is steering and was started with
+    /// `--nodes`.
     node_ips: Option<NodeIps>,
 }
 
-/// How followers get the MACs of node IPs, and why.
+/// The strategy for resolving node IPs, and why it was chosen.
 #[derive(Serialize)]
 struct NodeIps {
     strategy: Strategy,
     why: String,
 }
 
-/// Prints this node's bridges with their gateway routers, and what was left out.
+/// Prints this node's bridges and their gateway routers, followed by any skipped objects.
 pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let limit = "a bundle cannot tell what has changed since";
-    let source = Source::open(&args.from, (&args.connection, &args.state), limit, output)?;
+    let caveat = "a bundle cannot tell what has changed since";
+    let source = Source::open(&args.from, (&args.connection, &args.state), caveat, output)?;
     let model = source.model_of_every_chassis().await?;
     let status = source.agent::<AgentStatus>(Command::Status).await;
     let nodes = status
         .ok()
         .filter(AgentStatus::should_steer)
         .and_then(|status| status.nodes);
-    // No strategy is in force while the agent observes or is paused.
+    // The strategy does not apply while the agent is observing or paused.
     let node_ips = nodes.and_then(|nodes| nodes.strategy.zip(nodes.why));
     let report = Report {
         topology: model.topology(),
@@ -73,7 +75,7 @@ pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow:
         print(report.topology, output)?;
         if let Some(NodeIps { strategy, why }) = &report.node_ips {
             writeln!(output)?;
-            writeln!(output, "{}", sentence(*strategy, why))?;
+            writeln!(output, "{}", describe_strategy(*strategy, why))?;
         }
         Ok(())
     })?;
@@ -105,8 +107,8 @@ fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// A table row (name, reason) for each router, port, bridge or setting that the topology ignores. The routers of
-/// another chassis share one row, since a large zone has many.
+/// Builds a `[name, reason]` row for each skipped router, port, bridge or setting. Remote routers
+/// are collapsed into one row per chassis, since a large zone has many of them.
 fn left_out(skipped: &[Skipped]) -> Vec<[String; 2]> {
     let mut lines = Vec::new();
     let mut routers_by_chassis: BTreeMap<&str, usize> = BTreeMap::new();
@@ -158,8 +160,8 @@ fn heading(group: &BridgeGroup) -> String {
     )
 }
 
-/// The table rows for a bridge's ports and routers. Patch ports are only in `--output json`: their names repeat those
-/// of the routers.
+/// Builds the table rows for a bridge's ports and routers. Patch ports only appear in the JSON
+/// output, since their names just repeat the router names.
 fn members(group: &BridgeGroup) -> Vec<[String; 4]> {
     let row = |role: &str, ofport: OfPort, name: &str, network: &str| {
         [role, &ofport.to_string(), name, network].map(str::to_owned)

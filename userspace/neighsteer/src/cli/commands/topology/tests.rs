@@ -1,3 +1,5 @@
+//! Tests the text and JSON output of `neighsteer topology` on synthetic and recorded nodes.
+
 use super::*;
 use crate::{
     cli::output::tests::printed,
@@ -25,18 +27,18 @@ fn groups_and_what_was_left_out_are_shown_as_tables() {
 }
 
 #[test]
-fn routers_of_other_chassis_are_one_line_each_chassis() {
+fn remote_routers_are_grouped_by_chassis() {
     let skipped = |object: &str, reason| Skipped {
         object: object.into(),
         reason,
     };
-    let elsewhere =
+    let remote_router =
         |name: &str, chassis: &str| skipped(name, SkipReason::OtherChassis(chassis.into()));
     let lines = left_out(&[
-        elsewhere("GR_node3", "node3"),
-        elsewhere("GR_node2", "node2"),
+        remote_router("GR_node3", "node3"),
+        remote_router("GR_node2", "node2"),
         skipped("GR_blue", SkipReason::Other("why".to_owned())),
-        elsewhere("GR_blue_node2", "node2"),
+        remote_router("GR_blue_node2", "node2"),
     ]);
     let lines = lines.iter().map(|[object, why]| format!("{object}: {why}"));
     assert_eq!(

@@ -1,4 +1,5 @@
-//! The frame that `trace` traces: read from hex or a capture, or built from flags.
+//! Provides the input frames for `neighsteer trace`, either by reading hex or a capture, or by
+//! building a frame from command-line flags.
 
 use std::{
     io::{self, Read},
@@ -19,7 +20,7 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// The length of an Ethernet header (bytes). A shorter frame has no fields.
+/// Ethernet header length in bytes. Shorter frames have no fields to trace.
 const ETHERNET_HEADER: usize = 14;
 
 /// The flags of `trace` that supply or describe the frame.
@@ -104,8 +105,8 @@ impl FrameArgs {
             .map(|(_, message)| message)
     }
 
-    /// Reads the first frame of the input, or with `--each` every frame; `None` if the frame is to be built from a flag
-    /// such as `--arp-reply`.
+    /// Reads the first input frame, or all of them with `--each`. Returns `None` if a flag such as
+    /// `--arp-reply` specifies the frame instead.
     pub(super) fn read(&self) -> anyhow::Result<Option<Vec<Vec<u8>>>> {
         if self.message().is_some() {
             return Ok(None);
@@ -113,8 +114,8 @@ impl FrameArgs {
         let input: Box<dyn Read> = match &self.hex {
             Some(hex) => {
                 let first = hex.trim_start().chars().next();
-                let other = first.filter(|c| !c.is_ascii_hexdigit());
-                ensure!(other.is_none(), "--hex is not a frame in hex");
+                let non_hex = first.filter(|c| !c.is_ascii_hexdigit());
+                ensure!(non_hex.is_none(), "--hex is not a frame in hex");
                 Box::new(io::Cursor::new(hex.clone()))
             }
             None => read::open(self.pcap.as_deref())?,
@@ -152,8 +153,8 @@ impl FrameArgs {
         Ok(Some(frames))
     }
 
-    /// Builds the frame that the flags describe. The receiver's MAC, and the defaults of its address and VLAN, come
-    /// from `group`.
+    /// Builds the frame described by the flags. `group` supplies the destination MAC, as well as
+    /// the default destination IP and VLAN.
     pub(super) fn message_to(&self, group: &BridgeGroup) -> anyhow::Result<Vec<u8>> {
         let message = self.message().zip(self.from);
         let (message, from) = message.context("there is no message")?;

@@ -1,4 +1,5 @@
-//! `neighsteer trace`: what the classifier says of a frame, and what the flow table does with it.
+//! Implements `neighsteer trace`, which runs a frame through both the classifier and
+//! `ofproto/trace` and reports any disagreement.
 
 mod frame;
 mod report;
@@ -49,7 +50,7 @@ pub struct TraceArgs {
     connection: ConnectionArgs,
 }
 
-/// Whether a frame has a VLAN tag. A priority tag (VLAN 0) does not count.
+/// Whether a frame has a VLAN tag, ignoring priority tags (VLAN 0).
 fn is_tagged(frame: &[u8]) -> bool {
     matches!(
         frame.get(12..16),
@@ -57,10 +58,11 @@ fn is_tagged(frame: &[u8]) -> bool {
     )
 }
 
-/// Runs `ofproto/trace` for each frame; [`Finding::Found`] if the result contradicts the classifier's decision.
+/// Runs `ofproto/trace` on each frame. Returns [`Finding::Found`] if any trace contradicts the
+/// classifier.
 pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
-    // A bad frame is reported before any daemon is contacted.
+    // Validate the input before contacting any daemon.
     let frames = args.frame.read()?;
     let model = live::model(&connection).await?;
     let groups = chosen(model.topology(), args.bridge.as_deref())?;

@@ -1,4 +1,5 @@
-//! The output of `trace` for one frame.
+//! Formats the `neighsteer trace` result for a single frame, including the flows it matched and the
+//! routers it reached.
 
 use std::{collections::BTreeSet, io, ops::RangeInclusive, sync::Arc};
 
@@ -11,26 +12,26 @@ use crate::{
     plan::COOKIE,
 };
 
-/// The tables of the learnt flows and of the leases.
+/// The tables that hold our learnt flows and leases.
 const OUR_TABLES: RangeInclusive<u8> = 52..=60;
 
-/// The result of tracing one frame, with the fields of `--output json`.
+/// The result of tracing one frame, as serialised by `--output json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Report {
     pub(super) bridge: Arc<str>,
     pub(super) in_port: Arc<str>,
-    /// Always null. Earlier releases could steer by a mark.
+    /// Always null. Older releases supported steering by packet mark.
     pub(super) mark: (),
     /// The frame, in hex.
     pub(super) frame: String,
     /// The parts of the frame that have no OpenFlow field, and so were not traced.
     pub(super) unsaid: Vec<String>,
     pub(super) classifier: Classified,
-    /// The contradictions between the flows and the classifier's decision.
+    /// Ways in which the flows contradict the classifier's decision.
     pub(super) disagreements: Vec<Disagreement>,
     /// The result of `ofproto/trace`: the matched flows and the datapath actions.
     pub(super) translation: Translation,
-    /// The routers and networks behind the patch ports that the frame is output to.
+    /// The routers and networks that receive the frame through patch ports.
     pub(super) seen_by: Vec<Delivery>,
 }
 
@@ -112,7 +113,7 @@ impl Report {
     }
 }
 
-/// Formats a matched flow in short: its priority, cookie and actions.
+/// Summarises a matched flow as its priority, cookie and actions.
 fn brief(step: &Step) -> String {
     let cookie = cookie(step.cookie);
     let actions = actions(step);
@@ -124,9 +125,9 @@ fn brief(step: &Step) -> String {
 
 fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
     let indent = "  ".repeat(visit.depth + 1);
-    let by = visit.in_port.as_deref();
-    let by = by.map_or_else(String::new, |port| format!(" by {port}"));
-    writeln!(output, "{indent}{}{by}", visit.bridge)?;
+    let via = visit.in_port.as_deref();
+    let via = via.map_or_else(String::new, |port| format!(" by {port}"));
+    writeln!(output, "{indent}{}{via}", visit.bridge)?;
     for step in &visit.steps {
         // `ofproto/trace` prints "drop" for a resubmit that finds no flow, although the other actions still apply.
         if visit.depth == 0 && OUR_TABLES.contains(&step.table) && step.actions == ["drop"] {

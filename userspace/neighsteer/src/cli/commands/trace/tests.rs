@@ -1,3 +1,5 @@
+//! Tests how `neighsteer trace` reads and builds frames, and how it prints a recorded trace.
+
 use std::net::IpAddr;
 
 use super::{report::Report, *};
@@ -68,7 +70,7 @@ fn the_decision_is_shown_beside_the_flows_and_who_sees_the_frame() {
 }
 
 #[test]
-fn what_was_not_traced_of_a_frame_is_named() {
+fn untraced_bytes_are_reported() {
     let padded = [reply(), vec![0; 18]].concat();
     let text = printed(|output| report(&padded).print(false, output));
     let expected = "\nnot traced  18 bytes behind the headers\n";
@@ -97,7 +99,7 @@ fn read(text: &str, each: bool) -> anyhow::Result<Vec<Vec<u8>>> {
 }
 
 #[test]
-fn hex_that_is_no_frame_is_refused_with_what_is_wrong() {
+fn invalid_hex_is_rejected_with_reason() {
     let message = |text: &str| format!("{:#}", read(text, false).unwrap_err());
     assert_eq!(message("zz"), "--hex is not a frame in hex");
     assert_eq!(
@@ -112,14 +114,14 @@ fn hex_that_is_no_frame_is_refused_with_what_is_wrong() {
 }
 
 #[test]
-fn the_first_frame_is_taken_or_each() {
+fn only_first_frame_is_read_by_default() {
     let two = "0242ac1200030242ac120001080600\n0242ac1200030242ac1200010806";
     assert_eq!(read(two, false).unwrap().len(), 1);
     assert_eq!(read(two, true).unwrap().len(), 2);
 }
 
 #[test]
-fn a_message_is_for_the_node_unless_to_names_another_receiver() {
+fn destination_defaults_to_local_node() {
     let args = FrameArgs {
         na: true,
         from: "fd00::1/02:42:ac:12:00:01".parse().ok(),
@@ -138,7 +140,7 @@ fn a_message_is_for_the_node_unless_to_names_another_receiver() {
 }
 
 #[test]
-fn a_message_without_an_address_of_its_family_is_refused() {
+fn arp_request_requires_ipv4_node_address() {
     let mut group = group();
     group.node_addresses.retain(IpAddr::is_ipv6);
     let args = FrameArgs {
@@ -154,7 +156,7 @@ fn a_message_without_an_address_of_its_family_is_refused() {
 }
 
 #[test]
-fn a_sender_is_an_address_and_a_mac() {
+fn malformed_sender_is_rejected() {
     for bad in ["172.18.0.1", "x/02:42:ac:12:00:01", "172.18.0.1/02:42", "/"] {
         assert!(bad.parse::<frame::Sender>().is_err(), "{bad}");
     }

@@ -1,4 +1,5 @@
-//! Reports the EgressIPs that get no return traffic, according to the running agent.
+//! Adds `why` checks for EgressIPs that, according to the running agent, are not receiving any
+//! return traffic.
 
 use std::net::IpAddr;
 
@@ -14,12 +15,14 @@ use crate::{
     gateway::Role,
 };
 
-/// The minimum time without return traffic that is reported. A shorter gap may be a slow server.
+/// How long return traffic must be absent before we report it. A shorter gap could just be a slow
+/// server.
 const MIN_SILENCE_MS: u64 = 2_000;
-/// The most addresses that are reported if the sender's EgressIP is unknown.
+/// Maximum number of addresses to report when the sender's EgressIP is unknown.
 const MAX_ADDRESSES: usize = 3;
 
-/// The checks for the silent EgressIPs that the sender may use. `source` is its address after the router's SNAT.
+/// Returns a check for each silent EgressIP that the sender might be using. `source` is the
+/// sender's address after the router's SNAT.
 pub(super) async fn checks(
     examiner: &Examiner<'_>,
     source: Option<IpAddr>,
@@ -33,7 +36,8 @@ pub(super) async fn checks(
     else {
         return Vec::new();
     };
-    // The bridge gives a UDN's packets their EgressIP, by a mark that `why` does not follow.
+    // For a UDN, the bridge applies the EgressIP based on a packet mark, which `why` does not
+    // track.
     let source =
         source.filter(|source| is_pod && examiner.gateway.role(*source) != Role::Masquerade);
     let may_be_used = |silent: &&SilentEgressIp| {
@@ -89,7 +93,8 @@ fn check(silent: &SilentEgressIp, state: State, is_used: bool) -> Check {
     } else if is_used || silent.was_answered || !silent.is_announced {
         Part::Answer.unknown(found, advice)
     } else {
-        // The announcement has changed nothing, so this is probably another pod's one-way traffic.
+        // Announcing the address made no difference, so this is probably one-way traffic from
+        // another pod.
         Part::Answer.note(found)
     }
 }

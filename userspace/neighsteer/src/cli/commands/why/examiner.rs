@@ -1,4 +1,5 @@
-//! Gathers the evidence about one neighbour: rows, a probe, and traces. Only the probe can change anything.
+//! Gathers evidence about a single neighbour for `why` by reading database rows, probing the
+//! neighbour and tracing frames. Only the probe has side effects.
 
 use std::{
     net::IpAddr,
@@ -35,14 +36,14 @@ use crate::{
     topology::{BridgeGroup, GatewayRouter},
 };
 
-/// How long the resolver's lease may be missing: a `replace-flows` may delete it, and the agent renews it twice a
-/// second.
+/// How long the resolver's lease can be absent in normal operation. A `replace-flows` may delete
+/// it, and the agent renews it twice a second.
 const LEASE_GAP: Duration = Duration::from_millis(700);
-/// How long `why` waits, after the reply to its probe, for the `MAC_Binding` row to be written.
+/// How long to wait for the `MAC_Binding` row to appear after a probe reply.
 const LEARNING_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs the checks of `why` for one gateway router, on the live node or on a bundle.
+/// Runs the `why` checks for one gateway router, against either the live node or a bundle.
 pub(super) struct Examiner<'a> {
     pub(super) args: &'a Question,
     pub(super) source: &'a Source,
@@ -50,13 +51,13 @@ pub(super) struct Examiner<'a> {
     pub(super) group: &'a BridgeGroup,
     pub(super) gateway: &'a Gateway,
     pub(super) router: &'a GatewayRouter,
-    /// Locked from a probe's first request until the routers have their MAC again.
+    /// Held from the first probe request until the routers' original MAC has been restored.
     pub(super) probing: &'a Mutex<()>,
 }
 
 impl<'a> Examiner<'a> {
-    /// Checks one neighbour of the router, with a probe unless that is off or impossible. `source` is the source IP of
-    /// the router's packets; `None` stands for the node's address.
+    /// Checks one of the router's neighbours, probing it if that is enabled and possible. `source`
+    /// is the source IP for the router's packets and defaults to the node's address.
     pub(super) async fn examine(
         &self,
         neighbor: IpAddr,
@@ -65,24 +66,25 @@ impl<'a> Examiner<'a> {
         let group = self.group;
         let gateway = self.gateway;
         let router = self.router;
-        // The reply to the probe corrects a stale row or forwarding entry, so these are read first.
+        // Read the rows and FDB first, because a probe reply would fix any stale entries.
         let entries_before = self.entries().await?;
         let before = self.bindings(neighbor).await?;
-        let shared = match before[0] {
+        let [learnt_mac, _] = before;
+        let shared = match learnt_mac {
             Some(_) => None,
             None => self.shared_mac(neighbor).await,
         };
         let redirected = running::redirected(self.source, group, neighbor, self.args.address).await;
         let static_binding = self.static_binding(neighbor).await?;
-        let overriding = static_binding.filter(|row| row.overrides || before[0].is_none());
-        let bound = overriding.map(|row| row.mac).or(before[0]).or(shared);
-        let probed = self.wire(neighbor, bound).await?;
-        let wire = probed.wire.clone();
-        let reply = probed.reply.clone();
+        let overriding = static_binding.filter(|row| row.overrides || learnt_mac.is_none());
+        let bound_mac = overriding.map(|row| row.mac).or(learnt_mac).or(shared);
+        let probe_result = self.wire(neighbor, bound_mac).await?;
+        let wire = probe_result.wire.clone();
+        let reply = probe_result.reply.clone();
         let mac = wire
             .mac(gateway)
             .or(static_binding.map(|row| row.mac))
-            .or(bound);
+            .or(bound_mac);
 
         let entries = self.entries().await?;
         let mut tracer = self.tracer().await?;
@@ -105,7 +107,7 @@ impl<'a> Examiner<'a> {
             before,
             shared,
             after: before,
-            current_routers: probed
+            current_routers: probe_result
                 .before
                 .0
                 .values()
@@ -126,11 +128,12 @@ impl<'a> Examiner<'a> {
             no_flood: None,
         };
 
-        let traced = async {
+        let trace_result = async {
             let packet = self.packet(&mut tracer, &frames, source, neighbor).await?;
             let reply = tracer.trace(&frames.reply(reply)?).await?;
-            // Unless the bridge is steered, its trace is long and seldom matters.
-            let is_bound = static_binding.is_some() || before[0].is_some();
+            // Skip the request trace where possible. On an unsteered bridge it is long and rarely
+            // relevant.
+            let is_bound = static_binding.is_some() || learnt_mac.is_some();
             let request = if is_bound && !reply.begins_with_our_flow() {
                 None
             } else {
@@ -139,7 +142,8 @@ impl<'a> Examiner<'a> {
             let request_ports = match &request {
                 Some(request) if request.0.ends_at_resolver() => {
                     let sent = tracer.trace(&frames.request_of_source()).await?;
-                    // The agent's packet-out passes no flow, so a flow that stops the source's request proves nothing.
+                    // The agent's packet-out bypasses the flow tables, so it doesn't matter if a
+                    // flow blocks the source's own request.
                     let is_switched = sent.has_action(|action| action == "NORMAL");
                     let trace = if is_switched { &sent } else { &packet };
                     trace.external_ports(group)
@@ -149,12 +153,12 @@ impl<'a> Examiner<'a> {
             };
             anyhow::Ok((packet, request, request_ports, reply))
         };
-        let (packet, request, request_ports, reply) = match traced.await {
+        let (packet, request, request_ports, reply) = match trace_result.await {
             Err(error) if error.is::<NotTraced>() => {
                 let checks = self.checks_without_traces(&evidence);
                 return Ok((evidence.wire, checks));
             }
-            traced => traced?,
+            trace_result => trace_result?,
         };
 
         let is_masquerade = |ip: &IpAddr| gateway.role(*ip) == Role::Masquerade;
@@ -194,12 +198,13 @@ impl<'a> Examiner<'a> {
             }
             sleep(POLL_INTERVAL).await;
         }
-        evidence.changed_rows = self.changed_rows(&probed).await?;
-        let checks = probed.amend(evidence.checks());
+        evidence.changed_rows = self.changed_rows(&probe_result).await?;
+        let checks = probe_result.amend(evidence.checks());
         Ok((evidence.wire, checks))
     }
 
-    /// The harmful no-flood flags, if the router's port has one. `None` also if a bundle lacks the flows or ports.
+    /// Returns the harmful no-flood flags if they affect this router's port. Returns `None` if they
+    /// don't, or if the bundle is missing the flows or ports.
     async fn no_flood(&self, reply: ReplyPath) -> Option<FollowerNoFlood> {
         if reply.steering != Steering::None {
             return None;
@@ -228,8 +233,8 @@ impl<'a> Examiner<'a> {
         tracer.trace(&frames.request()).await
     }
 
-    /// Traces the router's packet to the address in question. If a bundle lacks that trace, uses the recorded trace for
-    /// another destination that the flows treat alike.
+    /// Traces a packet from the router to the target address. If the bundle doesn't contain that
+    /// trace, falls back to another destination that the flows treat identically.
     async fn packet(
         &self,
         tracer: &mut Tracer<'_>,
@@ -238,20 +243,23 @@ impl<'a> Examiner<'a> {
         neighbor: IpAddr,
     ) -> anyhow::Result<Trace> {
         let address = self.args.address;
-        let mut traced = tracer.trace(&frames.packet(source, address)).await;
+        let mut trace_result = tracer.trace(&frames.packet(source, address)).await;
         let others = REMOTE.into_iter().chain([neighbor]);
         for other in others.filter(|other| other.is_ipv4() == address.is_ipv4()) {
-            if traced.as_ref().is_err_and(anyhow::Error::is::<NotTraced>)
+            if trace_result
+                .as_ref()
+                .is_err_and(anyhow::Error::is::<NotTraced>)
                 && self.are_alike(address, other).await?
             {
-                traced = tracer.trace(&frames.packet(source, other)).await;
+                trace_result = tracer.trace(&frames.packet(source, other)).await;
             }
         }
-        traced
+        trace_result
     }
 
-    /// Whether each destination IP match in the flows of the router's bridge, and of the physical bridge if there is
-    /// one, covers both addresses or neither. A trace for one address then holds for the other. Nothing is traced here.
+    /// Whether a trace for `one` is also valid for `other`. That is the case if every destination
+    /// IP match on the router's bridge (and the physical bridge, if any) covers either both
+    /// addresses or neither. This only inspects the flows and does not run a trace.
     async fn are_alike(&self, one: IpAddr, other: IpAddr) -> anyhow::Result<bool> {
         let mut flows = self.source.flows(&self.group.bridge).await?;
         if let Some(bridge) = self.group.physical_bridge() {
@@ -260,8 +268,8 @@ impl<'a> Examiner<'a> {
         Ok(are_alike(&flows, one, other))
     }
 
-    /// The checks that need no trace, for a bundle that lacks the traces. Unless one of them fails, one check with an
-    /// unknown outcome stands for the rest.
+    /// Runs the checks that are still possible when a bundle is missing the traces. If none fail,
+    /// appends a single "unknown" result in place of the remaining checks.
     fn checks_without_traces(&self, evidence: &Evidence<'_>) -> Vec<Check> {
         let has_port = evidence.port.is_some() || self.group.mac_trouble().is_some();
         let mut checks = evidence.checks();
@@ -292,7 +300,7 @@ impl<'a> Examiner<'a> {
         checks
     }
 
-    /// The MACs that the router and the source have for the neighbour in `MAC_Binding`, in this order.
+    /// Looks up the neighbour in `MAC_Binding` and returns `[this router's MAC, the source's MAC]`.
     async fn bindings(&self, neighbor: IpAddr) -> anyhow::Result<[Option<Mac>; 2]> {
         let mut members = GroupMembers::of(self.group, Arc::default());
         members
@@ -303,7 +311,8 @@ impl<'a> Examiner<'a> {
         Ok([self.router, &self.group.source].map(|router| table.mac(router, neighbor)))
     }
 
-    /// Whether the router has a MAC for the neighbour: learnt, static or by the shared lookup.
+    /// Whether the router can resolve the neighbour through a learnt binding, a static binding or
+    /// the shared lookup.
     pub(super) async fn has_binding(&self, neighbor: IpAddr) -> anyhow::Result<bool> {
         let [learnt, _] = self.bindings(neighbor).await?;
         Ok(learnt.is_some()
@@ -312,8 +321,8 @@ impl<'a> Examiner<'a> {
     }
 
     async fn shared_mac(&self, neighbor: IpAddr) -> Option<Mac> {
-        let listed: Vec<_> = self.source.agent(Command::Neighbours).await.ok()?;
-        running::shared_mac(&listed, (self.group, self.router), neighbor)
+        let neighbors: Vec<_> = self.source.agent(Command::Neighbours).await.ok()?;
+        running::shared_mac(&neighbors, (self.group, self.router), neighbor)
     }
 
     async fn static_binding(&self, neighbor: IpAddr) -> anyhow::Result<Option<StaticBinding>> {

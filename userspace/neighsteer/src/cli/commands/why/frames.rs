@@ -1,4 +1,5 @@
-//! The frames that are traced for a router and a neighbour.
+//! Builds the frames that `why` passes to `ofproto/trace` to simulate traffic between a router and
+//! a neighbour.
 
 use std::net::IpAddr;
 
@@ -11,7 +12,7 @@ use crate::{
     topology::{BridgeGroup, GatewayRouter, Prefix},
 };
 
-/// Stands in for a neighbour's MAC that is not known: a locally administered address.
+/// A locally administered placeholder for when the neighbour's MAC is unknown.
 const ANY_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 
 /// The input of one `ofproto/trace`: the ingress port and the frame's header fields.
@@ -23,12 +24,13 @@ pub(super) struct Frames<'a> {
     patch: Port,
     neighbor: IpAddr,
     mac: Mac,
-    /// The port of the FDB entry for the neighbour's MAC; `None` if the MAC is unknown or has no entry.
+    /// The FDB port for the neighbour's MAC, or `None` if the MAC is unknown or not in the FDB.
     pub(super) port: Option<Port>,
 }
 
 impl<'a> Frames<'a> {
-    /// Prepares the frames for a neighbour and its MAC, if known. `fdb` has the entries of the routers' VLAN.
+    /// Creates a builder for a neighbour and its MAC, if known. `fdb` should contain the entries
+    /// for the routers' VLAN.
     pub(super) fn new(
         (group, router): (&'a BridgeGroup, &GatewayRouter),
         (neighbor, mac): (IpAddr, Option<Mac>),
@@ -71,25 +73,26 @@ impl<'a> Frames<'a> {
         (self.patch, Fields::of(&request.unwrap_or_default()))
     }
 
-    /// The source router's ARP request or NS for the neighbour. It leaves by `NORMAL`, like the request that the agent
-    /// sends for a follower.
+    /// The source router's ARP request or NS for the neighbour. It is forwarded by `NORMAL`, just
+    /// like the requests that the agent sends on behalf of followers.
     pub(super) fn request_of_source(&self) -> Frame {
         (Port::Number(self.group.source.ofport), self.request().1)
     }
 
-    /// The neighbour's reply: the `received` frame, or else a typical one.
+    /// The neighbour's reply. Uses `received` if available, and synthesises a typical reply
+    /// otherwise.
     pub(super) fn reply(&self, received: Option<Vec<u8>>) -> anyhow::Result<Frame> {
         let group = self.group;
-        let usual = || Neighbour::answer(group, self.neighbor, self.mac).to_frame();
+        let synthesise = || Neighbour::answer(group, self.neighbor, self.mac).to_frame();
         let mut ingress = group.ingress_ports().map(|port| Port::Number(port.ofport));
         let ingress = ingress.find(|port| Some(*port) == self.port);
         let ingress = ingress.unwrap_or(Port::Number(group.uplink.ofport));
-        Ok((ingress, Fields::of(&received.map_or_else(usual, Ok)?)))
+        Ok((ingress, Fields::of(&received.map_or_else(synthesise, Ok)?)))
     }
 }
 
-/// Whether no flow matches one of two IP destinations without the other. Packets for them then have the same trace.
-/// False if any flow has a destination mask that is not a prefix.
+/// Whether every flow treats the two destination IPs the same, so that their traces are
+/// interchangeable. Returns `false` if any flow uses a non-prefix destination mask.
 pub(super) fn are_alike(flows: &[InstalledFlow], one: IpAddr, other: IpAddr) -> bool {
     let fields = flows
         .iter()
@@ -108,7 +111,7 @@ mod tests {
     use crate::openflow::parse_dump;
 
     #[test]
-    fn destinations_are_alike_unless_a_flow_matches_only_one_or_has_a_mask_that_is_no_prefix() {
+    fn destinations_are_alike_only_if_all_prefixes_agree() {
         let alike = |matches: &str, one: &str, other: &str| {
             let flows = parse_dump(&format!("{matches} actions=drop")).unwrap();
             are_alike(&flows, one.parse().unwrap(), other.parse().unwrap())

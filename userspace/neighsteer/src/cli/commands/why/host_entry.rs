@@ -1,4 +1,5 @@
-//! The probed neighbour's entry in the host's neighbour table. The host learns from the probe's replies, as routers do.
+//! Saves and restores the host's neighbour table entry around a probe. Like the routers, the host
+//! learns from probe replies.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -11,8 +12,9 @@ use crate::{
 pub(super) struct HostEntry {
     bridge: Arc<str>,
     neighbor: IpAddr,
-    /// The MAC before the probe; `None` also if the bridge has no interface here.
-    pub(super) former: Option<Mac>,
+    /// The MAC before the probe, or `None` if there was no entry or the bridge has no local
+    /// interface.
+    pub(super) original: Option<Mac>,
 }
 
 impl HostEntry {
@@ -20,40 +22,41 @@ impl HostEntry {
         Self {
             bridge: Arc::clone(bridge),
             neighbor,
-            former: current(bridge, neighbor),
+            original: lookup_mac(bridge, neighbor),
         }
     }
 
-    /// Writes the former MAC back if it has `replied`, and another reply has replaced it. A further request would not
-    /// do, because Linux ignores an ARP reply within a second of a change.
-    pub(super) fn restore(&self, replied: &[Mac]) {
-        if let Some(former) = self.former.filter(|former| replied.contains(former))
-            && self.changed_to(replied).is_some()
-            && let Err(error) = netlink::replace_neighbour(&self.bridge, self.neighbor, former)
+    /// Restores the original MAC if it is among `repliers` but was overwritten by another reply.
+    /// Sending another request would not work, because Linux ignores ARP replies for a second after
+    /// an entry changes.
+    pub(super) fn restore(&self, repliers: &[Mac]) {
+        if let Some(original) = self.original.filter(|original| repliers.contains(original))
+            && self.changed_to(repliers).is_some()
+            && let Err(error) = netlink::replace_neighbour(&self.bridge, self.neighbor, original)
         {
             tracing::warn!(%error, "cannot restore the host's neighbour entry, which needs the capability \
                  NET_ADMIN");
         }
     }
 
-    /// A note if the entry now has another of the MACs that have `replied`.
-    pub(super) fn note(&self, replied: &[Mac]) -> Option<Check> {
-        let old = self.former?;
-        let new = self.changed_to(replied)?;
+    /// Returns a note if the entry has changed to a different MAC from `repliers`.
+    pub(super) fn note(&self, repliers: &[Mac]) -> Option<Check> {
+        let old = self.original?;
+        let new = self.changed_to(repliers)?;
         let change = format!("changed the host's neighbour entry from {old} to {new}");
         changes_note(&[], Some(change))
     }
 
-    fn changed_to(&self, replied: &[Mac]) -> Option<Mac> {
-        let now = current(&self.bridge, self.neighbor)?;
-        if Some(now) != self.former && replied.contains(&now) {
-            Some(now)
+    fn changed_to(&self, repliers: &[Mac]) -> Option<Mac> {
+        let mac = lookup_mac(&self.bridge, self.neighbor)?;
+        if Some(mac) != self.original && repliers.contains(&mac) {
+            Some(mac)
         } else {
             None
         }
     }
 }
 
-fn current(bridge: &str, neighbor: IpAddr) -> Option<Mac> {
+fn lookup_mac(bridge: &str, neighbor: IpAddr) -> Option<Mac> {
     netlink::all_neighbours(bridge).ok()?.remove(&neighbor)
 }

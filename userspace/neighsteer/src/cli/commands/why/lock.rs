@@ -1,4 +1,5 @@
-//! Lets one `why` at a time probe a neighbour. A concurrent run would mistake the rows that the first probe has changed for the original ones.
+//! Ensures that only one `why` process probes a neighbour at a time. Otherwise, a second run could
+//! mistake rows changed by the first probe for the original state.
 
 use std::{
     io,
@@ -17,15 +18,17 @@ use super::examiner::POLL_INTERVAL;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits for the lock, which lasts as long as the socket. An abstract socket needs no file, and the host shares it with
-/// the agent's pod.
+/// Acquires the lock, which is held until the returned socket is dropped. We use an abstract socket
+/// because it needs no file and is visible to both the host and the agent's pod.
 pub(super) async fn acquire(neighbor: IpAddr) -> anyhow::Result<UnixDatagram> {
     let name = SocketAddr::from_abstract_name(format!("neighsteer-why-{neighbor}"))?;
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         match UnixDatagram::bind_addr(&name) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => sleep(POLL_INTERVAL).await,
-            bound => return bound.with_context(|| format!("cannot lock the probe of {neighbor}")),
+            result => {
+                return result.with_context(|| format!("cannot lock the probe of {neighbor}"));
+            }
         }
     }
     bail!("another `neighsteer why` is probing {neighbor}: wait for its end, or use --passive")

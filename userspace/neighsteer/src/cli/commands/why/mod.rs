@@ -1,4 +1,5 @@
-//! `neighsteer why`: why a network cannot reach an address.
+//! Implements `neighsteer why`, which explains why a network cannot reach an address by checking
+//! each step along the path.
 
 mod egress_ips;
 mod examiner;
@@ -75,27 +76,34 @@ pub(crate) struct WhyArgs {
     connection: ConnectionArgs,
 }
 
-/// The result of `why`, as it is printed.
+/// The printable result of `why`.
 struct Report {
     /// The network's name in Kubernetes.
     network: String,
     router: Arc<str>,
     address: IpAddr,
     verdict: Outcome,
-    /// The checks up to the first that failed, then active redirects and open incidents.
+    /// The checks up to the first failure, followed by active redirects and open incidents.
     steps: Vec<Check>,
 }
 
-/// Follows the path to the address; [`Finding::Found`] if a check fails. Otherwise a check that cannot be made is an
-/// error, except for the probe with `--passive` or `--from`.
+/// Checks the path to the address and returns [`Finding::Found`] if a check fails. Otherwise, an
+/// inconclusive check is an error, unless it is the probe and was skipped because of `--passive` or
+/// `--from`.
 pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let limit =
+    let caveat =
         "a bundle cannot tell whether a host answers, and has traces only for some addresses";
-    let source = Source::open(&args.bundle, (&args.connection, &args.state), limit, output)?;
+    let source = Source::open(
+        &args.bundle,
+        (&args.connection, &args.state),
+        caveat,
+        output,
+    )?;
     let ended = signals::ended()?;
     let probing = Mutex::new(());
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
-    // A probe that is cut short could leave the routers with the MAC of a second host.
+    // Let a running probe finish. Interrupting it could leave the routers pointing at a second
+    // host's MAC.
     let interrupted = async {
         tokio::select! {
             () = ended => {}
@@ -104,18 +112,18 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         probing.lock().await
     };
     let (report, neighbors) = tokio::select! {
-        examined = examine(&args.question, &source, &probing) => examined?,
+        result = examine(&args.question, &source, &probing) => result?,
         _ = interrupted => bail!("a signal has ended the checks"),
     };
     output.report(&report.json(), |output| report.print(&neighbors, output))?;
-    // With `--passive` the wire is unknown by choice, which is no error.
+    // With `--passive` the user chose not to probe, so an unknown wire state is not an error.
     let is_passive = args.question.passive || source.bundle().is_some();
-    let is_declined = |step: &Check| is_passive && step.part == Part::Wire;
+    let is_skipped_probe = |step: &Check| is_passive && step.part == Part::Wire;
     let mut unknown = report
         .steps
         .iter()
         .filter(|step| step.outcome == Outcome::Unknown);
-    match unknown.find(|step| !is_declined(step)) {
+    match unknown.find(|step| !is_skipped_probe(step)) {
         _ if report.verdict == Outcome::Wrong => Ok(Finding::Found),
         Some(step) => bail!("the result is unknown: {}", step.found),
         None => Ok(Finding::Clean),
@@ -209,11 +217,14 @@ async fn examine(
             Some(lock::acquire(neighbor).await?)
         };
         let wire = if route.is_by_host {
-            let probed = examiner.wire(neighbor, None).await?;
-            let mut checks = vec![probed.wire.check(group, gateway, neighbor)];
-            checks.extend(changes_note(&examiner.changed_rows(&probed).await?, None));
-            steps.extend(probed.amend(checks));
-            probed.wire
+            let probe_result = examiner.wire(neighbor, None).await?;
+            let mut checks = vec![probe_result.wire.check(group, gateway, neighbor)];
+            checks.extend(changes_note(
+                &examiner.changed_rows(&probe_result).await?,
+                None,
+            ));
+            steps.extend(probe_result.amend(checks));
+            probe_result.wire
         } else {
             let (wire, mut checks) = examiner.examine(neighbor, route.source).await?;
             node_checks::explain(&examiner, neighbor, &mut checks).await?;

@@ -1,4 +1,5 @@
-//! Adds the faults of the node itself to the checks of one neighbour.
+//! Merges node-level faults, such as a stopped ovn-controller or a missing port, into the `why`
+//! results for a neighbour.
 
 use std::net::IpAddr;
 
@@ -18,7 +19,8 @@ use crate::{
     topology::{SkipReason, Topology},
 };
 
-/// Adds the node's faults to `checks`. A fault that this path depends on replaces the check that shows its effect. Any other fault is a note.
+/// Adds the node's faults to `checks`. A fault that affects this path replaces the check that
+/// showed its symptom. Other faults are appended as notes.
 pub(super) async fn explain(
     examiner: &Examiner<'_>,
     neighbor: IpAddr,
@@ -30,7 +32,7 @@ pub(super) async fn explain(
         router,
         ..
     } = *examiner;
-    // A bundle may lack the flows.
+    // The flows may be missing from a bundle.
     let flows = source.flows(&group.bridge).await.unwrap_or_default();
     let stale = port_faults(
         &subject_of(source, group, examiner.model.rows()).await,
@@ -40,16 +42,17 @@ pub(super) async fn explain(
         .iter()
         .find(|fault| !flows.is_empty() && fault.affects(router))
     {
-        // A port's flags drop every packet, whatever the flows are.
+        // A port that is blocked by its flags drops all packets, regardless of the flows.
         let is_blocked = fault.is(Cause::FramesDropped);
-        report(checks, fault, |check| match (check.part, check.outcome) {
+        insert_fault(checks, fault, |check| match (check.part, check.outcome) {
             (Part::Flows | Part::Answer, Outcome::Wrong) => true,
             (Part::Wire, _) => is_blocked,
             _ => false,
         });
     }
 
-    // On a steered bridge, the trace of a reply does not enter a follower, so the agent's check decides.
+    // On a steered bridge the reply trace never enters a follower, so rely on the agent's own
+    // check.
     let mut dropped = open_faults(source, Cause::FramesDropped).await.into_iter();
     let dropped = dropped.find(|fault| {
         fault.bridge.as_ref() == Some(&group.bridge)
@@ -61,7 +64,7 @@ pub(super) async fn explain(
         && !has_failed
     {
         let must_learn = !examiner.has_binding(neighbor).await?;
-        report(checks, &fault, |check| {
+        insert_fault(checks, &fault, |check| {
             must_learn && check.part == Part::Answer
         });
     }
@@ -71,10 +74,10 @@ pub(super) async fn explain(
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
     if let Some(fault) = controller_fault(source).await.or(unmirrored) {
         let must_learn = !examiner.has_binding(neighbor).await?;
-        let passed = checks
+        let binding_check = checks
             .iter_mut()
             .find(|check| check.part == Part::Binding && check.outcome <= Outcome::Ok);
-        match passed {
+        match binding_check {
             // Only ovn-controller turns a row into flows, and the row may have changed since it stopped.
             Some(check) if !must_learn && fault.is(Cause::DaemonDown) => {
                 let found = format!(
@@ -83,7 +86,7 @@ pub(super) async fn explain(
                 );
                 *check = Part::Binding.unknown(found, fault.advice);
             }
-            _ => report(checks, &fault, |check| {
+            _ => insert_fault(checks, &fault, |check| {
                 must_learn && check.part == Part::Binding
             }),
         }
@@ -91,7 +94,8 @@ pub(super) async fn explain(
     Ok(())
 }
 
-/// Adds a lost port to the `error` that no router was found for `name`: the topology leaves out the routers behind it.
+/// Adds context to a "no router found" error. A missing port may be the real cause, since the
+/// topology omits the routers behind it.
 pub(super) async fn explain_no_router(
     source: &Source,
     topology: &Topology,
@@ -114,7 +118,7 @@ pub(super) async fn explain_no_router(
     }
 }
 
-fn report(checks: &mut Vec<Check>, fault: &Fault, is_effect: impl Fn(&Check) -> bool) {
+fn insert_fault(checks: &mut Vec<Check>, fault: &Fault, is_effect: impl Fn(&Check) -> bool) {
     let effect = checks
         .iter()
         .enumerate()

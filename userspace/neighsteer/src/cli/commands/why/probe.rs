@@ -1,4 +1,4 @@
-//! Sends ARP requests or neighbour solicitations for a neighbour, as arping and ndisc6 do.
+//! Probes a neighbour with ARP requests or neighbour solicitations, much like arping and ndisc6.
 
 use std::{
     collections::BTreeSet,
@@ -20,35 +20,40 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// How long each attempt waits for replies, in ms. A reply never cuts the wait short: a second host may reply.
+/// How long each attempt waits for replies, in ms. We always wait the full time in case a second
+/// host replies.
 const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
-/// How long each request to one MAC waits for its reply, in ms.
+/// Timeout for each unicast attempt, in ms.
 const UNICAST_TIMEOUTS_MS: [u64; 2] = [200, 800];
-/// How late a reply may come. Linux delays the replies of a proxy by up to 0.8 s.
+/// The longest expected reply delay. Linux delays proxy replies by up to 0.8 s.
 const MAX_REPLY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of requests after the first reply, to confirm a duplicate address, or to find the routers'
-/// MACs among up to eight hosts that share load.
+/// Maximum number of extra requests after the first reply. These confirm a duplicate address, or
+/// find the routers' MACs among up to eight load-sharing hosts.
 const MAX_EXTRA_REQUESTS: usize = 7;
-/// If only one MAC has replied after this many extra requests, probing stops: the neighbour has a new MAC.
+/// If only one MAC has replied after this many extra requests, assume that the neighbour has
+/// changed its MAC and stop.
 const EXTRA_REQUESTS_IF_ONE_MAC: usize = 3;
-/// How long each extra request waits for replies, in ms. At this pace OVN's control-plane rate limit drops no reply.
+/// How long each extra request waits for replies, in ms. This is slow enough to stay under OVN's
+/// control-plane rate limit.
 const EXTRA_TIMEOUT_MS: u64 = 150;
 /// About how long ovn-controller takes to turn a reply into flows on a small node, in ms.
 const LEARNING_MS: u64 = 100;
-/// The number of requests that show whether multicast frames are replies, and the wait for each in ms.
+/// How many requests to send when testing whether multicast frames are really replies, and how long
+/// to wait after each, in ms.
 const CONFIRMATIONS: u64 = 3;
 const CONFIRMATION_MS: u64 = 250;
-/// Maximum number of distinct ARP or NDP frames that a probe returns. Later ones are left out.
+/// Maximum number of distinct ARP or NDP frames to keep per probe. The rest are discarded.
 const MAX_FRAMES: usize = 16;
 
 /// A frame that claims the neighbour's address.
 pub(super) struct Claim {
     pub(super) received: Received,
-    /// The frame's bytes, if it came in by the uplink and its VLAN tag needs no translation.
+    /// The raw frame, if it arrived on the uplink and its VLAN tag needs no translation.
     pub(super) frame: Option<Vec<u8>>,
 }
 
-/// The node's ARP request or NS, tagged with `vlan`. `None` if the node has no address of the neighbour's family.
+/// Creates the node's ARP request or NS, tagged with `vlan`. Returns `None` if the node has no
+/// address in the neighbour's IP family.
 fn message(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Neighbour> {
     Some(Neighbour {
         message: match neighbor {
@@ -68,29 +73,31 @@ pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) 
     message(group, neighbor, vlan)?.to_frame().ok()
 }
 
-/// Sends requests for one neighbour by the bridge's own port.
+/// Sends requests for one neighbour through the bridge's local port.
 ///
-/// Replies are read on the external ports, before any flow can drop them. The bridge's own port adds those of localnet
-/// pods, and of an uplink that the kernel does not see.
+/// Replies are captured on the external ports, before any flow can drop them. We also listen on the
+/// local port to catch replies from localnet pods and from uplinks that are invisible to the
+/// kernel.
 pub(super) struct Prober<'a> {
     group: &'a BridgeGroup,
     gateway: &'a Gateway,
     message: Neighbour,
-    /// The VLAN of the bridge's own port, if that is an access port.
+    /// The VLAN of the bridge's local port, if it is an access port.
     access_vlan: Option<u16>,
     pub(super) host: HostEntry,
 }
 
-/// The frames that claim the neighbour's address after requests to all hosts.
+/// The responses to a broadcast probe.
 pub(super) struct Replies {
-    /// If routers share load (one reply per request), only one router's claims are kept, preferably those of the `bound` MAC.
+    /// For load-sharing routers (one reply per request), this only keeps the claims from one
+    /// router, preferring `bound_mac`.
     pub(super) claims: Vec<Claim>,
     /// All MACs that routers may have learnt.
     pub(super) macs: Vec<Mac>,
 }
 
 impl<'a> Prober<'a> {
-    /// Creates a prober; `None` if the node has no address of the neighbour's family.
+    /// Creates a prober, or returns `None` if the node has no address in the neighbour's IP family.
     pub(super) fn new(
         (group, gateway): (&'a BridgeGroup, &'a Gateway),
         neighbor: IpAddr,
@@ -115,7 +122,8 @@ impl<'a> Prober<'a> {
         self.message.to_frame().map_err(io::Error::other)
     }
 
-    /// Sends up to two requests to one MAC, and returns the reply that names this MAC. Blocks for up to a second.
+    /// Sends up to two unicast requests to `mac` and returns the reply advertising that MAC, if
+    /// any. Blocks for up to a second.
     pub(super) fn unicast(&self, mac: Mac) -> io::Result<Option<Claim>> {
         let mut session = Session::open(self, None)?;
         for timeout in UNICAST_TIMEOUTS_MS {
@@ -132,10 +140,14 @@ impl<'a> Prober<'a> {
         Ok(claims.find(|claim| is_reply(&claim.received)))
     }
 
-    /// Sends up to ten requests to all hosts, and blocks for up to 12 s. `bound` is the MAC of the router in question, and
-    /// `usual` that of most routers.
-    pub(super) fn broadcast(&self, bound: Option<Mac>, usual: Option<Mac>) -> io::Result<Replies> {
-        let mut session = Session::open(self, usual)?;
+    /// Broadcasts up to ten requests, blocking for up to 12 s. `bound_mac` is the binding on the
+    /// router being checked, and `majority_mac` is the one most routers use.
+    pub(super) fn broadcast(
+        &self,
+        bound_mac: Option<Mac>,
+        majority_mac: Option<Mac>,
+    ) -> io::Result<Replies> {
+        let mut session = Session::open(self, majority_mac)?;
         for timeout in TIMEOUTS_MS {
             session.send_to_all(timeout)?;
             if session.tally.is_resolved {
@@ -149,8 +161,11 @@ impl<'a> Prober<'a> {
             let tally = &session.tally;
             let repliers = session.tally.repliers();
             let is_moved = repliers.len() == 1 && sent >= EXTRA_REQUESTS_IF_ONE_MAC;
-            let is_known = bound.iter().chain(&usual).all(|mac| repliers.contains(mac));
-            // An unanswered request of a router, the host or the agent hides a surplus reply.
+            let is_known = bound_mac
+                .iter()
+                .chain(&majority_mac)
+                .all(|mac| repliers.contains(mac));
+            // An unanswered request from a router, the host or the agent can mask a surplus reply.
             let is_suspect =
                 session.last_repliers.len() > 1 || repliers.len() > 1 && tally.surplus() > 0;
             if (is_known || is_moved) && !is_suspect || tally.is_duplicate() || repliers.is_empty()
@@ -158,7 +173,8 @@ impl<'a> Prober<'a> {
                 break;
             }
             session.send_to_all(EXTRA_TIMEOUT_MS)?;
-            // Each reply of a second host takes the routers' traffic, and a slow host may queue requests past the probe's end.
+            // Every reply from a second host diverts the routers' traffic, and a slow host might
+            // not answer queued requests until after the probe has finished.
             if is_suspect {
                 session.await_late_replies()?;
             }
@@ -185,27 +201,28 @@ impl<'a> Prober<'a> {
         }
         if !tally.is_duplicate() {
             let mut repliers = tally.repliers();
-            let kept = bound.filter(|mac| repliers.contains(mac));
-            let kept = kept.or_else(|| repliers.first().copied());
-            repliers.retain(|mac| Some(*mac) != kept);
+            let preferred_mac = bound_mac.filter(|mac| repliers.contains(mac));
+            let preferred_mac = preferred_mac.or_else(|| repliers.first().copied());
+            repliers.retain(|mac| Some(*mac) != preferred_mac);
             claims.retain(|claim| !repliers.contains(&claim.received.mac));
         }
         Ok(Replies { claims, macs })
     }
 }
 
-/// The sockets of a probe, and what they have received.
+/// A probe's sockets and the replies received so far.
 struct Session<'a> {
     prober: &'a Prober<'a>,
     listener: NeighborSocket,
     sender: PacketSocket,
-    /// The interface indices of the bridge's own port, of the uplink, and of all ports that replies count on.
+    /// Interface indices for the local port, the uplink, and every port that we accept replies on.
     bridge_port: Option<usize>,
     uplink: Vec<usize>,
     ports: Vec<usize>,
     /// The MAC that most routers have.
-    usual: Option<Mac>,
-    /// How many more pairs of requests may go to `usual` alone: one for each request to all hosts.
+    majority_mac: Option<Mac>,
+    /// The remaining budget of corrective unicast request pairs to `majority_mac`. Each broadcast
+    /// adds one.
     corrections: usize,
     last_request: Instant,
     /// The MACs that have replied since `last_request`.
@@ -215,7 +232,7 @@ struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    fn open(prober: &'a Prober<'a>, usual: Option<Mac>) -> io::Result<Self> {
+    fn open(prober: &'a Prober<'a>, majority_mac: Option<Mac>) -> io::Result<Self> {
         let group = prober.group;
         let index = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
         let bridge_port = index(&group.bridge);
@@ -234,7 +251,7 @@ impl<'a> Session<'a> {
                 .collect(),
             bridge_port,
             uplink,
-            usual,
+            majority_mac,
             corrections: 0,
             last_request: Instant::now(),
             last_repliers: BTreeSet::new(),
@@ -256,9 +273,10 @@ impl<'a> Session<'a> {
         self.listen(timeout_ms)
     }
 
-    /// Waits for late replies. After the probe's end, they would change the routers' rows unseen.
+    /// Waits for late replies, which would otherwise silently change the routers' rows after the
+    /// probe finishes.
     fn await_late_replies(&mut self) -> io::Result<()> {
-        if self.usual.is_none() {
+        if self.majority_mac.is_none() {
             return Ok(());
         }
         self.listen_until(self.last_request + MAX_REPLY_DELAY)
@@ -271,10 +289,10 @@ impl<'a> Session<'a> {
     fn listen_until(&mut self, deadline: Instant) -> io::Result<()> {
         let Prober { group, gateway, .. } = self.prober;
         let neighbor = self.prober.message.to;
-        while let Some((port, is_leaving, frame)) = self.listener.next_either_way(deadline)? {
+        while let Some((port, is_outgoing, frame)) = self.listener.next_either_way(deadline)? {
             let is_uplink = self.uplink.contains(&port);
             let is_own = Some(port) == self.bridge_port;
-            if is_leaving {
+            if is_outgoing {
                 let is_own_request = is_uplink && is_request(&frame, group, neighbor);
                 self.tally.requests += usize::from(is_own_request);
                 continue;
@@ -304,9 +322,9 @@ impl<'a> Session<'a> {
                 if received.form == Form::Reply && self.tally.repliers().contains(&received.mac) {
                     self.last_repliers.insert(received.mac);
                 }
-                // The bridge's own port only has copies of the uplink's frames.
+                // Frames on the local port merely duplicate the ones seen on the uplink.
                 if !is_own || self.uplink.is_empty() {
-                    self.restore_usual_mac(received.mac)?;
+                    self.restore_majority_mac(received.mac)?;
                 }
                 let repliers: Vec<_> = self.tally.repliers().into_iter().collect();
                 if repliers.len() > 1 {
@@ -327,53 +345,55 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Routers keep the MAC of the last reply. So if a second host replies after the usual one, that one gets another
-    /// request at once.
-    fn restore_usual_mac(&mut self, replier: Mac) -> io::Result<()> {
-        let displaced = self
-            .usual
-            .filter(|usual| *usual != replier && self.tally.repliers().contains(usual));
+    /// Routers keep whichever MAC replied last. If a second host replies after the majority MAC,
+    /// this immediately sends the majority MAC another request so that it wins.
+    fn restore_majority_mac(&mut self, replier: Mac) -> io::Result<()> {
+        let displaced = self.majority_mac.filter(|majority_mac| {
+            *majority_mac != replier && self.tally.repliers().contains(majority_mac)
+        });
         match displaced {
-            Some(usual) if self.corrections > 0 && self.tally.surplus() > 0 => {
+            Some(majority_mac) if self.corrections > 0 && self.tally.surplus() > 0 => {
                 self.corrections -= 1;
-                self.send_to(usual)?;
-                // OVN ignores that reply if its flows still have the usual MAC, and then installs the second host's.
+                self.send_to(majority_mac)?;
+                // Send a second request. OVN ignores the first reply if its flows still contain the
+                // majority MAC, and then installs the second host's MAC.
                 self.listen(LEARNING_MS)?;
-                self.send_to(usual)
+                self.send_to(majority_mac)
             }
             _ => Ok(()),
         }
     }
 
-    /// Whether the frames so far are no replies. A multicast frame or a request of the host counts as a reply only if it
-    /// follows requests, and stops with them.
+    /// Whether the frames seen so far are unrelated to our requests. A multicast frame or a request
+    /// from the neighbour is only treated as a reply if it follows our requests and stops when they
+    /// do.
     fn is_unsolicited(&mut self) -> io::Result<bool> {
         if !self.tally.is_resolved || !self.tally.repliers().is_empty() {
             return Ok(false);
         }
-        let mut followed = 0;
+        let mut responses = 0;
         for _ in 0..CONFIRMATIONS {
             let frames = self.tally.frames;
             self.send_to_all(CONFIRMATION_MS)?;
-            followed += u64::from(self.tally.frames > frames);
+            responses += u64::from(self.tally.frames > frames);
         }
         let frames = self.tally.frames;
         let requests = self.tally.requests;
         self.listen(CONFIRMATIONS * CONFIRMATION_MS)?;
         let continues_unprompted = self.tally.frames > frames && self.tally.requests == requests;
         Ok(self.tally.repliers().is_empty()
-            && (continues_unprompted || followed * 2 < CONFIRMATIONS))
+            && (continues_unprompted || responses * 2 < CONFIRMATIONS))
     }
 }
 
-/// Whether a frame is an ARP request or NS of the node for this address.
+/// Whether `frame` is an ARP request or NS for `neighbor` sent by this node.
 fn is_request(frame: &[u8], group: &BridgeGroup, neighbor: IpAddr) -> bool {
     let bytes = Bytes::from(frame);
     frame.get(6..12) == Some(&group.bridge_mac.0)
         && Recognised::in_frame(&bytes).target(&bytes) == Some(neighbor)
 }
 
-/// Whether none of the uplink's interfaces has a carrier; false if its interfaces are unknown.
+/// Whether all uplink interfaces have lost carrier. Returns `false` if the interfaces are unknown.
 pub(super) fn is_uplink_down(group: &BridgeGroup, without_carrier: &BTreeSet<String>) -> bool {
     let is_known = group
         .uplink_path

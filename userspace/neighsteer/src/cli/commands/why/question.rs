@@ -1,4 +1,4 @@
-//! The arguments of `why` that say what to check.
+//! Defines the input to `why`, which is shared by the CLI and the `/why` HTTP endpoint.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ pub(super) struct Question {
     /// Send nothing: use what the running agent has seen
     #[arg(long)]
     pub(super) passive: bool,
-    /// Whether the question came by `/why`, where the user cannot choose to probe.
+    /// Whether the request came from the `/why` endpoint, which does not support probing.
     #[arg(skip)]
     pub(super) is_by_http: bool,
 }

@@ -1,4 +1,5 @@
-//! Chooses the frames that a bundle has traces of: those that `why` will most likely need.
+//! Selects the frames to trace when recording a bundle, prioritising the ones that `why --from` is
+//! most likely to need.
 
 use std::{
     cmp::Reverse,
@@ -34,16 +35,17 @@ pub(super) const REMOTE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 77)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 0x77)),
 ];
-/// A bundle has traces for at most this many neighbours from open incidents, and as many others (last seen first).
-/// `--address` and next hops do not count.
+/// Maximum number of neighbours to trace. The limit applies separately to neighbours in open
+/// incidents and to all others (most recently seen first). Next hops and `--address` values are
+/// exempt.
 const MAX_NEIGHBORS: usize = 32;
 
-/// Calls `trace` with a bridge's name and the packet fields for `ofproto/trace`, for each frame that `why` may need,
-/// those of the `given` addresses first. Stops at the first error.
+/// Calls `trace` with the bridge name and `ofproto/trace` packet fields for each frame that `why`
+/// may need, starting with the `requested` addresses. Stops at the first error.
 pub(crate) async fn frames(
     bundle: &Bundle,
     model: &Model,
-    given: &[IpAddr],
+    requested: &[IpAddr],
     mut trace: impl AsyncFnMut(&str, &str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let node = Node::of(bundle)?;
@@ -58,23 +60,24 @@ pub(crate) async fn frames(
         .filter_map(|incident| incident.issue.subject.address());
     let routes = model.rows().routes.values();
     let next_hops: BTreeSet<IpAddr> = routes.flat_map(|route| route.next_hop.parse()).collect();
-    let usual = REMOTE.into_iter().chain(next_hops);
-    let usual = usual.chain(subjects.take(MAX_NEIGHBORS));
-    let mut others: Vec<_> = node.listed.iter().collect();
+    let high_priority = REMOTE.into_iter().chain(next_hops);
+    let high_priority = high_priority.chain(subjects.take(MAX_NEIGHBORS));
+    let mut others: Vec<_> = node.agent_neighbors.iter().collect();
     others.sort_by_key(|entry| Reverse(entry.claims.first().map(|claim| claim.last_ms)));
-    // Without an agent, only the routers know neighbours.
+    // If no agent was running, the routers' bindings are the only source of neighbours.
     let learnt = bridges.iter().flat_map(|bridge| &bridge.neighbors);
     let others = others.iter().map(|entry| entry.address);
     let others = others.chain(learnt.copied());
 
     let mut done = BTreeSet::new();
     let tiers: [(Vec<IpAddr>, usize); 3] = [
-        (given.to_vec(), usize::MAX),
-        (usual.collect(), usize::MAX),
+        (requested.to_vec(), usize::MAX),
+        (high_priority.collect(), usize::MAX),
         (others.collect(), MAX_NEIGHBORS),
     ];
     for (addresses, max) in tiers {
-        // Unless the bridge is steered, a request is flooded to all routers, and its trace is long.
+        // Trace requests last. On an unsteered bridge they are flooded to all routers, which makes
+        // their traces long.
         let mut requests = Vec::new();
         for address in addresses
             .into_iter()
@@ -99,14 +102,14 @@ pub(crate) async fn frames(
 
 struct Node {
     northbound: Northbound,
-    listed: Vec<Neighbor>,
+    agent_neighbors: Vec<Neighbor>,
 }
 
 impl Node {
     fn of(bundle: &Bundle) -> anyhow::Result<Self> {
         Ok(Self {
             northbound: bundle.northbound()?,
-            listed: bundle.answer(Command::Neighbours).unwrap_or_default(),
+            agent_neighbors: bundle.answer(Command::Neighbours).unwrap_or_default(),
         })
     }
 }
@@ -119,7 +122,7 @@ struct Bridge<'a> {
     gateway: Gateway,
     fdb: Vec<FdbEntry>,
     has_our_flows: bool,
-    /// The external ports of the routers whose learnt and static bindings the bundle has.
+    /// External ports for which the bundle contains both learnt and static bindings.
     ports: BTreeSet<Arc<str>>,
     statics: Macs,
     learnt: BindingTable,
@@ -162,8 +165,8 @@ impl<'a> Bridge<'a> {
         })
     }
 
-    /// The frames to trace for an address, for all routers and their pods: first the replies and packets, then the
-    /// requests.
+    /// Returns the frames to trace for `address` from every router and its pods, as
+    /// `[replies and packets, requests]`.
     fn frames(&self, node: &Node, address: IpAddr) -> anyhow::Result<[Vec<Frame>; 2]> {
         let group = self.group;
         let northbound = &node.northbound;
@@ -189,22 +192,25 @@ impl<'a> Bridge<'a> {
             }
             for (neighbor, source) in paths {
                 let key = (Arc::clone(&router.external_port), neighbor);
-                let bound = self
+                let bound_mac = self
                     .statics
                     .get(&key)
                     .copied()
                     .or_else(|| self.learnt.mac(router, neighbor))
-                    .or_else(|| running::shared_mac(&node.listed, (group, router), neighbor));
-                let seen = seen.entry((neighbor, bound));
-                let seen =
-                    seen.or_insert_with(|| running::last_mac(&node.listed, group, neighbor, bound));
+                    .or_else(|| {
+                        running::shared_mac(&node.agent_neighbors, (group, router), neighbor)
+                    });
+                let seen = seen.entry((neighbor, bound_mac));
+                let seen = seen.or_insert_with(|| {
+                    running::last_mac(&node.agent_neighbors, group, neighbor, bound_mac)
+                });
                 let router_frames =
-                    Frames::new((group, router), (neighbor, seen.or(bound)), &self.fdb);
+                    Frames::new((group, router), (neighbor, seen.or(bound_mac)), &self.fdb);
                 frames.extend([
                     router_frames.reply(None)?,
                     router_frames.packet(source, address),
                 ]);
-                if bound.is_none() || self.has_our_flows {
+                if bound_mac.is_none() || self.has_our_flows {
                     requests.push(router_frames.request());
                 }
                 if self.has_our_flows {

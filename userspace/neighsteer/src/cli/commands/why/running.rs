@@ -1,4 +1,5 @@
-//! Queries the running agent, or its answers in a bundle, for `why`. Without an answer, the results are empty.
+//! Fetches agent state for `why`, from either the running agent or a bundle. Queries return empty
+//! results if the agent is unavailable.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -18,7 +19,8 @@ use crate::{
     topology::{BridgeGroup, GatewayRouter},
 };
 
-/// Whether the agent is absent, observing, paused or steering; and `true` if it leaves this bridge to another program.
+/// Returns the agent's state, and whether it has stood down on this bridge in favour of another
+/// program.
 pub(super) async fn state(source: &Source, group: &BridgeGroup) -> (Agent, bool) {
     let Ok(status) = source.agent::<AgentStatus>(Command::Status).await else {
         return (Agent::Absent, false);
@@ -35,7 +37,7 @@ pub(super) async fn state(source: &Source, group: &BridgeGroup) -> (Agent, bool)
     )
 }
 
-/// An informational line of the report for each active failover redirect of these neighbours.
+/// Returns a note for each active failover redirect that affects `neighbors`.
 pub(super) async fn redirects(
     source: &Source,
     group: &BridgeGroup,
@@ -50,7 +52,8 @@ pub(super) async fn redirects(
         .collect()
 }
 
-/// Maps each old MAC to the new one, as an active redirect rewrites them in packets for `address` through `neighbor`.
+/// Returns the old-to-new MAC rewrites that an active redirect applies to packets sent to `address`
+/// via `neighbor`.
 pub(super) async fn redirected(
     source: &Source,
     group: &BridgeGroup,
@@ -73,58 +76,65 @@ async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect>
         .unwrap_or_default()
 }
 
-/// A neighbour's MAC according to the agent: an active redirect's new MAC, else the MAC that last claimed the address.
-/// If that MAC shares load with `bound` (the router's binding), returns `bound`.
+/// Returns the agent's view of a neighbour's MAC: the target of an active redirect, or otherwise
+/// the MAC that most recently claimed the address. If that MAC shares load with the router's
+/// `bound_mac`, returns `bound_mac` instead.
 pub(super) async fn last_seen(
     source: &Source,
     group: &BridgeGroup,
     neighbor: IpAddr,
-    bound: Option<Mac>,
+    bound_mac: Option<Mac>,
 ) -> Option<Mac> {
-    // The list is up to two seconds old, and a redirect begins with the announcement.
+    // Check redirects first. They start as soon as a new MAC is announced, whereas the neighbour
+    // list can be two seconds old.
     let mut active = active_redirects(source, group).await.into_iter();
     if let Some(redirect) = active.find(|redirect| redirect.ip == neighbor) {
         return Some(redirect.to);
     }
-    let listed = source.agent::<Vec<Neighbor>>(Command::Neighbours).await;
-    last_mac(&listed.ok()?, group, neighbor, bound)
+    let neighbor_list = source.agent::<Vec<Neighbor>>(Command::Neighbours).await;
+    last_mac(&neighbor_list.ok()?, group, neighbor, bound_mac)
 }
 
-/// Like [`last_seen`], from a neighbour list that was already fetched, and without regard to redirects.
+/// Like [`last_seen`], but uses an existing neighbour list and ignores redirects.
 pub(super) fn last_mac(
-    listed: &[Neighbor],
+    neighbor_list: &[Neighbor],
     group: &BridgeGroup,
     neighbor: IpAddr,
-    bound: Option<Mac>,
+    bound_mac: Option<Mac>,
 ) -> Option<Mac> {
-    let entry = find(listed, group, neighbor)?;
+    let entry = find(neighbor_list, group, neighbor)?;
     let last = entry.claims.first()?.mac;
     let shared = &entry.record.shared_by;
-    let bound = bound.filter(|mac| shared.contains(mac) && shared.contains(&last));
-    Some(bound.unwrap_or(last))
+    let bound_mac = bound_mac.filter(|mac| shared.contains(mac) && shared.contains(&last));
+    Some(bound_mac.unwrap_or(last))
 }
 
-/// The MAC that a router without a row gets from the shared lookup.
+/// Returns the MAC that the shared lookup supplies to a router without its own row.
 pub(super) fn shared_mac(
-    listed: &[Neighbor],
+    neighbor_list: &[Neighbor],
     (group, router): (&BridgeGroup, &GatewayRouter),
     neighbor: IpAddr,
 ) -> Option<Mac> {
     if router.name == group.source.name {
         return None;
     }
-    find(listed, group, neighbor)?.record.shared_lookup
+    find(neighbor_list, group, neighbor)?.record.shared_lookup
 }
 
-fn find<'a>(listed: &'a [Neighbor], group: &BridgeGroup, address: IpAddr) -> Option<&'a Neighbor> {
+fn find<'a>(
+    neighbor_list: &'a [Neighbor],
+    group: &BridgeGroup,
+    address: IpAddr,
+) -> Option<&'a Neighbor> {
     let vlan = group.gateway_vlan.unwrap_or_default();
-    let mut entries = listed.iter();
+    let mut entries = neighbor_list.iter();
     entries.find(|entry| {
         entry.address == address && entry.vlan == vlan && entry.bridge == group.bridge
     })
 }
 
-/// The checks for the open incidents, and a note if the agent cannot detect some.
+/// Converts open incidents to checks, adding a note if the agent is unable to detect some kinds of
+/// incident.
 pub(super) async fn incidents(source: &Source, path: CheckedPath<'_>) -> Vec<Check> {
     let report = source.agent::<IncidentsAnswer>(Command::Incidents).await;
     let mut report = report.unwrap_or_default();
@@ -134,7 +144,8 @@ pub(super) async fn incidents(source: &Source, path: CheckedPath<'_>) -> Vec<Che
     checks
 }
 
-/// Reports a probe to the agent, which may find the repair of a disputed address in its replies.
+/// Notifies the agent of a probe, since the replies may show that an address dispute has been
+/// resolved.
 pub(super) async fn report_probe(source: &Source, probe: Probe) {
     if let Source::Live { state_dir, .. } = source
         && let Err(error) = send::<bool>(state_dir, &Message::Probed(probe)).await

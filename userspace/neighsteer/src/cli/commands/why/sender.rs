@@ -1,4 +1,4 @@
-//! Finds the gateway router for the name of a network, a router, a namespace or a pod.
+//! Resolves the network, router, namespace or pod name passed to `why` to a gateway router.
 
 use std::net::IpAddr;
 
@@ -13,14 +13,15 @@ use crate::{
 pub(super) struct Sender<'a> {
     pub(super) group: &'a BridgeGroup,
     pub(super) router: &'a GatewayRouter,
-    /// The pod's addresses on the router's network; empty if no pod was named.
+    /// The pod's addresses on the router's network. Empty if no pod was specified.
     pub(super) addresses: &'a [IpAddr],
-    /// Whether the pod has other networks too, which have no gateway router on this node.
+    /// Whether the pod is also attached to networks without a gateway router on this node.
     pub(super) has_other_networks: bool,
 }
 
 impl<'a> Sender<'a> {
-    /// The sender with its router's port on the egress-gateway bridge, if the route to `address` uses it; else `self`.
+    /// Switches to the router's port on the egress-gateway bridge if the route to `address` uses
+    /// it. Otherwise returns `self` unchanged.
     pub(super) fn towards(
         self,
         topology: &'a Topology,
@@ -50,8 +51,8 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// Finds the sender for `name`. Tries in order: a pod, a router's or network's full name, a UDN's name without its
-/// namespace, a namespace.
+/// Resolves `name` by trying it as a pod, a full router or network name, an unqualified UDN name
+/// and finally a namespace.
 pub(super) fn find<'a>(
     topology: &'a Topology,
     northbound: &'a Northbound,
@@ -68,13 +69,13 @@ pub(super) fn find<'a>(
             .iter()
             .any(|(_, router)| router.network == pod.network)
     };
-    let is_named = |pod: &&Pod| {
+    let matches_name = |pod: &&Pod| {
         pod.name()
             .is_some_and(|pod_name| name.split_once('/') == Some(pod_name))
     };
-    let ports: Vec<_> = northbound.pods().filter(is_named).collect();
+    let ports: Vec<_> = northbound.pods().filter(matches_name).collect();
 
-    // A pod of a primary UDN has a port on the default network too, which only the kubelet uses.
+    // Pods on a primary UDN also have a port on the default network, but only the kubelet uses it.
     let primary = |pods: &[&'a Pod]| {
         let pods = pods.iter().copied().filter(has_router);
         pods.max_by_key(|pod| pod.network.is_some())
@@ -91,7 +92,7 @@ pub(super) fn find<'a>(
     let rules: [&dyn Fn(&GatewayRouter) -> bool; 5] = [
         &|router| pod.is_some_and(|pod| pod.network == router.network),
         &|router| *router.name == *name || is_network_named(router.network.as_deref(), name),
-        // `default` is no tenant's network, whatever tenants call theirs.
+        // `default` never refers to a tenant network, even if a tenant uses that name.
         &|router| name != "default" && udn(router).is_some_and(|[_, is_name]| is_name),
         &|router| name != "default" && udn(router).is_some_and(|[is_namespace, _]| is_namespace),
         &|router| namespace_pod.is_some_and(|pod| pod.network == router.network),
@@ -128,7 +129,7 @@ mod tests {
     use crate::fixtures::Recorded;
 
     #[test]
-    fn a_network_is_found_by_its_names_in_kubernetes_and_ovn_by_a_namespace_and_by_a_pod() {
+    fn sender_resolves_from_network_router_namespace_or_pod() {
         let node = Recorded::EGRESS_IP;
         let topology = node.topology();
         let northbound = node.northbound().unwrap();

@@ -1,4 +1,5 @@
-//! Traces frames on one bridge, and reads the traces.
+//! Runs `ofproto/trace` for `why` and interprets the results, such as which routers and external
+//! ports a frame reaches.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::{
     topology::{BridgeGroup, GatewayRouter},
 };
 
-/// How many of a flow's actions are printed: a fan-out has one for each router.
+/// Maximum number of actions to print per flow. A fan-out flow has one for every router.
 const MAX_ACTIONS: usize = 4;
 
 /// Traces frames on one bridge.
@@ -55,19 +56,20 @@ impl Trace {
             .any(|delivery| delivery.port == router.patch_port && !delivery.cut_off)
     }
 
-    /// Whether a flow that the frame matched in the traced bridge has an action that `is_wanted` accepts.
-    pub(super) fn has_action(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
+    /// Whether any matched flow on the traced bridge has an action that satisfies `predicate`.
+    pub(super) fn has_action(&self, predicate: impl Fn(&str) -> bool) -> bool {
         let mut actions = self.steps().flat_map(|step| &step.actions);
-        actions.any(|action| is_wanted(action))
+        actions.any(|action| predicate(action))
     }
 
-    /// The lookups in the traced bridge, without those behind patch ports.
+    /// Iterates over the lookups on the traced bridge, excluding bridges behind patch ports.
     fn steps(&self) -> impl Iterator<Item = &Step> {
         let visits = self.0.visits.iter().filter(|visit| visit.depth == 0);
         visits.flat_map(|visit| &visit.steps)
     }
 
-    /// Whether the frame took a flow of ours and then missed in the lease table, so that no agent holds the lease.
+    /// Whether the frame matched one of our flows and then missed in the lease table, meaning that
+    /// no agent holds the lease.
     pub(super) fn lacks_lease(&self) -> bool {
         self.begins_with_our_flow()
             && self
@@ -90,7 +92,7 @@ impl Trace {
             .is_some_and(|step| step.cookie == MANAGER_COOKIE)
     }
 
-    /// The text of the deciding flow.
+    /// Formats the flow that determined the frame's fate.
     pub(super) fn deciding_flow(&self) -> Option<String> {
         let step = self.deciding_step()?;
         let table = step.table;
@@ -113,13 +115,13 @@ impl Trace {
         ))
     }
 
-    /// The uplink, localnet and other external ports that the frame leaves by.
+    /// Returns the uplink, localnet and other external ports that the frame is output to.
     pub(super) fn external_ports(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
         let is_name_char = |c: char| c.is_alphanumeric() || "-_.@".contains(c);
         let is_output = |port: &&Arc<str>| {
             let actions = self.0.datapath_actions.iter();
             let mut words = actions.flat_map(|text| text.split(|c| !is_name_char(c)));
-            // A patch port is no port of the datapath.
+            // Patch ports don't appear in datapath actions, so check for them separately.
             let is_uplink = **port == group.uplink.name;
             let is_visited =
                 |bridge: &Arc<str>| self.0.visits.iter().any(|visit| visit.bridge == **bridge);
@@ -135,7 +137,8 @@ impl Trace {
     }
 }
 
-/// A port's name; for a member of the uplink that of the bond, since each member reaches the same hosts.
+/// Returns the port name for `interface`. Uplink members are reported as their bond, since they all
+/// reach the same hosts.
 pub(super) fn port_name(group: &BridgeGroup, interface: &Arc<str>) -> Arc<str> {
     let is_member = group.uplink_interfaces().any(|member| member == interface);
     Arc::clone(if is_member {

@@ -1,4 +1,5 @@
-//! Probes a neighbour, and leaves the routers and the host with the MAC that they had, if that MAC answers.
+//! Probes a neighbour for `why`. Replies can overwrite bindings on the routers and the host, so
+//! this also restores the original MAC if it still responds.
 
 use std::{
     io,
@@ -29,28 +30,30 @@ use crate::{
     openflow::Port,
 };
 
-/// How many of the routers' different MACs are probed.
+/// Maximum number of distinct MACs from the routers' bindings to probe.
 const MAX_MACS: usize = 3;
-/// The pause between two requests that restore rows. OVN's meter may drop some routers' copies of a reply, and refills in
-/// a second.
+/// Delay between attempts to restore rows. OVN's meter may drop the reply for some routers, and
+/// takes a second to refill.
 const RESTORE_PAUSE: Duration = Duration::from_secs(1);
-/// How long rows are restored at most, while ovn-controller is busy or the meter drops replies.
+/// How long to keep trying to restore rows while ovn-controller is busy or the meter is dropping
+/// replies.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How many reads in a row must show no change, if ovn-controller cannot be asked whether it is busy.
+/// How many consecutive clean reads are required when we can't check whether ovn-controller is
+/// busy.
 const READS_WITHOUT_CONTROLLER: usize = 8;
-/// How often the rows are read while they still change.
+/// Maximum number of reads while waiting for the rows to stabilise.
 const MAX_READS: usize = 6;
 
-/// The result of a probe, or the reason why there was none.
+/// The outcome of a probe, or the reason it was skipped.
 pub(super) struct Probed {
     pub(super) wire: OnWire,
-    /// The reply's bytes, if it came in by the uplink.
+    /// The raw reply, if it arrived on the uplink.
     pub(super) reply: Option<Vec<u8>>,
     neighbor: IpAddr,
     /// The rows before the probe.
     pub(super) before: RouterMacs,
     /// Whether routers may have, or may still learn, the MAC of a second host.
-    is_unrestored: bool,
+    restore_failed: bool,
     /// A note if the probe has changed the host's neighbour entry.
     host_change: Option<Check>,
     /// The MACs that routers may have learnt from the probe.
@@ -58,11 +61,11 @@ pub(super) struct Probed {
     kept: Option<KeptMac>,
 }
 
-/// The routers' former MAC, which has answered a request to it alone.
+/// The routers' original MAC, confirmed by a unicast request.
 #[derive(Clone, Copy)]
 struct KeptMac {
     mac: Mac,
-    /// Whether another MAC has answered the requests to all hosts. If not, none has.
+    /// `true` if another MAC answered the broadcasts, `false` if they went unanswered.
     has_other_replier: bool,
 }
 
@@ -73,18 +76,18 @@ impl Probed {
             reply: None,
             neighbor,
             before: RouterMacs::default(),
-            is_unrestored: false,
+            restore_failed: false,
             host_change: None,
             macs: Vec::new(),
             kept: None,
         }
     }
 
-    /// Adds to a neighbour's checks what the requests to the routers' MAC have shown.
+    /// Updates a neighbour's checks with the outcome of the unicast requests to the routers' MAC.
     pub(super) fn amend(&self, mut checks: Vec<Check>) -> Vec<Check> {
         checks.extend(self.host_change.clone());
         match self.kept {
-            Some(kept) if self.is_unrestored => checks.push(Part::Probe.unknown(
+            Some(kept) if self.restore_failed => checks.push(Part::Probe.unknown(
                 format!("OVN has not caught up with the probe, so routers may end with another MAC \
                      than {}, which they had", kept.mac),
                 "check that ovn-controller runs, and then the routers' MACs with `neighsteer neighbors`",
@@ -101,17 +104,17 @@ impl Probed {
 }
 
 impl Examiner<'_> {
-    /// Sends ARP requests or NS for the neighbour, except with `--passive` or a bundle. `bound` is the MAC in the router's
-    /// binding.
+    /// Probes the neighbour with ARP or NS, unless running with `--passive` or from a bundle.
+    /// `bound_mac` is the router's current binding.
     pub(super) async fn wire(
         &self,
         neighbor: IpAddr,
-        bound: Option<Mac>,
+        bound_mac: Option<Mac>,
     ) -> anyhow::Result<Probed> {
         let group = self.group;
         let bridge = &self.group.bridge;
         let not_probed = async |reason: String, advice| {
-            let mac = running::last_seen(self.source, group, neighbor, bound).await;
+            let mac = running::last_seen(self.source, group, neighbor, bound_mac).await;
             let wire = OnWire::NotProbed {
                 reason,
                 advice,
@@ -152,8 +155,8 @@ impl Examiner<'_> {
             began_ns: now_ns(),
         };
         let _probing = self.probing.lock().await;
-        let mut probed = match self.probe(&prober, neighbor, bound, before) {
-            Ok(probed) => probed,
+        let mut result = match self.probe(&prober, neighbor, bound_mac, before) {
+            Ok(result) => result,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let reason = "this process lacks the capability NET_RAW".to_owned();
                 let advice = "run this command as root on the node, or give the container NET_RAW";
@@ -165,7 +168,7 @@ impl Examiner<'_> {
                 return not_probed(format!("sending by {bridge} failed: {error}"), advice).await;
             }
         };
-        if probed.wire == OnWire::Probed(Vec::new()) {
+        if result.wire == OnWire::Probed(Vec::new()) {
             if is_down {
                 return Ok(Probed::without_probe(neighbor, OnWire::LinkDown));
             }
@@ -179,27 +182,30 @@ impl Examiner<'_> {
         }
 
         running::report_probe(self.source, probe).await;
-        probed.is_unrestored = !self.restore_rows(&prober, &probed).await?;
-        probed.host_change = prober.host.note(&probed.macs);
-        Ok(probed)
+        result.restore_failed = !self.restore_rows(&prober, &result).await?;
+        result.host_change = prober.host.note(&result.macs);
+        Ok(result)
     }
 
-    /// Broadcasts requests. Unless the routers' usual MAC is the only one to reply, also probes each MAC in use by unicast until one replies.
+    /// Broadcasts requests. Unless the only reply is from the MAC that most routers use, follows up
+    /// with a unicast request to each MAC in use until one replies.
     fn probe(
         &self,
         prober: &Prober<'_>,
         neighbor: IpAddr,
-        bound: Option<Mac>,
+        bound_mac: Option<Mac>,
         before: RouterMacs,
     ) -> io::Result<Probed> {
-        // In local gateway mode the host routes the pods' packets, so no router may have the MAC.
-        let mut in_use = before.by_use(bound);
+        // In local gateway mode the host routes pod traffic, so it may be the only one with a
+        // binding.
+        let mut in_use = before.by_use(bound_mac);
         if in_use.is_empty() {
-            in_use.extend(prober.host.former);
+            in_use.extend(prober.host.original);
         }
-        // Further requests for the usual MAC show load sharing, also if this router has no row.
-        let usual = in_use.first().copied();
-        let replies = prober.broadcast(bound.or(usual), usual)?;
+        // Look for the majority MAC even if this router has no row, since the extra requests reveal
+        // load sharing.
+        let majority_mac = in_use.first().copied();
+        let replies = prober.broadcast(bound_mac.or(majority_mac), majority_mac)?;
         let mut claims = replies.claims;
         let mut macs = replies.macs;
         let mut kept = None;
@@ -233,40 +239,42 @@ impl Examiner<'_> {
                 .and_then(|claim| claim.frame.clone()),
             neighbor,
             before,
-            is_unrestored: false,
+            restore_failed: false,
             host_change: None,
             macs,
             kept,
         })
     }
 
-    /// Repeats the request to the routers' former MAC while a row has the MAC of another reply. Returns whether
-    /// the rows are known to be restored.
-    async fn restore_rows(&self, prober: &Prober<'_>, probed: &Probed) -> anyhow::Result<bool> {
-        let Some(KeptMac { mac, .. }) = probed.kept.filter(|kept| kept.has_other_replier) else {
+    /// Resends the unicast request to the original MAC for as long as any row points at another
+    /// replier. Returns `true` once the rows are confirmed to be restored.
+    async fn restore_rows(&self, prober: &Prober<'_>, result: &Probed) -> anyhow::Result<bool> {
+        let Some(KeptMac { mac, .. }) = result.kept.filter(|kept| kept.has_other_replier) else {
             return Ok(true);
         };
-        // The host may have had another MAC than the routers, and it learns from the replies that restore their rows.
-        prober.host.restore(&probed.macs);
+        // The host also learns from the replies that restore the routers' rows, but its original
+        // MAC may have been different.
+        prober.host.restore(&result.macs);
         let deadline = Instant::now() + RESTORE_TIMEOUT;
         let mut clean_reads = 0;
         while Instant::now() < deadline {
-            let began = Instant::now();
-            // A busy ovn-controller has yet to write the second host's MAC. It answers from the loop that writes rows.
+            let start = Instant::now();
+            // A busy ovn-controller may not have written the second host's MAC yet. Querying it
+            // detects this, because it replies from the same loop that writes rows.
             let before = self.controller().await;
             sleep(RESTORE_PAUSE).await;
             let after = self.controller().await;
-            let rows = self.router_macs(probed.neighbor).await?;
-            let changes = rows.changes_since(&probed.before, &probed.macs);
+            let rows = self.router_macs(result.neighbor).await?;
+            let changes = rows.changes_since(&result.before, &result.macs);
             if changes.iter().any(|change| change.new != mac) {
                 clean_reads = 0;
                 prober.unicast(mac)?;
-                prober.host.restore(&probed.macs);
+                prober.host.restore(&result.macs);
                 continue;
             }
-            let needed = match (before, after) {
+            let required_reads = match (before, after) {
                 (DaemonState::Works, DaemonState::Works)
-                    if began.elapsed() < RESTORE_PAUSE * 3 / 2 =>
+                    if start.elapsed() < RESTORE_PAUSE * 3 / 2 =>
                 {
                     1
                 }
@@ -278,7 +286,7 @@ impl Examiner<'_> {
                 }
             };
             clean_reads += 1;
-            if clean_reads >= needed {
+            if clean_reads >= required_reads {
                 return Ok(true);
             }
         }
@@ -292,20 +300,21 @@ impl Examiner<'_> {
         }
     }
 
-    /// The rows of all routers that the probe has created or changed, once two reads agree.
-    pub(super) async fn changed_rows(&self, probed: &Probed) -> anyhow::Result<Vec<RowChange>> {
-        if probed.macs.is_empty() {
+    /// Waits for two consecutive reads to agree, then returns the rows that the probe created or
+    /// changed on any router.
+    pub(super) async fn changed_rows(&self, result: &Probed) -> anyhow::Result<Vec<RowChange>> {
+        if result.macs.is_empty() {
             return Ok(Vec::new());
         }
-        let mut rows = probed.before.clone();
+        let mut rows = result.before.clone();
         for _ in 0..MAX_READS {
-            let next = self.router_macs(probed.neighbor).await?;
+            let next = self.router_macs(result.neighbor).await?;
             if std::mem::replace(&mut rows, next) == rows {
                 break;
             }
             sleep(POLL_INTERVAL).await;
         }
-        Ok(rows.changes_since(&probed.before, &probed.macs))
+        Ok(rows.changes_since(&result.before, &result.macs))
     }
 
     async fn router_macs(&self, neighbor: IpAddr) -> anyhow::Result<RouterMacs> {

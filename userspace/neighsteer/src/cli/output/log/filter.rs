@@ -1,4 +1,5 @@
-//! `--log`: a level, or directives such as `neighsteer_ovsdb=debug`.
+//! Parses `--log`, which accepts a level or directives such as `neighsteer_ovsdb=debug`. Targets
+//! from older releases are mapped to their current modules.
 
 use anyhow::{Context as _, bail};
 use tracing::level_filters::LevelFilter;
@@ -6,7 +7,7 @@ use tracing_subscriber::EnvFilter;
 
 const LEVELS: &str = "off, error, warn, info, debug and trace";
 
-/// Log targets of earlier releases, and the modules that log their messages now.
+/// Maps log targets from older releases to their current modules.
 const MOVED: &[(&str, &str)] = &[
     (
         "neighsteer::agent::monitor::report",
@@ -121,7 +122,7 @@ const MOVED: &[(&str, &str)] = &[
         "neighsteer::datapath::attach",
         "neighsteer_datapath::other_versions",
     ),
-    // The example in the help of both releases.
+    // Both releases used this target as the example in `--help`.
     ("neighsteer::mirror", "neighsteer::agent::bindings::mirrors"),
     ("neighsteer::openflow", "neighsteer_openflow"),
     ("neighsteer::ovsdb", "neighsteer_ovsdb"),
@@ -133,11 +134,11 @@ const MOVED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Parses `--log`. The level `default` is added only if the text is empty or has a word that is probably a mistyped
-/// level. For such a word, a warning is returned too.
+/// Parses `--log`. The `default` level is only added if `text` is empty or contains what looks like
+/// a mistyped level. The latter also produces a warning.
 ///
 /// # Errors
-/// If the text is not a filter.
+/// Fails if `text` is not a valid filter.
 pub(super) fn parse(text: &str, default: &str) -> anyhow::Result<(EnvFilter, Option<String>)> {
     let (directives, warning) = directives(text, default)?;
     let filter = EnvFilter::try_new(directives.join(","));
@@ -145,18 +146,18 @@ pub(super) fn parse(text: &str, default: &str) -> anyhow::Result<(EnvFilter, Opt
     Ok((filter, warning))
 }
 
-/// Splits `--log` into directives, and adds those for moved modules. Of two directives for one target, the later one
-/// counts.
+/// Splits `--log` into directives, adding extra ones for modules that have moved. If two directives
+/// have the same target, the later one wins.
 fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<String>)> {
-    let mut given = Vec::new();
+    let mut explicit = Vec::new();
     let mut unknown = None;
     for directive in text
         .split(',')
         .map(str::trim)
         .filter(|directive| !directive.is_empty())
     {
-        given.push(match directive.split_once('=') {
-            // A filter by span or field.
+        explicit.push(match directive.split_once('=') {
+            // Pass span and field filters through unchanged.
             _ if text.contains('[') => directive.to_owned(),
             Some((target, word)) => match level(word) {
                 Some(level) => format!("{}={level}", target.trim()),
@@ -175,22 +176,23 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
         });
     }
 
-    // An unknown word may name a crate, so it stays. Without the default level it would silence all other crates.
-    let default = (unknown.is_some() || given.is_empty()).then(|| default.to_owned());
+    // Keep an unknown word in case it is a crate name, but add the default level so that it doesn't
+    // silence all other crates.
+    let default = (unknown.is_some() || explicit.is_empty()).then(|| default.to_owned());
     let warning = unknown.map(|word| {
         format!(
             "--log: {word} is not a log level and is taken as the name of a crate; the levels \
              are {LEVELS}"
         )
     });
-    let mut by_length: Vec<&String> = given.iter().collect();
+    let mut by_length: Vec<&String> = explicit.iter().collect();
     by_length.sort_by_key(|directive| target_of(directive).len());
     let moved: Vec<String> = by_length
         .into_iter()
         .flat_map(|directive| moved(directive))
         .collect();
     Ok((
-        default.into_iter().chain(moved).chain(given).collect(),
+        default.into_iter().chain(moved).chain(explicit).collect(),
         warning,
     ))
 }
@@ -210,11 +212,11 @@ fn target_of(directive: &str) -> &str {
     directive.split(['=', '[']).next().unwrap_or_default()
 }
 
-/// Translates a directive for former log targets into directives for the modules that log these messages now.
+/// Translates a directive for an old log target into directives for the current modules.
 fn moved(directive: &str) -> Vec<String> {
     let target = target_of(directive);
     let rest = directive.strip_prefix(target).unwrap_or_default();
-    // A directive matches each target that starts with the directive's target.
+    // Directives match targets by prefix.
     let descendants = MOVED
         .iter()
         .filter(|(old, new)| old.starts_with(target) && !new.starts_with(target));
@@ -235,23 +237,23 @@ mod tests {
 
     use super::*;
 
-    fn read(text: &str) -> String {
+    fn expand(text: &str) -> String {
         let (directives, warning) = directives(text, "info").unwrap();
         assert_eq!(warning, None);
         directives.join(",")
     }
 
     #[test]
-    fn a_level_is_read_by_its_usual_names() {
+    fn level_aliases_are_accepted() {
         assert_eq!(
-            ["warning", "WARN", " dbg\r", ""].map(read),
+            ["warning", "WARN", " dbg\r", ""].map(expand),
             ["warn", "warn", "debug", "info"]
         );
-        assert_eq!(read("info, kube=Warning"), "info,kube=warn");
+        assert_eq!(expand("info, kube=Warning"), "info,kube=warn");
     }
 
     #[test]
-    fn an_unknown_level_is_named_and_does_not_silence_the_log() {
+    fn unknown_level_is_reported_without_silencing_logs() {
         let (directives, warning) = directives("verbose", "info").unwrap();
         assert_eq!(directives, ["info", "verbose"]);
         assert!(warning.unwrap().contains("verbose is not a log level"));
@@ -260,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_former_target_also_selects_its_present_module() {
+    fn old_targets_map_to_current_modules() {
         for (old, new) in [
             (
                 "neighsteer::agent::mirroring",
@@ -277,15 +279,15 @@ mod tests {
             ("neighsteer::ovsdb::session", "neighsteer_ovsdb::session"),
         ] {
             assert_eq!(
-                read(&format!("{old}=trace")),
+                expand(&format!("{old}=trace")),
                 format!("{new}=trace,{old}=trace")
             );
         }
-        assert_eq!(read("neighsteer=debug"), "neighsteer=debug");
+        assert_eq!(expand("neighsteer=debug"), "neighsteer=debug");
     }
 
     #[test]
-    fn each_present_target_is_a_module() {
+    fn moved_targets_point_to_existing_modules() {
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         for (_, target) in MOVED {
             let (name, module) = target.split_once("::").unwrap_or((target, "lib"));

@@ -1,4 +1,5 @@
-//! The log on standard error. If its reader is stuck, the agent drops lines instead of blocking.
+//! Sets up logging to standard error. If the consumer stalls, the agent drops log lines rather than
+//! blocking.
 
 mod filter;
 
@@ -21,20 +22,20 @@ use super::{
     terminal::{Terminal, say},
 };
 
-/// How long the agent waits for a slow reader of the log, in ms.
+/// How long the agent waits for a slow log consumer, in ms.
 const TIMEOUT_MS: u8 = 100;
 /// How often dropped log lines are reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of log lines that were dropped and not yet reported.
 static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
-/// Whether the rest of the last log line was dropped, so that the next write must begin with a line break.
-static IS_CUT: AtomicBool = AtomicBool::new(false);
+/// Set when the last line was truncated, so the next write must start with a newline.
+static LAST_LINE_TRUNCATED: AtomicBool = AtomicBool::new(false);
 
 /// Installs the global logger. `filter` is the value of `--log`.
 ///
 /// # Errors
-/// If `--log` is not a filter.
+/// Fails if `--log` is not a valid filter.
 pub(in crate::cli) fn start(
     filter: Option<&str>,
     format: Format,
@@ -45,7 +46,7 @@ pub(in crate::cli) fn start(
     let ansi = anstream::AutoStream::choice(&io::stderr()) != anstream::ColorChoice::Never;
     let writer = move || {
         let writer: Box<dyn Write> = if is_agent {
-            Box::new(Line::new(io::stderr()))
+            Box::new(LossyLine::new(io::stderr()))
         } else {
             Box::new(io::stderr())
         };
@@ -63,8 +64,8 @@ pub(in crate::cli) fn start(
     Ok(())
 }
 
-/// Prints a warning on standard error. As text it bypasses the log filter; with `--output json` it is a line of the
-/// JSON log.
+/// Prints a warning to standard error. In text mode this bypasses the log filter; with
+/// `--output json` it is emitted as a normal log record.
 pub(in crate::cli) fn warn(format: Format, warning: &str) {
     match format {
         Format::Json => tracing::warn!("{warning}"),
@@ -72,15 +73,15 @@ pub(in crate::cli) fn warn(format: Format, warning: &str) {
     }
 }
 
-/// A writer of one log line. If the log's pipe is full, it waits at most `TIMEOUT_MS`, then drops the rest of the line
-/// and reports success.
-struct Line<W> {
+/// Writes a single log line. If the pipe is full, waits up to `TIMEOUT_MS`, then drops the rest of
+/// the line and reports success.
+struct LossyLine<W> {
     log: W,
     has_begun: bool,
     is_lost: bool,
 }
 
-impl<W> Line<W> {
+impl<W> LossyLine<W> {
     const fn new(log: W) -> Self {
         Self {
             log,
@@ -90,17 +91,17 @@ impl<W> Line<W> {
     }
 }
 
-impl<W: Write + AsFd> Write for Line<W> {
+impl<W: Write + AsFd> Write for LossyLine<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if !self.is_lost && !has_room(&self.log) {
+        if !self.is_lost && !is_writable(&self.log) {
             self.is_lost = true;
             DROPPED_LINES.fetch_add(1, Ordering::Relaxed);
-            IS_CUT.fetch_or(self.has_begun, Ordering::Relaxed);
+            LAST_LINE_TRUNCATED.fetch_or(self.has_begun, Ordering::Relaxed);
         }
         if self.is_lost {
             return Ok(bytes.len());
         }
-        if IS_CUT.swap(false, Ordering::Relaxed) {
+        if LAST_LINE_TRUNCATED.swap(false, Ordering::Relaxed) {
             self.log.write_all(b"\n")?;
             return self.write(bytes);
         }
@@ -113,22 +114,23 @@ impl<W: Write + AsFd> Write for Line<W> {
     }
 }
 
-/// Whether the log takes `PIPE_BUF` bytes without blocking. Waits for the reader only if no line has been dropped since
-/// the last report.
-fn has_room(log: impl AsFd) -> bool {
+/// Whether `PIPE_BUF` bytes can be written without blocking. Only waits for the consumer if no
+/// lines have been dropped since the last report.
+fn is_writable(log: impl AsFd) -> bool {
     let timeout = match DROPPED_LINES.load(Ordering::Relaxed) {
         0 => TIMEOUT_MS,
         _ => 0,
     };
-    let mut polled = [PollFd::new(log.as_fd(), PollFlags::POLLOUT)];
-    poll(&mut polled, timeout).is_ok_and(|ready| ready > 0)
+    let mut fds = [PollFd::new(log.as_fd(), PollFlags::POLLOUT)];
+    poll(&mut fds, timeout).is_ok_and(|ready| ready > 0)
 }
 
-/// Once a second, logs how many lines were dropped, if any were and standard error is writable again. Never returns.
+/// Checks for dropped lines every second, and logs the count once standard error is writable again.
+/// Never returns.
 pub(crate) async fn report_losses() -> Infallible {
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
-        if DROPPED_LINES.load(Ordering::Relaxed) > 0 && has_room(io::stderr()) {
+        if DROPPED_LINES.load(Ordering::Relaxed) > 0 && is_writable(io::stderr()) {
             let lines = DROPPED_LINES.swap(0, Ordering::Relaxed);
             tracing::warn!(lines, "lines of this log were lost: it was not read");
         }
@@ -142,13 +144,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_is_longer_than_the_room_in_an_unread_log_is_cut_and_not_waited_for() {
+    fn full_pipe_truncates_line_instead_of_blocking() {
         let (mut reader, log) = io::pipe().unwrap();
         let long = vec![b'a'; 4 << 20];
-        Line::new(&log).write_all(&long).unwrap();
+        LossyLine::new(&log).write_all(&long).unwrap();
         assert_eq!(DROPPED_LINES.load(Ordering::Relaxed), 1);
         assert!(reader.read(&mut long.clone()).unwrap() < long.len());
-        Line::new(&log).write_all(b"next\n").unwrap();
+        LossyLine::new(&log).write_all(b"next\n").unwrap();
         drop(log);
         assert_eq!(io::read_to_string(reader).unwrap(), "\nnext\n");
     }

@@ -1,4 +1,5 @@
-//! `neighsteer agent --dry-run`: what the agent would write.
+//! Implements `neighsteer agent --dry-run`, which prints the changes the agent would make. Also
+//! provides the preflight checks for reloads and handovers.
 
 mod nodes;
 mod rows;
@@ -38,14 +39,14 @@ struct BindingChange {
     change: &'static str,
 }
 
-/// Prints what the agent would write, and writes nothing.
+/// Prints the changes the agent would make, without applying them.
 pub(super) async fn dry_run(
     config: &Config,
     detail: Detail,
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
     let mut report = match config.connection.host.mode {
-        // The host of a DPU has no databases.
+        // There are no databases on a DPU host.
         NodeMode::DpuHost => DryRun {
             attach: match config.hook {
                 Some(_) => to_strings(agent::observed_interfaces(&config.connection.host)?),
@@ -63,13 +64,15 @@ pub(super) async fn dry_run(
     Ok(Finding::Clean)
 }
 
-/// Fails if an agent with these settings would exit at its start, or wait for a database. Writes nothing.
+/// Read-only preflight check. Fails if an agent with these settings would exit during startup or
+/// block waiting for a database.
 pub(super) async fn check(config: &Config) -> anyhow::Result<()> {
     checked_model(config).await.map(drop)
 }
 
-/// Like [`check`], but also fails if a bridge or the state file cannot be read, or if a bridge lacks an uplink and no
-/// other has a group. A node without gateway routers passes.
+/// Like [`check`], but also fails if a bridge or the state file is unreadable, or if a bridge is
+/// missing its uplink and no other bridge has a router group. A node without gateway routers
+/// passes.
 pub(super) async fn check_with_bridges(config: &Config) -> anyhow::Result<()> {
     let Some(model) = checked_model(config).await? else {
         return Ok(());
@@ -89,7 +92,8 @@ pub(super) async fn check_with_bridges(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks the settings and reads the databases; `None` on the host of a DPU, which has none.
+/// Validates the settings and reads the databases. Returns `None` on a DPU host, where there are no
+/// databases.
 async fn checked_model(config: &Config) -> anyhow::Result<Option<Model>> {
     if config.connection.host.mode == NodeMode::DpuHost {
         return agent::observed_interfaces(&config.connection.host).map(|_| None);
@@ -165,8 +169,8 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         .find(|changes| changes.bridge == integration)
     {
         let groups = model.topology().groups.iter();
-        let mirrored = groups.filter(|group| steering && !left_to_others.contains(&group.bridge));
-        shared_lookup::add_changes(config, &model, mirrored, changes).await?;
+        let steered = groups.filter(|group| steering && !left_to_others.contains(&group.bridge));
+        shared_lookup::add_changes(config, &model, steered, changes).await?;
     }
     report.nodes = nodes::plan(config, &model, &state, steering, &left_to_others).await?;
 
@@ -190,7 +194,7 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         let rows = live::binding_rows(&config.connection, &model, [&members]).await?;
         let mode = Some(mode(config, &model));
         let now = Clock::start().now();
-        let (writes, status) = mirrored(members, mode, rows, config.mirror, now);
+        let (writes, status) = simulate_mirror(members, mode, rows, config.mirror, now);
         let mut bridges = report.bridges.iter_mut();
         if let Some(bridge) = bridges.find(|bridge| bridge.bridge == group.bridge) {
             bridge.neighbours_left_out = status.left_out;
@@ -211,7 +215,7 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
     Ok(report)
 }
 
-/// The numbers of the meters that `flows` use and the bridge does not have.
+/// Returns the IDs of meters that `flows` reference but that don't exist on the bridge.
 async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow::Result<Vec<u32>> {
     let actions = flows.iter().flat_map(|flow| &flow.actions);
     let used = actions.filter_map(|action| match action {
@@ -227,7 +231,7 @@ async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow
     Ok(missing.into_iter().collect())
 }
 
-/// The mirror's mode for an agent with these settings, if packet-ins work.
+/// Returns the mirror mode for these settings, assuming that packet-ins work.
 pub(in crate::cli) fn mode(config: &Config, model: &Model) -> Mode {
     Mode {
         setting: config.mirror_to,
@@ -238,7 +242,7 @@ pub(in crate::cli) fn mode(config: &Config, model: &Model) -> Mode {
 }
 
 /// Simulates a mirror that starts with `rows`. Returns its writes, sorted by neighbour, and its status.
-fn mirrored(
+fn simulate_mirror(
     members: GroupMembers,
     mode: Option<Mode>,
     rows: Vec<BindingRow>,
@@ -246,7 +250,7 @@ fn mirrored(
     now: Now,
 ) -> (Vec<RowOperation>, Status) {
     let mut mirror = Mirror::new(Settings {
-        // No transaction completes in a dry run, so do not limit those in flight.
+        // Transactions never complete in a dry run, so lift the in-flight limit.
         in_flight: usize::MAX,
         ..settings
     });
@@ -340,7 +344,7 @@ mod tests {
     };
 
     #[test]
-    fn no_more_neighbours_are_mirrored_than_the_limit() {
+    fn mirror_respects_neighbour_limit() {
         let member = |port: &str, datapath| Member {
             port: port.into(),
             datapath: Uuid(uuid::Uuid::from_u128(datapath)),
@@ -371,7 +375,8 @@ mod tests {
                 neighbours,
                 ..Settings::default()
             };
-            let (writes, status) = mirrored(members.clone(), None, rows.clone(), settings, now);
+            let (writes, status) =
+                simulate_mirror(members.clone(), None, rows.clone(), settings, now);
             (writes.len(), status.left_out)
         };
         assert_eq!(plan_changes(None), (18, 0));

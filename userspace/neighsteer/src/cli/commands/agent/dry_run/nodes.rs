@@ -1,4 +1,4 @@
-//! The part of `agent --dry-run` about static bindings of node IPs.
+//! Works out which static bindings for node IPs the agent would change, for `agent --dry-run`.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -14,7 +14,7 @@ use crate::{
         model::Model,
         state::StateFile,
     },
-    cli::{client::node_objects::inventory, commands::status::nodes::sentence},
+    cli::{client::node_objects::inventory, commands::status::nodes::describe_strategy},
     statics::{
         Mode, OwnNode, Reason, RowOperation, RowWrite, Strategy, WantedBindings, in_the_way,
         northd_version, recompute, rows_wanted, strategy, targets, wanted,
@@ -24,23 +24,23 @@ use crate::{
 /// Whether the agent would write, delete or keep the static bindings of node IPs.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Standing {
+enum BindingAction {
     Wanted,
     Withdrawn,
     Kept,
 }
 
-/// What the agent would do about the static bindings of node IPs.
+/// The planned changes to static bindings for node IPs.
 #[derive(Debug, Serialize)]
 pub(super) struct PlannedNodes {
     /// The number of Node objects.
     nodes: usize,
-    /// How followers get the MACs of node IPs; `None` without a source of nodes.
+    /// How followers resolve node IPs, or `None` if no node source is configured.
     strategy: Option<Strategy>,
     /// The reason for `strategy`.
     why: String,
-    standing: Standing,
-    /// One sentence on what the agent would do with static bindings.
+    standing: BindingAction,
+    /// A one-sentence summary of the plan.
     summary: String,
     #[serde(flatten)]
     pub(super) changes: NodeChanges<String, Rows<RowOperation>>,
@@ -48,8 +48,10 @@ pub(super) struct PlannedNodes {
     wanted: Option<WantedBindings>,
 }
 
-/// Plans the static bindings from one read of the nodes and the existing rows; `None` without a source of nodes and
-/// without rows of an earlier run. `left_to_others` are the bridges that another program steers.
+/// Plans the static bindings from a snapshot of the nodes and the existing rows. `left_to_others`
+/// lists the bridges that another program steers.
+///
+/// Returns `None` if no node source is configured and no rows remain from a previous run.
 pub(super) async fn plan(
     config: &Config,
     model: &Model,
@@ -81,11 +83,11 @@ pub(super) async fn plan(
     }
 
     let standing = if config.nodes.keep_rows {
-        Standing::Kept
+        BindingAction::Kept
     } else if steering && config.nodes.source.is_some() {
-        Standing::Wanted
+        BindingAction::Wanted
     } else {
-        Standing::Withdrawn
+        BindingAction::Withdrawn
     };
     let mut planned = PlannedNodes {
         nodes: 0,
@@ -102,7 +104,7 @@ pub(super) async fn plan(
 
     let mut mode = Mode::Withdraw;
     if let Some(source) = config.nodes.source.clone() {
-        // The source has logged its warnings.
+        // The node source has already logged the warnings.
         let (inventory, _) = inventory(source).await?;
         let own = OwnNode {
             name: model.node_name(config.nodes.name.as_deref()),
@@ -125,7 +127,7 @@ pub(super) async fn plan(
         planned.strategy = Some(strategy);
         planned.why = why.to_string();
         planned.summary = if steering {
-            sentence(strategy, &planned.why)
+            describe_strategy(strategy, &planned.why)
         } else {
             "node IPs: no bindings, since steering is off or paused".to_owned()
         };
@@ -150,14 +152,14 @@ pub(super) async fn plan(
 }
 
 impl PlannedNodes {
-    /// The node IPs of a bridge that are not mirrored.
+    /// Returns the node IPs that are excluded from mirroring on `bridge`.
     pub(super) fn node_ips(&self, bridge: &str) -> Option<BTreeSet<IpAddr>> {
         let wanted = self.wanted.as_ref()?.bridges.get(bridge)?;
         let strategy = self.strategy?;
         Some(wanted.not_mirrored(strategy))
     }
 
-    /// The lines of the text output.
+    /// Renders the plan as lines of text.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         let warnings = self
             .changes
@@ -167,7 +169,7 @@ impl PlannedNodes {
             .map(|warning| format!("nodes: {warning}"));
         let rows = self.changes.static_rows.listed().iter().filter_map(|row| {
             let (verb, mac) = match (row.write, row.reason) {
-                // The line is printed for the insert that replaces this row.
+                // Report a replaced row only once, when we reach its insert.
                 (write, reason) if write.makes_room(reason) => return None,
                 (RowWrite::Delete { .. }, _) => ("delete", String::new()),
                 (_, Reason::Unmarked) => ("mark", String::new()),

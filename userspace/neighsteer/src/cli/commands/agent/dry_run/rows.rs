@@ -1,4 +1,5 @@
-//! The database rows of a dry run, listed or only counted: 500 networks on 500 nodes have 250,000 static bindings.
+//! Prints the database rows in a dry run either in full or as a count. The full list can be huge:
+//! 500 networks on 500 nodes need 250,000 static bindings.
 
 use serde::{Serialize, Serializer};
 
@@ -27,7 +28,7 @@ impl<T> Default for Rows<T> {
 }
 
 impl<T> Rows<T> {
-    /// The rows to print: none with `--dry-run=counts`.
+    /// Returns the rows to print, which is an empty slice with `--dry-run=counts`.
     pub(super) fn listed(&self) -> &[T] {
         match self.detail {
             Detail::Rows => &self.all,
@@ -35,7 +36,7 @@ impl<T> Rows<T> {
         }
     }
 
-    /// With `--dry-run=counts`, the line that is printed instead of the rows.
+    /// Returns the summary line that replaces the rows with `--dry-run=counts`.
     pub(super) fn count(&self, noun: &str) -> Option<String> {
         match self.detail {
             Detail::Rows => None,

@@ -1,4 +1,5 @@
-//! What an agent would change on the integration bridge.
+//! Works out which shared lookup flows and meters the agent would add to or delete from the
+//! integration bridge.
 
 use neighsteer_ovn::shared_lookup;
 
@@ -8,18 +9,18 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// Adds the shared lookup's flows and meters to the integration bridge's `changes`. `mirrored` has the groups that the
-/// agent would steer.
+/// Appends the shared lookup's flow and meter changes to `changes`, which describes the integration
+/// bridge. `steered_groups` are the groups that the agent would steer.
 pub(super) async fn add_changes(
     config: &Config,
     model: &Model,
-    mirrored: impl Iterator<Item = &BridgeGroup>,
+    steered_groups: impl Iterator<Item = &BridgeGroup>,
     changes: &mut BridgeChanges,
 ) -> anyhow::Result<()> {
     let switch = config.switch();
-    let sharing =
-        mirrored.filter(|group| !group.followers.is_empty() && config.lookup_is_off().is_none());
-    let mut groups = shared_lookup::groups(sharing, model.rows());
+    let lookup_groups = steered_groups
+        .filter(|group| !group.followers.is_empty() && config.lookup_is_off().is_none());
+    let mut groups = shared_lookup::groups(lookup_groups, model.rows());
     for group in groups.values_mut() {
         group.exceptions = config.node_addresses.iter().map(|ip| (*ip, None)).collect();
     }

@@ -1,4 +1,5 @@
-//! Turns changes of `MAC_Binding` rows into the records of `neighsteer bindings --watch`, without I/O.
+//! Turns `MAC_Binding` updates into output records for `neighsteer bindings --watch`. This module
+//! does no I/O.
 
 mod record;
 #[cfg(test)]
@@ -21,19 +22,20 @@ use crate::{
     time::Now,
 };
 
-/// A neighbour's row on a bridge's source router, and the states of the followers' copies.
+/// The source's binding for a neighbour, along with the state of its copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Neighbour {
     /// The MAC in the source's row.
     mac: Mac,
     /// The timestamp of the source's row, in ms since the Unix epoch.
     timestamp: i64,
-    /// Whether the address is a node's, for which the source's row is not mirrored.
+    /// Whether this is a node address. These are not mirrored from the source.
     node: bool,
     followers: Tally,
 }
 
-/// Tracks the `MAC_Binding` rows of each bridge's gateway routers, and reports their changes by [`Watch::take`].
+/// Tracks `MAC_Binding` rows for the gateway routers on each bridge. Call [`Watch::take`] to drain
+/// the accumulated changes.
 #[derive(Debug)]
 pub struct Watch {
     settings: Settings,
@@ -95,7 +97,7 @@ impl Watch {
         }
     }
 
-    /// Sets the routers of each bridge. The rows of their ports must have been stored before.
+    /// Sets the routers on each bridge. Their rows must already have been stored.
     pub fn set_groups(&mut self, groups: BTreeMap<Arc<str>, GroupMembers>, now: Now) {
         let bridges: BTreeSet<_> = groups.keys().chain(self.groups.keys()).collect();
         for bridge in bridges {
@@ -112,8 +114,9 @@ impl Watch {
         !self.changed.is_empty() || !self.regrouped.is_empty()
     }
 
-    /// Returns the changes since the last call, sorted by bridge and neighbour. A change of a bridge's routers is one
-    /// record, followed only by the neighbours that are new, gone or have another MAC.
+    /// Returns the changes since the last call, sorted by bridge and neighbour. When a bridge's
+    /// routers change, this emits one record for the bridge, followed only by neighbours that were
+    /// added, were removed or changed MAC.
     pub fn take(&mut self, now: Now) -> Vec<Record> {
         let mut records = Vec::new();
         let regrouped = std::mem::take(&mut self.regrouped);
@@ -138,7 +141,7 @@ impl Watch {
                     None => reported.remove(&ip),
                 };
                 let at = regrouped.or_else(|| changed.get(&ip).copied());
-                let event = event_of(before, after).filter(|event| match event {
+                let event = transition_event(before, after).filter(|event| match event {
                     Event::Refreshed | Event::Followers => regrouped.is_none(),
                     _ => regrouped.is_none() || !is_new,
                 });
@@ -184,8 +187,8 @@ impl Watch {
         Record::new(at, bridge, event, about)
     }
 
-    /// The source's newest row for `ip`, with the tally of the followers' copies; `None` if the source has no row with
-    /// a valid MAC for it.
+    /// Looks up the source's newest row for `ip` and tallies its copies. Returns `None` if there is
+    /// no such row with a valid MAC.
     fn neighbour(&self, bridge: &str, ip: IpAddr, now: Now) -> Option<Neighbour> {
         let members = self.groups.get(bridge)?;
         let rows: Vec<&BindingRow> = self.rows_of(ip).collect();
@@ -242,9 +245,9 @@ impl Watch {
     }
 }
 
-/// The event between two states of a neighbour; `None` if its MAC and the followers' counts are the same, even if the
-/// source's row was refreshed.
-fn event_of(before: Option<Neighbour>, after: Option<Neighbour>) -> Option<Event> {
+/// Classifies a neighbour's state transition. Returns `None` if the MAC and follower counts are
+/// unchanged, even if the source row was refreshed.
+fn transition_event(before: Option<Neighbour>, after: Option<Neighbour>) -> Option<Event> {
     match (before, after) {
         (None, None) => None,
         (None, Some(_)) => Some(Event::Learnt),

@@ -1,4 +1,4 @@
-//! The records of `neighsteer bindings --watch`, as JSON and as lines of text.
+//! Defines the records that `neighsteer bindings --watch` emits, and formats them as JSON or text.
 
 use std::{fmt, net::IpAddr, sync::Arc};
 
@@ -14,7 +14,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Event {
-    /// The bridge is new, or its gateway routers or the node addresses that are not mirrored have changed.
+    /// The bridge is new, or its gateway routers or excluded node addresses have changed.
     Group,
     /// No gateway routers share the bridge any more.
     GroupGone,
@@ -22,12 +22,11 @@ pub(super) enum Event {
     Learnt,
     /// The MAC in the source's row for the neighbour has changed.
     Moved,
-    /// The source's row has a new timestamp and the same MAC, and the counts of right, stale, missing or other follower
-    /// rows have changed.
+    /// The source row was refreshed with the same MAC, and the follower row counts changed.
     Refreshed,
     /// Only the followers' rows for the neighbour have changed.
     Followers,
-    /// The source has no row for the neighbour any more.
+    /// The source no longer has a row for the neighbour.
     Gone,
 }
 
@@ -36,40 +35,41 @@ pub(super) enum Event {
 pub(super) struct Followers {
     /// The number of followers on the bridge.
     pub(super) total: usize,
-    /// How many followers' rows are right, stale, missing and so on; all 0 once the source's row is gone.
+    /// Follower row counts by state. All zero once the source row is gone.
     #[serde(flatten)]
     pub(super) rows: Tally,
-    /// Once the source's row is gone: how many followers still have a row. OVN ages these rows out.
+    /// The number of followers that still have a row, set only once the source row is gone. OVN
+    /// ages these rows out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) keeping: Option<usize>,
 }
 
-/// One line of `neighsteer bindings --watch`: a change of a bridge or of a neighbour.
+/// One line of `neighsteer bindings --watch` output, describing a change to a bridge or neighbour.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Record {
-    /// When the first of the record's changes was seen, in RFC 3339 and UTC.
+    /// When the earliest change in this record was seen, as an RFC 3339 UTC timestamp.
     pub(super) time: String,
     pub(super) bridge: Arc<str>,
     pub(super) event: Event,
-    /// The bridge or the neighbour as it is now.
+    /// The current state of the bridge or neighbour.
     #[serde(flatten)]
     pub(super) about: About,
 }
 
-/// The subject of a record, in its present state.
+/// The current state of a record's subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub(super) enum About {
-    /// A bridge: reported at the start, and whenever its routers change.
+    /// A bridge, reported at startup and whenever its routers change.
     Bridge {
         /// The source's external port; `None` if there is no source with a datapath.
         source: Option<Arc<str>>,
-        /// The number of the source's bindings.
+        /// The number of bindings on the source.
         bindings: usize,
         /// Always 0. Earlier releases pinned node IPs in southbound rows.
         pinned: usize,
         follower_count: usize,
-        /// How many followers' rows are right, stale, missing and so on, summed over all neighbours.
+        /// Follower row counts by state, summed over all neighbours.
         rows: Tally,
     },
     /// A neighbour on a bridge.
@@ -80,9 +80,10 @@ pub(super) enum About {
         /// The neighbour's previous MAC, if the MAC has changed.
         #[serde(skip_serializing_if = "Option::is_none")]
         former_mac: Option<Mac>,
-        /// Whether `ip` is a node's address, for which the source's row is not mirrored.
+        /// Whether `ip` is a node address. These are not mirrored from the source.
         node: bool,
-        /// Always the text `"source"`: the MAC is from the source router's row. Earlier releases also printed `"node"`.
+        /// Always `"source"`, meaning that the MAC came from the source router's row. Older
+        /// releases could also print `"node"`.
         origin: &'static str,
         followers: Followers,
     },
@@ -148,7 +149,7 @@ impl fmt::Display for Record {
     }
 }
 
-/// Formats ms since the Unix epoch as UTC. A value out of range becomes the latest possible time.
+/// Formats a Unix timestamp in ms as UTC. Out-of-range values map to the maximum timestamp.
 fn rfc3339(ms: i64) -> String {
     let time = Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX);
     format!("{time:.3}")
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instants_are_written_as_rfc_3339_has_them() {
+    fn timestamps_are_formatted_as_rfc_3339() {
         for (ms, text) in [
             (0, "1970-01-01T00:00:00.000Z"),
             (951_782_400_000, "2000-02-29T00:00:00.000Z"),
@@ -171,7 +172,7 @@ mod tests {
         ] {
             assert_eq!(rfc3339(ms), text);
         }
-        // No clock value causes a panic.
+        // Extreme values must not panic.
         rfc3339(i64::MAX);
         rfc3339(i64::MIN);
     }

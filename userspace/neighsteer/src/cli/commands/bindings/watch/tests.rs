@@ -1,3 +1,6 @@
+//! Feeds row and topology changes to a `Watch` and checks the lines that `bindings --watch` would
+//! print.
+
 use super::*;
 use crate::{fixtures::everywhere, time::Millis, topology::AgeThreshold};
 
@@ -33,7 +36,7 @@ fn group(source: (&str, u128), followers: &[(&str, u128)]) -> GroupMembers {
     }
 }
 
-/// A port's row for an address. The UUID depends only on these two.
+/// Builds a row whose UUID is derived from the port and address.
 fn row((port, datapath): (&str, u128), ip: &str, mac: &str, timestamp: i64) -> BindingRow {
     let ip: IpAddr = ip.parse().unwrap();
     let number = match ip {
@@ -51,18 +54,18 @@ fn row((port, datapath): (&str, u128), ip: &str, mac: &str, timestamp: i64) -> B
     }
 }
 
-struct Watched(Watch);
+struct Harness(Watch);
 
-impl Watched {
-    /// One bridge with two followers, whose first line has been read.
+impl Harness {
+    /// Sets up one bridge with two followers and consumes the initial summary line.
     fn start(rows: &[BindingRow]) -> Self {
-        let mut watched = Self(Watch::new(Settings::default()));
+        let mut harness = Self(Watch::new(Settings::default()));
         for row in rows {
-            watched.0.upsert(row.clone(), false, now(0));
+            harness.0.upsert(row.clone(), false, now(0));
         }
-        watched.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN]))], 0);
-        assert_eq!(watched.lines(0).len(), 1);
-        watched
+        harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN]))], 0);
+        assert_eq!(harness.lines(0).len(), 1);
+        harness
     }
 
     fn regroup(&mut self, groups: &[(&str, GroupMembers)], at: u64) {
@@ -79,7 +82,7 @@ impl Watched {
         self.0.remove(row.uuid, now(at));
     }
 
-    /// The lines that `--watch` prints at this time.
+    /// Drains the lines that `--watch` would print at time `at`.
     fn lines(&mut self, at: u64) -> Vec<String> {
         let lines: Vec<String> = self
             .0
@@ -91,19 +94,19 @@ impl Watched {
         lines
     }
 
-    /// The only line that `--watch` prints at this time, without its timestamp.
+    /// Asserts that exactly one line is pending and returns it without its timestamp.
     fn line(&mut self, at: u64) -> String {
         let lines = self.lines(at);
         let [line] = lines.as_slice() else {
-            panic!("not one line: {lines:?}");
+            panic!("expected exactly one line: {lines:?}");
         };
         let (_, line) = line.split_once(' ').unwrap();
         line.to_owned()
     }
 }
 
-/// A neighbour that the source and all followers know.
-fn known(ip: &str) -> Vec<BindingRow> {
+/// Builds matching rows for `ip` on the source and both followers.
+fn synced_rows(ip: &str) -> Vec<BindingRow> {
     [SOURCE, BLUE, GREEN]
         .map(|port| row(port, ip, MAC, WALL_MS))
         .to_vec()
@@ -111,12 +114,12 @@ fn known(ip: &str) -> Vec<BindingRow> {
 
 #[test]
 fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
-    let mut watched = Watched(Watch::new(Settings::default()));
-    for row in known("172.18.0.1")
+    let mut harness = Harness(Watch::new(Settings::default()));
+    for row in synced_rows("172.18.0.1")
         .into_iter()
         .chain([row(SOURCE, "fe80::1", MAC, WALL_MS)])
     {
-        watched.0.upsert(row, false, now(0));
+        harness.0.upsert(row, false, now(0));
     }
     let other = group(("rtoe-GR_up_node", 8), &[]);
     let groups = [
@@ -124,8 +127,8 @@ fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
         ("breth1", other),
         ("breth2", GroupMembers::default()),
     ];
-    watched.regroup(&groups, 0);
-    let lines = watched.lines(0).join("\n");
+    harness.regroup(&groups, 0);
+    let lines = harness.lines(0).join("\n");
     insta::assert_snapshot!(lines, @"
     2023-11-14T22:13:20.000Z breth0 bindings of rtoe-GR_node: 2, followers: 2, their rows: 2 right, 2 missing
     2023-11-14T22:13:20.000Z breth1 bindings of rtoe-GR_up_node: 0, followers: 0, their rows: 0 right
@@ -135,141 +138,141 @@ fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
 
 #[test]
 fn a_neighbour_that_is_learnt_and_mirrored_between_two_reads_is_one_line_with_the_first_time() {
-    let mut watched = Watched::start(&[]);
-    for (at, row) in (7..).zip(known("172.18.0.1")) {
-        watched.put(row, at);
+    let mut harness = Harness::start(&[]);
+    for (at, row) in (7..).zip(synced_rows("172.18.0.1")) {
+        harness.put(row, at);
     }
-    let lines = watched.lines(100).join("\n");
+    let lines = harness.lines(100).join("\n");
     insta::assert_snapshot!(lines, @"2023-11-14T22:13:20.007Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; of 2 followers 2 right");
 }
 
 #[test]
-fn followers_that_get_their_rows_later_are_a_line_of_their_own() {
-    let mut watched = Watched::start(&[]);
-    watched.put(row(SOURCE, "fe80::1", MAC, WALL_MS), 5);
+fn late_follower_rows_get_separate_line() {
+    let mut harness = Harness::start(&[]);
+    harness.put(row(SOURCE, "fe80::1", MAC, WALL_MS), 5);
     assert_eq!(
-        watched.line(100),
+        harness.line(100),
         "breth0 fe80::1 02:42:ac:12:00:01 learnt; of 2 followers 0 right, 2 missing"
     );
-    watched.put(row(BLUE, "fe80::1", MAC, WALL_MS), 105);
-    watched.put(row(GREEN, "fe80::1", MAC, WALL_MS), 110);
+    harness.put(row(BLUE, "fe80::1", MAC, WALL_MS), 105);
+    harness.put(row(GREEN, "fe80::1", MAC, WALL_MS), 110);
     assert_eq!(
-        watched.line(200),
+        harness.line(200),
         "breth0 fe80::1 02:42:ac:12:00:01 followers changed; of 2 followers 2 right"
     );
 }
 
 #[test]
-fn another_mac_is_a_move_that_names_both() {
-    let mut watched = Watched::start(&known("172.18.0.1"));
-    watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
-    watched.put(row(BLUE, "172.18.0.1", OTHER_MAC, WALL_MS + 6), 6);
+fn mac_change_reports_old_and_new_mac() {
+    let mut harness = Harness::start(&synced_rows("172.18.0.1"));
+    harness.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
+    harness.put(row(BLUE, "172.18.0.1", OTHER_MAC, WALL_MS + 6), 6);
     assert_eq!(
-        watched.line(100),
+        harness.line(100),
         "breth0 172.18.0.1 02:42:ac:12:00:99 moved from 02:42:ac:12:00:01; of 2 followers 1 right, 1 wrong"
     );
 }
 
 #[test]
-fn a_refresh_is_reported_only_if_it_changes_the_states_of_followers() {
-    let mut watched = Watched::start(&known("172.18.0.1"));
-    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 20_000), 20_000);
-    assert_eq!(watched.lines(20_100), Vec::<String>::new());
-    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200_000), 200_000);
+fn refresh_is_reported_only_when_follower_state_changes() {
+    let mut harness = Harness::start(&synced_rows("172.18.0.1"));
+    harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 20_000), 20_000);
+    assert_eq!(harness.lines(20_100), Vec::<String>::new());
+    harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200_000), 200_000);
     assert_eq!(
-        watched.line(200_100),
+        harness.line(200_100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; of 2 followers 0 right, 2 stale"
     );
-    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 201_000), 201_000);
+    harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 201_000), 201_000);
     for follower in [BLUE, GREEN] {
-        watched.put(row(follower, "172.18.0.1", MAC, WALL_MS + 201_000), 201_050);
+        harness.put(row(follower, "172.18.0.1", MAC, WALL_MS + 201_000), 201_050);
     }
     assert_eq!(
-        watched.line(201_100),
+        harness.line(201_100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; of 2 followers 2 right"
     );
 }
 
 #[test]
-fn a_neighbour_that_goes_leaves_rows_that_are_counted() {
-    let mut watched = Watched::start(&known("172.18.0.1"));
-    watched.delete(&row(SOURCE, "172.18.0.1", MAC, WALL_MS), 5);
-    watched.delete(&row(GREEN, "172.18.0.1", MAC, WALL_MS), 5);
+fn removed_neighbour_reports_remaining_follower_rows() {
+    let mut harness = Harness::start(&synced_rows("172.18.0.1"));
+    harness.delete(&row(SOURCE, "172.18.0.1", MAC, WALL_MS), 5);
+    harness.delete(&row(GREEN, "172.18.0.1", MAC, WALL_MS), 5);
     assert_eq!(
-        watched.line(100),
+        harness.line(100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 gone; 1 of 2 followers keep a row"
     );
-    watched.delete(&row(BLUE, "172.18.0.1", MAC, WALL_MS), 200);
-    assert_eq!(watched.lines(300), Vec::<String>::new());
+    harness.delete(&row(BLUE, "172.18.0.1", MAC, WALL_MS), 200);
+    assert_eq!(harness.lines(300), Vec::<String>::new());
 }
 
 #[test]
-fn a_row_that_comes_and_goes_between_two_reads_is_not_reported() {
-    let mut watched = Watched::start(&[]);
+fn short_lived_row_is_not_reported() {
+    let mut harness = Harness::start(&[]);
     let row = row(SOURCE, "172.18.0.1", MAC, WALL_MS);
-    watched.put(row.clone(), 5);
-    watched.delete(&row, 6);
-    assert_eq!(watched.lines(100), Vec::<String>::new());
+    harness.put(row.clone(), 5);
+    harness.delete(&row, 6);
+    assert_eq!(harness.lines(100), Vec::<String>::new());
 }
 
 #[test]
-fn a_row_that_changes_its_address_is_gone_there_and_learnt_here() {
-    let mut watched = Watched::start(&[row(SOURCE, "172.18.0.1", MAC, WALL_MS)]);
+fn address_change_is_reported_as_gone_and_learnt() {
+    let mut harness = Harness::start(&[row(SOURCE, "172.18.0.1", MAC, WALL_MS)]);
     let mut moved = row(SOURCE, "172.18.0.2", MAC, WALL_MS);
     moved.uuid = row(SOURCE, "172.18.0.1", MAC, WALL_MS).uuid;
-    watched.put(moved, 5);
-    let lines = watched.lines(100);
+    harness.put(moved, 5);
+    let lines = harness.lines(100);
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert!(lines[0].contains("172.18.0.1") && lines[0].contains("gone"));
     assert!(lines[1].contains("172.18.0.2") && lines[1].contains("learnt"));
 }
 
 #[test]
-fn a_nodes_address_is_reported_as_one() {
-    let mut watched = Watched::start(&[]);
-    watched.put(row(SOURCE, "172.18.0.4", MAC, WALL_MS), 5);
+fn node_address_is_reported_as_not_mirrored() {
+    let mut harness = Harness::start(&[]);
+    harness.put(row(SOURCE, "172.18.0.4", MAC, WALL_MS), 5);
     assert_eq!(
-        watched.line(100),
+        harness.line(100),
         "breth0 172.18.0.4 02:42:ac:12:00:01 learnt; a node's address, not mirrored"
     );
 }
 
 #[test]
-fn rows_that_are_nobodys_binding_are_not_the_sources() {
-    let mut watched = Watched::start(&[]);
-    watched.put(row(("rtoe-GR_node", 99), "172.18.0.1", MAC, WALL_MS), 5);
-    watched.put(row(SOURCE, "172.18.0.2", "none", WALL_MS), 5);
-    watched.put(row(("rtoe-GR_foreign", 7), "172.18.0.3", MAC, WALL_MS), 5);
-    assert_eq!(watched.lines(100), Vec::<String>::new());
+fn invalid_and_unrelated_rows_are_ignored() {
+    let mut harness = Harness::start(&[]);
+    harness.put(row(("rtoe-GR_node", 99), "172.18.0.1", MAC, WALL_MS), 5);
+    harness.put(row(SOURCE, "172.18.0.2", "none", WALL_MS), 5);
+    harness.put(row(("rtoe-GR_foreign", 7), "172.18.0.3", MAC, WALL_MS), 5);
+    assert_eq!(harness.lines(100), Vec::<String>::new());
 }
 
 #[test]
-fn a_follower_that_joins_is_one_line_about_the_bridge() {
-    let mut watched = Watched::start(&known("172.18.0.1"));
+fn new_follower_prints_one_bridge_summary() {
+    let mut harness = Harness::start(&synced_rows("172.18.0.1"));
     let red = ("rtoe-GR_red_node", 4);
-    watched.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 5);
+    harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 5);
     assert_eq!(
-        watched.line(100),
+        harness.line(100),
         "breth0 bindings of rtoe-GR_node: 1, followers: 3, their rows: 2 right, 1 missing"
     );
-    watched.put(row(red, "172.18.0.1", MAC, WALL_MS), 105);
+    harness.put(row(red, "172.18.0.1", MAC, WALL_MS), 105);
     assert_eq!(
-        watched.line(200),
+        harness.line(200),
         "breth0 172.18.0.1 02:42:ac:12:00:01 followers changed; of 3 followers 3 right"
     );
     // Setting the same group again prints nothing.
-    watched.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 205);
-    assert_eq!(watched.lines(300), Vec::<String>::new());
+    harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 205);
+    assert_eq!(harness.lines(300), Vec::<String>::new());
 }
 
 #[test]
 fn another_source_is_reported_with_the_neighbours_that_differ() {
-    let mut rows = known("172.18.0.1");
+    let mut rows = synced_rows("172.18.0.1");
     rows.push(row(SOURCE, "172.18.0.2", MAC, WALL_MS));
     rows.push(row(BLUE, "172.18.0.3", MAC, WALL_MS));
-    let mut watched = Watched::start(&rows);
-    watched.regroup(&[("breth0", group(BLUE, &[GREEN]))], 5);
-    let lines = watched.lines(100).join("\n");
+    let mut harness = Harness::start(&rows);
+    harness.regroup(&[("breth0", group(BLUE, &[GREEN]))], 5);
+    let lines = harness.lines(100).join("\n");
     insta::assert_snapshot!(lines, @"
     2023-11-14T22:13:20.005Z breth0 bindings of rtoe-GR_blue_node: 2, followers: 1, their rows: 1 right, 1 missing
     2023-11-14T22:13:20.005Z breth0 172.18.0.2 02:42:ac:12:00:01 gone; 0 of 1 followers keep a row
@@ -278,23 +281,23 @@ fn another_source_is_reported_with_the_neighbours_that_differ() {
 }
 
 #[test]
-fn a_group_that_goes_is_reported_once_and_its_rows_no_more() {
-    let mut watched = Watched::start(&known("172.18.0.1"));
-    watched.regroup(&[], 5);
-    watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
+fn removed_group_is_reported_once_then_ignored() {
+    let mut harness = Harness::start(&synced_rows("172.18.0.1"));
+    harness.regroup(&[], 5);
+    harness.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
     assert_eq!(
-        watched.line(100),
+        harness.line(100),
         "breth0 is shared by no gateway routers any more"
     );
-    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200), 200);
-    assert_eq!(watched.lines(300), Vec::<String>::new());
+    harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200), 200);
+    assert_eq!(harness.lines(300), Vec::<String>::new());
 }
 
 #[test]
-fn a_record_has_the_same_as_data() {
-    let mut watched = Watched::start(&known("172.18.0.1"));
-    watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
-    let records = watched.0.take(now(100));
+fn records_serialise_to_json() {
+    let mut harness = Harness::start(&synced_rows("172.18.0.1"));
+    harness.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
+    let records = harness.0.take(now(100));
     let record = serde_json::to_value(&records[0]).unwrap();
     assert_eq!(
         record,
@@ -306,7 +309,7 @@ fn a_record_has_the_same_as_data() {
                 "wrong": 2, "other_datapath": 0, "unasked": 0, "shared": 0},
         })
     );
-    watched.regroup(&[], 200);
-    let record = serde_json::to_value(&watched.0.take(now(300))[0]).unwrap();
+    harness.regroup(&[], 200);
+    let record = serde_json::to_value(&harness.0.take(now(300))[0]).unwrap();
     assert_eq!(record["event"], "group_gone");
 }
