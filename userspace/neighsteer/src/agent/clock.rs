@@ -13,19 +13,20 @@ use crate::{
     time::{Millis, Now},
 };
 
-/// The monotonic clock and the wall clock. The pure logic reads no clock, and gets the time from
-/// this one as an argument.
+/// Provides monotonic and wall-clock time. The state machines never read a clock directly; the
+/// caller passes them a timestamp from here.
 #[derive(Clone, Debug)]
 pub struct Clock {
     started: Instant,
     /// The time since boot at `started`, in ms. The eBPF programs' timestamps use the same clock.
     started_ms: u64,
-    /// How many ms are added to the wall clock.
+    /// Offset applied to the wall clock, in milliseconds.
     shift_ms: Arc<AtomicI64>,
 }
 
 impl Clock {
-    /// A clock with the system's wall time. Its monotonic time counts from boot, not from this call.
+    /// Creates a clock backed by the system time. Monotonic time is measured from boot, not from
+    /// this call.
     #[must_use]
     pub fn start() -> Self {
         Self::shifted(Arc::default())

@@ -1,4 +1,4 @@
-//! The agent's configuration, checked once at start.
+//! The agent's configuration, which is validated once at startup.
 
 use std::{
     collections::BTreeSet,
@@ -24,39 +24,40 @@ use crate::{
     topology::Prefix,
 };
 
-/// The default of `--mirror-grace`, in seconds. It outlasts a usual restart of a database.
+/// Default for `--mirror-grace`, in seconds. Long enough to ride out a typical database restart.
 pub(crate) const DEFAULT_MIRROR_GRACE: u32 = 5;
 
 /// The agent's configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
-    /// Where the databases and the switch are.
+    /// How to connect to the databases and the switch.
     pub(crate) connection: Connection,
-    /// The feature gates of OKEP-6691, of which `disable-udn-arp-ndp-flood` enables steering and mirroring.
+    /// The OKEP-6691 feature gates. `disable-udn-arp-ndp-flood` enables steering and mirroring.
     pub(crate) gates: Gates,
     /// Whether the agent heals stale MACs.
     pub(crate) heal: bool,
-    /// Whether the flows overlay those of ovnkube-node, or are a complete set.
+    /// Whether to overlay ovnkube-node's flows or install a complete set.
     pub(crate) install: Install,
     /// Whether overlay flows are written so that they outlast ovnkube-node's `replace-flows`.
     pub(crate) lasting_flows: bool,
-    /// The directory of the state file, the lock and the control socket.
+    /// Directory that holds the state file, lock and control socket.
     pub(crate) state_directory: PathBuf,
     /// The mount point of the BPF file system.
     pub(crate) bpffs: PathBuf,
     /// The hook at which the eBPF program attaches; `None` attaches no program.
     pub(crate) hook: Option<Hook>,
-    /// `--tag`: ARP and NDP frames get this plus the eBPF decision's number as their skb mark; `None` sets no mark.
+    /// Base skb mark for ARP and NDP frames (`--tag`). The eBPF program adds its decision code to
+    /// this value. `None` disables marking.
     pub(crate) tag: Option<u32>,
     /// Whether the eBPF program ignores, counts or drops invalid ARP and NDP frames.
     pub(crate) validate: Validate,
     /// The loopback address for metrics, health probes and the status page; `None` disables it.
     pub(crate) http: Option<SocketAddr>,
-    /// The address on which other machines get metrics; `None` disables it.
+    /// Address for serving metrics to remote clients; `None` disables it.
     pub(crate) metrics: Option<SocketAddr>,
     /// The client networks that may read from `metrics`. An empty list allows all.
     pub(crate) metrics_from: Vec<Prefix>,
-    /// The interval of the periodic checks, such as those of each bridge's flows, the eBPF programs and scan limits.
+    /// How often to run the periodic checks on bridge flows, eBPF programs, scan limits and so on.
     pub(crate) check_interval: Duration,
     /// Which followers get a row for a new neighbour.
     pub(crate) mirror_to: MirrorTo,
@@ -64,7 +65,7 @@ pub(crate) struct Config {
     pub(crate) shared_lookup: bool,
     /// The mirror's limits and timings.
     pub(crate) mirror: Settings,
-    /// For how many seconds an agent that cannot mirror keeps steering.
+    /// How long to keep steering after mirroring becomes unavailable, in seconds.
     pub(crate) mirror_grace: u32,
     /// Whether packets to a neighbour's old MAC are redirected until all routers have its new one.
     pub(crate) redirect: bool,
@@ -72,12 +73,12 @@ pub(crate) struct Config {
     pub(crate) limit_scans: bool,
     /// Addresses that are never mirrored.
     pub(crate) node_addresses: BTreeSet<IpAddr>,
-    /// The source of Node objects, and whether and how node IPs get static bindings.
+    /// Node discovery and static binding settings.
     pub(crate) nodes: NodeConfig,
 }
 
 impl Config {
-    /// The setting that turns the shared lookup off, if there is one.
+    /// Returns the reason if the configuration disables the shared lookup.
     pub(crate) const fn lookup_is_off(&self) -> Option<&'static str> {
         match self.mirror_to {
             MirrorTo::All => Some("--mirror all is set"),
@@ -87,7 +88,8 @@ impl Config {
         }
     }
 
-    /// The OpenFlow client that writes flows in the configured form. Only flows beside a manager need to last.
+    /// Builds the OpenFlow client. Lasting flows are only needed in overlay mode, where a manager
+    /// also writes to the bridge.
     pub(crate) fn switch(&self) -> Switch {
         let switch = Switch::new(&self.connection.ovs_run_directory);
         if self.lasting_flows && self.install == Install::Overlay {
@@ -100,27 +102,30 @@ impl Config {
     }
 }
 
-/// The source of Node objects, and whether and how node IPs get static bindings.
+/// Configures where Node objects are read from and how static bindings are created for node IPs.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// Where the agent reads Node objects; `None` if it reads none.
+    /// Where to read Node objects from, if anywhere.
     pub source: Option<SourceConfig>,
-    /// `--node-name`: the name in the agent's answers. It selects the Node object unless the chassis identifies one.
+    /// The node name reported in API responses (`--node-name`). Also used to find the local Node
+    /// object if the chassis does not identify one.
     pub name: Option<String>,
     /// How followers get their bindings for node IPs.
     pub bindings: Strategy,
-    /// The limit of static bindings if OVN is older than 25.03 or unknown. If more are needed, none are written, and
-    /// followers resolve node IPs themselves.
+    /// Maximum number of static bindings when the OVN version is unknown or older than 25.03. If
+    /// more are needed, none are written and followers resolve node IPs dynamically.
     pub static_rows: usize,
-    /// The batching and retries of static binding writes, and the masquerade addresses whose rows are never touched.
+    /// Batching and retry settings for static binding writes, plus the masquerade addresses to
+    /// leave untouched.
     pub settings: statics::Settings,
-    /// Whether our static bindings are left as they are: `--keep-rows` is given and the steering gate is off.
+    /// Whether to leave our existing static bindings in place. Set when `--keep-rows` is passed and
+    /// the steering gate is off.
     pub keep_rows: bool,
 }
 
 impl NodeConfig {
-    /// Validates the configuration of the source of nodes, without sending a request. Must be
-    /// called on a tokio runtime.
+    /// Validates the node source configuration without sending a request. Must be called from
+    /// within a tokio runtime.
     ///
     /// # Errors
     /// If the configuration is invalid.
@@ -130,13 +135,13 @@ impl NodeConfig {
     }
 }
 
-/// The default directory of OVN's sockets, under both of its names.
+/// The two equivalent paths to OVN's default socket directory.
 pub(super) const OVN_RUN_DIRECTORIES: [&str; 2] = ["/var/run/ovn", "/run/ovn"];
 
 /// The directory on an OpenShift node that OVN's pods mount as their default run directory.
 pub(super) const OPENSHIFT_RUN_DIRECTORY: &str = "/var/run/ovn-ic";
 
-/// Where the databases and the switch are.
+/// How to connect to the databases and the switch.
 #[derive(Clone, Debug)]
 pub struct Connection {
     /// The Open_vSwitch database.
@@ -161,10 +166,10 @@ pub struct Connection {
 /// answers.
 #[must_use]
 pub fn in_both_folders(remotes: Vec<Remote>, ovs_run_directory: &Path) -> Vec<Remote> {
-    let is_default = |folder: &Path| {
+    let is_default = |directory: &Path| {
         OVN_RUN_DIRECTORIES
             .iter()
-            .any(|default| folder == Path::new(default))
+            .any(|default| directory == Path::new(default))
     };
 
     let mut candidates = Vec::new();
@@ -173,11 +178,11 @@ pub fn in_both_folders(remotes: Vec<Remote>, ovs_run_directory: &Path) -> Vec<Re
             && path.parent().is_some_and(is_default)
             && let Some(name) = path.file_name()
         {
-            for folder in [ovs_run_directory, Path::new(OPENSHIFT_RUN_DIRECTORY)] {
-                candidates.push(Remote::Unix(folder.join(name)));
+            for directory in [ovs_run_directory, Path::new(OPENSHIFT_RUN_DIRECTORY)] {
+                candidates.push(Remote::Unix(directory.join(name)));
             }
         }
-        // The original comes last, so that an error names it if no socket answers.
+        // Put the original last so that it appears in the error if every connection fails.
         candidates.push(remote);
     }
     candidates
@@ -188,18 +193,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_of_ovns_default_folder_is_looked_for_in_the_switchs_and_openshifts_too() {
-        let both = |text| {
+    fn default_socket_path_expands_to_ovs_and_openshift_paths() {
+        let expand = |text| {
             let remotes = Remote::parse_list(text).unwrap();
-            let both = in_both_folders(remotes, Path::new("/var/run/openvswitch"));
-            both.iter().map(ToString::to_string).collect::<Vec<_>>()
+            let paths = in_both_folders(remotes, Path::new("/var/run/openvswitch"));
+            paths.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let nb = [
             "unix:/var/run/openvswitch/ovnnb_db.sock",
             "unix:/var/run/ovn-ic/ovnnb_db.sock",
             "unix:/var/run/ovn/ovnnb_db.sock",
         ];
-        assert_eq!(both(nb[2]), nb);
-        assert_eq!(both("unix:/elsewhere/nb.sock,tcp:a:1").len(), 2);
+        assert_eq!(expand(nb[2]), nb);
+        assert_eq!(expand("unix:/elsewhere/nb.sock,tcp:a:1").len(), 2);
     }
 }

@@ -1,8 +1,9 @@
-//! Errors as text for the log and the status.
+//! Formats error chains for logs and status output.
 
 use std::fmt::Write as _;
 
-/// Joins an error and its causes into one line. A cause that the text already contains is not repeated.
+/// Joins an error and its sources into one line, skipping any source that is already part of the
+/// message.
 #[must_use]
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();

@@ -1,4 +1,5 @@
-//! The messages of the control socket that need no answer from the main loop, and so work while the agent starts.
+//! Control socket messages that are handled without waiting for the main loop, so they also work
+//! during startup.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +10,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// The settings of this process, if it is an agent that the command line has started. A reload starts a new program.
+/// This process's settings, if it is an agent launched from the command line. They never change,
+/// because a reload re-executes the program.
 pub(crate) static SETTINGS: OnceLock<Settings> = OnceLock::new();
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -20,20 +22,21 @@ pub(crate) enum Message {
     Probed(Probe),
 }
 
-/// The settings that an agent was given.
+/// The settings the agent was started with.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Settings {
     /// The working directory, for relative paths.
     pub(crate) directory: PathBuf,
-    /// Each flag's values as command-line text, by its long name. Defaults are left out.
+    /// Raw values for each flag, keyed by long name. Defaults are omitted.
     pub(crate) values: BTreeMap<String, Vec<String>>,
 }
 
-/// `why` has sent requests for an address to all hosts. The eBPF program counts them, but like unicast requests.
+/// Notifies the agent that `why` has broadcast requests for an address. The eBPF counters cannot
+/// distinguish these from unicast requests.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Probe {
     pub(crate) bridge: Arc<str>,
     pub(crate) address: IpAddr,
-    /// The time before the first request, on the eBPF program's clock.
+    /// Timestamp taken just before the first request, using the eBPF program's clock.
     pub(crate) began_ns: u64,
 }

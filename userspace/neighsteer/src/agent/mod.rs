@@ -1,4 +1,5 @@
-//! The agent: everything with a clock, a socket or a file.
+//! The long-running node agent. This is the I/O layer, which connects the pure logic to clocks,
+//! sockets and files.
 
 pub mod api;
 pub mod bindings;

@@ -1,4 +1,5 @@
-//! What kind of node this is: where the host is, and where Open vSwitch and OVN are.
+//! Node modes. The host either runs Open vSwitch and OVN itself or offloads them to a DPU, in which
+//! case the agent can run on either side.
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
@@ -33,7 +34,7 @@ impl NodeMode {
     /// Checks that the feature gates are valid in this mode.
     ///
     /// # Errors
-    /// If steering is enabled on the host of a DPU (OKEP-6691: on the DPU only).
+    /// If steering is enabled on a DPU host. OKEP-6691 only allows it on the DPU itself.
     pub const fn check(self, gates: Gates) -> Result<(), ModeError> {
         if matches!(self, Self::DpuHost) && gates.steering() {
             return Err(ModeError::GateOnHost);
@@ -70,10 +71,10 @@ pub enum ModeError {
 pub struct HostConfig {
     /// What kind of node this is.
     pub mode: NodeMode,
-    /// On a DPU: the configured representors of the host.
+    /// The configured host representors. Only used on a DPU.
     pub representors: Configured,
-    /// On a DPU's host: the interfaces that lead to the DPU. If empty, that of the default route is
-    /// used.
+    /// The interfaces connected to the DPU. Only used on a DPU host; if empty, the default route's
+    /// interface is used.
     pub interfaces: Vec<Arc<str>>,
     /// The mount point of sysfs.
     pub sysfs: PathBuf,
@@ -97,13 +98,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_gate_is_refused_on_a_dpus_host_alone() {
+    fn steering_gate_is_rejected_only_on_dpu_host() {
         let on = Gates::new(true, true).unwrap();
         let off = Gates::default();
         for mode in NodeMode::value_variants() {
             assert_eq!(mode.check(off), Ok(()), "{mode}");
-            let refused = *mode == NodeMode::DpuHost;
-            assert_eq!(mode.check(on).is_err(), refused, "{mode}");
+            let should_fail = *mode == NodeMode::DpuHost;
+            assert_eq!(mode.check(on).is_err(), should_fail, "{mode}");
             assert_eq!(NodeMode::from_str(mode.word(), false).as_ref(), Ok(mode));
         }
         assert!(NodeMode::from_str("DPU", false).is_err());

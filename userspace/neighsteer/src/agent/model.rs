@@ -1,5 +1,5 @@
-//! What the agent knows: the rows of three databases, the groups that follow from them, and the desired state
-//! of each bridge. No I/O.
+//! The agent's in-memory model. It caches rows from the three databases and derives the router
+//! groups and each bridge's desired state from them. This module does no I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,8 +14,8 @@ use crate::{
     topology::{self, Dpu, Incumbents, LocalRouter, SkipReason, Skipped, Topology},
 };
 
-/// The desired state of every bridge of the node, by name. An empty plan removes everything of ours from the
-/// bridge.
+/// Desired state for every bridge on the node, keyed by name. An empty plan removes everything the
+/// agent installed on that bridge.
 pub type Desired = BTreeMap<Arc<str>, DesiredBridge>;
 
 /// The desired state of one bridge.
@@ -23,7 +23,7 @@ pub type Desired = BTreeMap<Arc<str>, DesiredBridge>;
 pub struct DesiredBridge {
     /// The flows, port flags and static FDB entry that the bridge should have.
     pub plan: BridgePlan,
-    /// The number of each port of the bridge except LOCAL, by its untruncated name.
+    /// OpenFlow port numbers keyed by untruncated name, excluding LOCAL.
     pub ports: BTreeMap<Arc<str>, OfPort>,
     /// Whether `--flows complete` is set: the plan has all ARP and NDP flows, so OVN-Kubernetes must not manage the
     /// bridge.
@@ -53,8 +53,8 @@ pub struct Model {
     local_routers: OnceLock<Vec<LocalRouter>>,
     /// On a DPU, the host's representors and address; `None` on other nodes. The next [`Model::rebuild`] uses it.
     pub(crate) dpu: Option<Dpu>,
-    /// The last source of each bridge's group. A group that disappears for a while, as during a
-    /// restart of the switch, comes back with the same source.
+    /// The most recent source for each bridge. This lets a group keep its source if it disappears
+    /// briefly, for example while the switch restarts.
     pub incumbents: Incumbents,
 }
 
@@ -71,7 +71,8 @@ impl Model {
         &self.topology
     }
 
-    /// The `configured` name of this node, else `external_ids:host-k8s-nodename`: the host for which a DPU's ovnkube runs.
+    /// Returns the `configured` node name, falling back to `external_ids:host-k8s-nodename`, which
+    /// identifies the host that a DPU's ovnkube serves.
     pub(crate) fn node_name<'a>(&'a self, configured: Option<&'a str>) -> Option<&'a str> {
         let mut rows = self.rows.open_vswitch.values();
         let host = rows.find_map(|row| row.external_ids.get("host-k8s-nodename"));
@@ -85,7 +86,7 @@ impl Model {
             .get_or_init(|| topology::local_routers(&self.rows))
     }
 
-    /// The bridges of this chassis' gateway routers, whether or not they have a group.
+    /// Returns the bridges used by local gateway routers, whether or not they have a group.
     #[must_use]
     pub fn bridges_with_routers(&self) -> BTreeSet<&Arc<str>> {
         let mapped: BTreeSet<_> = self
@@ -109,8 +110,8 @@ impl Model {
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let mut changed = false;
         for change in changes {
-            let is_named = |table: &Table| table.name() == &*change.table;
-            let Some(table) = Table::ALL.into_iter().find(is_named) else {
+            let matches_name = |table: &Table| table.name() == &*change.table;
+            let Some(table) = Table::ALL.into_iter().find(matches_name) else {
                 continue;
             };
             match topology::apply_row(&mut self.rows, table, change.uuid, change.new.as_ref()) {
@@ -169,7 +170,7 @@ impl Model {
         self.desired(Gates::default(), Install::Overlay)
     }
 
-    /// The OpenFlow numbers of the interfaces of these `Port` rows, by interface name.
+    /// Maps each interface in the given `Port` rows to its OpenFlow port number.
     fn ports(&self, ports: &[crate::ovsdb::Uuid]) -> BTreeMap<Arc<str>, OfPort> {
         let interfaces = ports
             .iter()
@@ -181,12 +182,12 @@ impl Model {
             .collect()
     }
 
-    /// Warns of bridges that can be neither observed nor steered: they have gateway routers but no uplink or,
-    /// on a DPU, no port that leads to the host. The agent goes on with the node's other bridges.
+    /// Warns about bridges that have gateway routers but cannot be observed or steered because they
+    /// lack an uplink or, on a DPU, a host representor. Other bridges are unaffected.
     ///
     /// # Errors
-    /// If a bridge has no uplink and no other bridge has a group. A missing representor is no
-    /// error, since it may still appear.
+    /// If a bridge lacks an uplink and no other bridge has a group. A missing representor is not an
+    /// error, since it may appear later.
     pub fn check_bridges(&self) -> anyhow::Result<()> {
         let lacks_uplink = |reason: &SkipReason| matches!(reason, SkipReason::NoUplink(_));
         let is_fatal = self.topology.groups.is_empty();
@@ -237,10 +238,10 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_without_an_uplink_is_an_error_only_if_there_is_no_other_one() {
+    fn missing_uplink_fails_only_without_another_usable_bridge() {
         let coral = Network::user_defined("coral", 6).on_uplink("br-up");
-        let alone = model(std::slice::from_ref(&coral)).check_bridges();
-        let message = alone.unwrap_err().to_string();
+        let result = model(std::slice::from_ref(&coral)).check_bridges();
+        let message = result.unwrap_err().to_string();
         assert!(message.starts_with("bridge br-up: "), "{message}");
         model(&[Network::default_network(), coral])
             .check_bridges()

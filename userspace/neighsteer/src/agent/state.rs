@@ -1,8 +1,8 @@
-//! The state file records what this node's agent changed outside its own flows, so that `cleanup` undoes
-//! exactly that. It also keeps what has to survive a restart.
+//! The agent's persistent state. It records the changes the agent made apart from its own flows, so
+//! that `cleanup` can undo exactly those, along with settings that must survive a restart.
 //!
-//! No-flood flags and static FDB entries carry no cookie, so only this file distinguishes ours from
-//! those that OVN-Kubernetes set.
+//! No-flood flags and static FDB entries have no cookie, so this file is the only way to
+//! distinguish ours from OVN-Kubernetes'.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,12 +20,13 @@ use crate::{ids::Mac, plain_file, topology::Incumbents};
 /// The size limit of the state file, in bytes. A thousand ports take a few tens of KB.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
-/// The version of the file's format. A later release may add fields, but must keep the shape and
-/// meaning of existing ones: after a rollback, this release reads those it knows and writes the
-/// others back unchanged.
+/// File format version. Later releases may add fields but must not change the type or meaning of
+/// existing ones. After a rollback, this release reads the fields it recognises and preserves the
+/// rest.
 const FORMAT: u32 = 2;
 
-/// The content of `state.json`: our changes to each bridge, and the decisions that outlast a restart.
+/// The contents of `state.json`: our changes to each bridge, and settings that persist across
+/// restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
@@ -37,8 +38,9 @@ pub struct State {
     pub paused: bool,
     /// The source of each bridge's group, by bridge name.
     pub sources: Incumbents,
-    /// External ports at which an earlier release may have written `Static_MAC_Binding` rows without a mark.
-    /// This release only empties the list, once those rows are replaced or deleted.
+    /// External ports for which an earlier release may have written `Static_MAC_Binding` rows
+    /// without an ownership mark. This release never adds to the list; it clears it once those rows
+    /// are replaced or deleted.
     pub static_ports: BTreeSet<Arc<str>>,
 }
 
@@ -52,7 +54,8 @@ pub struct BridgeState {
     pub no_flood_cleared: BTreeSet<String>,
     /// The static FDB entries that we added, including those that replaced another program's.
     pub static_fdb: BTreeSet<FdbEntry>,
-    /// Other programs' static FDB entries that ours replaced, because they led to another port.
+    /// Other programs' static FDB entries that we replaced because they pointed to a different
+    /// port.
     pub static_fdb_replaced: BTreeSet<FdbEntry>,
 }
 
@@ -63,7 +66,7 @@ pub struct FdbEntry {
     pub mac: Mac,
     /// VLAN ID, 0 = none.
     pub vlan: u16,
-    /// The name of the entry's port, as `fdb/add` takes it: the bridge's own name for LOCAL.
+    /// The port name as passed to `fdb/add`. For LOCAL, this is the bridge name.
     pub port: String,
 }
 
@@ -92,19 +95,19 @@ pub struct StateFile(Arc<Mutex<Shared>>);
 struct Shared {
     path: PathBuf,
     state: State,
-    /// The state that the file holds. It lags behind `state` while writes fail.
+    /// The state last written to disk. It lags behind `state` while writes are failing.
     written: State,
-    /// The file's JSON, including fields that only a later release knows.
+    /// The raw JSON, including unknown fields written by later releases.
     document: Value,
     damage: Option<String>,
 }
 
 impl StateFile {
-    /// Reads `state.json` in `directory`. A missing file gives an empty state. So does a damaged
-    /// one, which [`StateFile::damage`] then reports.
+    /// Reads `state.json` from `directory`. If the file is missing or corrupt, starts with an empty
+    /// state; [`StateFile::damage`] reports any corruption.
     ///
     /// # Errors
-    /// If this user may not read the file.
+    /// If permission to read the file is denied.
     pub fn open(directory: &Path) -> Result<Self, StateError> {
         let path = directory.join("state.json");
         let (state, damage) = match plain_file::read(&path, MAX_FILE_BYTES)
@@ -154,10 +157,10 @@ impl StateFile {
     pub fn put_aside(&self) -> Option<String> {
         let mut shared = self.shared();
         let damage = shared.damage.take()?;
-        let aside = shared.path.with_extension("json.damaged");
+        let backup = shared.path.with_extension("json.damaged");
         // `rename` cannot replace a directory with a file, or a file with a directory.
-        let _not_there = fs::remove_file(&aside).or_else(|_| fs::remove_dir(&aside));
-        if let Err(error) = fs::rename(&shared.path, &aside) {
+        let _result = fs::remove_file(&backup).or_else(|_| fs::remove_dir(&backup));
+        if let Err(error) = fs::rename(&shared.path, &backup) {
             tracing::warn!(path = %shared.path.display(), %error, "cannot rename the damaged state file");
         }
         Some(damage)
@@ -180,19 +183,19 @@ impl StateFile {
         shared.state.bridges.get(name).cloned().unwrap_or_default()
     }
 
-    /// Replaces the record of one bridge, but only if the file can be written.
+    /// Replaces a bridge's record, provided that it can be persisted.
     ///
-    /// Call this *before* changing the bridge: a crash in between then leaves a record too many,
-    /// never one too few.
+    /// Call this *before* changing the bridge, so that a crash in between leaves a spurious record
+    /// rather than an unrecorded change.
     ///
     /// # Errors
-    /// If the file cannot be written: then nothing is replaced.
+    /// If the file cannot be written, in which case the record is left unchanged.
     pub fn record(&self, name: &str, bridge: BridgeState) -> Result<(), StateError> {
         self.shared().record(|state| state.set_bridge(name, bridge))
     }
 
-    /// Replaces the record of one bridge after the bridge was changed. A failed write is only
-    /// logged: the file then lists changes that are already undone, which does no harm.
+    /// Replaces a bridge's record after the bridge has been changed. Write failures are only
+    /// logged, since it is harmless for the file to list changes that were already undone.
     pub fn settle(&self, name: &str, bridge: BridgeState) {
         let written = self.shared().change(|state| state.set_bridge(name, bridge));
         if let Err(error) = written {
@@ -238,7 +241,7 @@ impl StateFile {
     /// Replaces [`StateFile::static_ports`].
     ///
     /// # Errors
-    /// If the file cannot be written: then nothing is replaced.
+    /// If the file cannot be written, in which case the ports are left unchanged.
     pub fn set_static_ports(&self, ports: BTreeSet<Arc<str>>) -> Result<(), StateError> {
         self.shared().record(|state| state.static_ports = ports)
     }
@@ -267,32 +270,32 @@ fn parse(text: &[u8]) -> io::Result<(State, Value)> {
             )));
         }
     };
-    // A bridge that looks empty has only fields of a later release.
+    // An apparently empty bridge record contains only fields from a later release.
     state
         .bridges
         .retain(|_, bridge| *bridge != BridgeState::default());
     Ok((state, document))
 }
 
-/// Serialises `state`, and adds the fields of the `former` document that this release does not
-/// know. Unknown fields of an FDB entry are dropped with the entry. Those of a bridge always stay:
-/// they may record changes that only their release can undo.
-fn with_unknown_fields(state: &State, former: &Value) -> serde_json::Result<Value> {
-    fn copy_unknown(ours: &mut Value, former: &Value) {
-        match (ours, former) {
-            (Value::Object(ours), Value::Object(former)) => {
-                for (key, value) in former {
+/// Serialises `state`, carrying over unknown fields from the `previous` document. Unknown fields on
+/// an FDB entry are removed along with the entry. Unknown fields on a bridge are always kept,
+/// because they may record changes that only a later release can undo.
+fn with_unknown_fields(state: &State, previous: &Value) -> serde_json::Result<Value> {
+    fn copy_unknown(ours: &mut Value, previous: &Value) {
+        match (ours, previous) {
+            (Value::Object(ours), Value::Object(previous)) => {
+                for (key, value) in previous {
                     ours.entry(key).or_insert_with(|| value.clone());
                 }
             }
-            (Value::Array(ours), Value::Array(former)) => {
+            (Value::Array(ours), Value::Array(previous)) => {
                 let entry = |value: &Value| FdbEntry::deserialize(value).ok();
                 for ours in ours.iter_mut().filter(|value| value.is_object()) {
-                    if let Some(former) = former
+                    if let Some(previous) = previous
                         .iter()
                         .find(|candidate| entry(candidate) == entry(ours))
                     {
-                        copy_unknown(ours, former);
+                        copy_unknown(ours, previous);
                     }
                 }
             }
@@ -302,16 +305,16 @@ fn with_unknown_fields(state: &State, former: &Value) -> serde_json::Result<Valu
 
     let empty = serde_json::to_value(BridgeState::default())?;
     let mut document = serde_json::to_value(state)?;
-    copy_unknown(&mut document, former);
-    let former = former.get("bridges").and_then(Value::as_object);
+    copy_unknown(&mut document, previous);
+    let previous = previous.get("bridges").and_then(Value::as_object);
     let bridges = document.get_mut("bridges").and_then(Value::as_object_mut);
-    if let (Some(bridges), Some(former)) = (bridges, former) {
-        for (name, former) in former {
+    if let (Some(bridges), Some(previous)) = (bridges, previous) {
+        for (name, previous) in previous {
             let bridge = bridges.entry(name).or_insert_with(|| empty.clone());
             for (key, ours) in bridge.as_object_mut().into_iter().flatten() {
-                copy_unknown(ours, former.get(key).unwrap_or(&Value::Null));
+                copy_unknown(ours, previous.get(key).unwrap_or(&Value::Null));
             }
-            copy_unknown(bridge, former);
+            copy_unknown(bridge, previous);
         }
         bridges.retain(|_, bridge| *bridge != empty);
     }
@@ -349,15 +352,15 @@ impl Shared {
         let temporary = self.path.with_extension("json.new");
         let write = || {
             // Never open an existing file: it could be a FIFO, which would block.
-            let _not_there = fs::remove_file(&temporary);
+            let _result = fs::remove_file(&temporary);
             let mut file = fs::File::create_new(&temporary)?;
             let document = with_unknown_fields(&self.state, &self.document)?;
             file.write_all(&serde_json::to_vec_pretty(&document)?)?;
             fs::rename(&temporary, &self.path).map(|()| document)
         };
         write().map_err(|source| {
-            // On a full file system, the partial file would take space that others need.
-            let _not_there = fs::remove_file(&temporary);
+            // Don't let a partial file waste space on a full file system.
+            let _result = fs::remove_file(&temporary);
             StateError {
                 action: "write",
                 path: self.path.clone(),
@@ -373,7 +376,7 @@ mod tests {
 
     use super::*;
 
-    fn changed() -> BridgeState {
+    fn sample_record() -> BridgeState {
         BridgeState {
             no_flood_set: ["patch-a".to_owned()].into(),
             static_fdb: [FdbEntry {
@@ -387,10 +390,10 @@ mod tests {
     }
 
     #[test]
-    fn what_was_recorded_is_read_back_by_the_next_run() {
+    fn state_persists_across_restarts() {
         let directory = tempfile::tempdir().unwrap();
         let file = StateFile::open(directory.path()).unwrap();
-        file.record("br-ex", changed()).unwrap();
+        file.record("br-ex", sample_record()).unwrap();
         file.set_paused(true).unwrap();
         let sources = Incumbents::from([("br-up".into(), "GR_blue".into())]);
         file.set_sources(sources.clone()).unwrap();
@@ -402,25 +405,25 @@ mod tests {
         assert!(reopened.paused());
         assert_eq!(reopened.sources(), sources);
         assert_eq!(reopened.static_ports(), ports);
-        assert_eq!(reopened.bridge("br-ex"), changed());
+        assert_eq!(reopened.bridge("br-ex"), sample_record());
     }
 
     #[test]
-    fn a_fifo_in_the_place_of_the_new_file_holds_nothing_up() {
+    fn fifo_at_temporary_path_does_not_block_writes() {
         let directory = tempfile::tempdir().unwrap();
         let fifo = directory.path().join("state.json.new");
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let file = StateFile::open(directory.path()).unwrap();
-        file.record("br-ex", changed()).unwrap();
+        file.record("br-ex", sample_record()).unwrap();
         let next = StateFile::open(directory.path()).unwrap();
-        assert_eq!(next.bridge("br-ex"), changed());
+        assert_eq!(next.bridge("br-ex"), sample_record());
     }
 
     #[test]
-    fn a_bridge_with_nothing_to_undo_leaves_the_file() {
+    fn empty_bridge_record_is_removed() {
         let directory = tempfile::tempdir().unwrap();
         let file = StateFile::open(directory.path()).unwrap();
-        file.record("br-ex", changed()).unwrap();
+        file.record("br-ex", sample_record()).unwrap();
         file.record("br-ex", BridgeState::default()).unwrap();
         let next = StateFile::open(directory.path()).unwrap();
         assert!(next.state().bridges.is_empty());
@@ -435,19 +438,22 @@ mod tests {
         let damage = file.damage().unwrap();
         assert!(path.exists());
         assert_eq!(file.put_aside().as_ref(), Some(&damage));
-        assert_eq!(file.put_aside(), None, "once");
-        let aside = fs::symlink_metadata(path.with_extension("json.damaged"));
-        assert_eq!(aside.unwrap().file_type(), kind);
+        assert_eq!(file.put_aside(), None, "damage is only reported once");
+        let backup = fs::symlink_metadata(path.with_extension("json.damaged"));
+        assert_eq!(backup.unwrap().file_type(), kind);
         assert!(damage.contains("count as another program's"), "{damage}");
         assert_eq!((file.bridge("br-ex"), file.paused()), Default::default());
-        file.record("br-ex", changed()).unwrap();
+        file.record("br-ex", sample_record()).unwrap();
         let next = StateFile::open(directory).unwrap();
-        assert_eq!((next.damage(), next.bridge("br-ex")), (None, changed()));
+        assert_eq!(
+            (next.damage(), next.bridge("br-ex")),
+            (None, sample_record())
+        );
         damage
     }
 
     #[test]
-    fn a_damaged_file_is_renamed_and_the_consequences_are_reported() {
+    fn damaged_file_is_renamed_and_reported() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.json");
         for damaged in [
@@ -461,8 +467,8 @@ mod tests {
         ] {
             fs::write(&path, damaged).unwrap();
             put_aside(directory.path());
-            let aside = fs::read(path.with_extension("json.damaged")).unwrap();
-            assert_eq!(aside, damaged);
+            let backup = fs::read(path.with_extension("json.damaged")).unwrap();
+            assert_eq!(backup, damaged);
         }
         fs::remove_file(&path).unwrap();
         fs::create_dir(&path).unwrap();
@@ -474,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_releases_file_is_read_and_its_fields_are_written_back() {
+    fn unknown_fields_from_newer_release_are_preserved() {
         for format in [FORMAT, 9] {
             let directory = tempfile::tempdir().unwrap();
             let path = directory.path().join("state.json");
@@ -486,14 +492,14 @@ mod tests {
 
             let file = StateFile::open(directory.path()).unwrap();
             assert_eq!((file.put_aside(), file.paused()), (None, true));
-            assert_eq!(file.bridge("br-ex"), changed());
+            assert_eq!(file.bridge("br-ex"), sample_record());
             file.set_paused(false).unwrap();
             assert_eq!(written()["paused"], false);
             assert_eq!(written()["bridges"]["br-ex"]["static_fdb"], json!([entry]));
 
             file.settle("br-ex", BridgeState::default());
-            for kept in ["/format", "/new", "/bridges/br-ex/queues"] {
-                assert_eq!(written().pointer(kept), later.pointer(kept), "{kept}");
+            for field in ["/format", "/new", "/bridges/br-ex/queues"] {
+                assert_eq!(written().pointer(field), later.pointer(field), "{field}");
             }
             let next = StateFile::open(directory.path()).unwrap();
             assert!(next.state().bridges.is_empty());
@@ -501,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_format_whose_known_fields_have_another_shape_is_not_misread() {
+    fn incompatible_newer_format_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let later = json!({"format": 9, "bridges": ["br-ex"]}).to_string();
         fs::write(directory.path().join("state.json"), later).unwrap();
@@ -510,24 +516,24 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_discards_a_bridge_record_but_keeps_the_pause_in_memory() {
+    fn failed_write_reverts_bridge_record_but_keeps_pause() {
         let directory = tempfile::tempdir().unwrap();
         let state = directory.path().join("state");
         fs::create_dir(&state).unwrap();
         let file = StateFile::open(&state).unwrap();
-        file.record("br-a", changed()).unwrap();
+        file.record("br-a", sample_record()).unwrap();
         fs::remove_dir_all(&state).unwrap();
-        assert!(file.record("br-ex", changed()).is_err());
+        assert!(file.record("br-ex", sample_record()).is_err());
         assert_eq!(file.bridge("br-ex"), BridgeState::default());
         assert!(file.set_paused(true).is_err());
         assert!(file.paused());
         // Undoing a recorded change works without a write.
-        file.record("br-a", changed()).unwrap();
+        file.record("br-a", sample_record()).unwrap();
         file.settle("br-a", BridgeState::default());
         assert_eq!(file.bridge("br-a"), BridgeState::default());
 
         fs::create_dir(&state).unwrap();
-        file.record("br-ex", changed()).unwrap();
+        file.record("br-ex", sample_record()).unwrap();
         let next = StateFile::open(&state).unwrap();
         assert!(next.paused());
         assert_eq!(next.state().bridges.keys().collect::<Vec<_>>(), ["br-ex"]);

@@ -8,8 +8,8 @@ pub(super) async fn if_any<F: Future>(future: Option<F>) -> F::Output {
     }
 }
 
-/// Rethrows the panic of an essential task, so that the agent ends and is restarted. Ignores a
-/// cancelled task.
+/// Propagates a panic from an essential task so that the agent exits and is restarted. Cancellation
+/// is ignored.
 pub(crate) fn pass_on_panic(error: tokio::task::JoinError) {
     if let Ok(panic) = error.try_into_panic() {
         std::panic::resume_unwind(panic);

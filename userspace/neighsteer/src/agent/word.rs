@@ -1,7 +1,7 @@
-//! Reads the `&'static str` fields of the agent's answers back from JSON.
+//! Serde helpers for deserialising the `&'static str` fields in the agent's JSON responses.
 //!
-//! Each distinct string is leaked once. The strings are constants of the agent's program, so their
-//! number is bounded.
+//! Each distinct string is interned and leaked. The leak is bounded because the strings are all
+//! compile-time constants in the agent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

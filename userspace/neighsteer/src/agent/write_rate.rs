@@ -1,15 +1,16 @@
-//! Caps the rate of writes to a bridge, each of which makes ovs-vswitchd revalidate its datapath flows.
+//! Rate-limits writes to a bridge, since every write makes ovs-vswitchd revalidate its datapath
+//! flows.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A token bucket: a burst of writes at once, then one for each interval.
+/// A token bucket that allows `burst` writes immediately, then one per `interval`.
 #[derive(Debug)]
 pub(super) struct WriteRate {
     interval: Duration,
     burst: u32,
-    /// When the bucket is full again.
+    /// When the bucket will be full again.
     full_at: Option<Instant>,
 }
 
@@ -22,7 +23,8 @@ impl WriteRate {
         }
     }
 
-    /// Counts a write, and returns how long it must wait; `None` if it may happen at once.
+    /// Reserves a write and returns how long to wait first, or `None` if it can proceed
+    /// immediately.
     pub(super) fn delay(&mut self, now: Instant) -> Option<Duration> {
         let full_at = self.full_at.map_or(now, |at| at.max(now)) + self.interval;
         self.full_at = Some(full_at);
@@ -36,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_a_burst_each_write_waits_one_interval_and_a_pause_restores_the_burst() {
+    fn throttles_after_burst_and_refills_when_idle() {
         let interval = Duration::from_millis(25);
         let mut rate = WriteRate::new(interval, 3);
         let mut now = Instant::now();

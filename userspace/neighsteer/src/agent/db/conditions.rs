@@ -1,4 +1,4 @@
-//! Restricts a table's monitor to the rows of some logical ports, and tracks whether those rows
+//! Restricts an OVSDB table monitor to a set of logical ports and tracks whether the matching rows
 //! have arrived.
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -10,7 +10,7 @@ use crate::ovsdb::{Clause, Client, MonitorCondition, NotMonitored};
 pub struct CoveredPorts {
     table: &'static str,
     ports: BTreeSet<Arc<str>>,
-    /// The generation of conditions with which all rows will have arrived; `None` if they have.
+    /// The condition generation we are waiting for, or `None` once all rows have arrived.
     waiting_for: Option<u64>,
 }
 
@@ -25,8 +25,8 @@ impl CoveredPorts {
         }
     }
 
-    /// Sets the monitor condition to these ports and no others. Returns whether all their rows are known. If not,
-    /// [`CoveredPorts::reached`] says when they are.
+    /// Replaces the set of monitored ports. Returns `true` if all their rows are already available;
+    /// otherwise use [`CoveredPorts::reached`] to detect when they arrive.
     ///
     /// # Errors
     /// If the monitor does not cover the table.
@@ -46,8 +46,8 @@ impl CoveredPorts {
         Ok(self.are_known())
     }
 
-    /// Call this with a batch's `conditions` after applying its changes. Returns whether this batch
-    /// has completed the rows of the covered ports.
+    /// Call this with a batch's `conditions` after applying its changes. Returns `true` if the
+    /// batch delivered the last outstanding rows.
     pub fn reached(&mut self, conditions: u64) -> bool {
         self.waiting_for
             .take_if(|awaited| conditions >= *awaited)

@@ -1,4 +1,5 @@
-//! Connects to the three databases, and gets the first snapshot of each.
+//! Connects to the Open_vSwitch, northbound and southbound databases, fetches their initial
+//! snapshots and then streams updates.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -27,17 +28,17 @@ pub use crate::{
     statics::{COLUMNS as STATIC_MAC_BINDING_COLUMNS, TABLE as STATIC_MAC_BINDING},
 };
 
-/// The monitor request for a database, without the tables of bindings.
+/// Builds the monitor request for a database, excluding the MAC binding tables.
 pub use crate::rows::monitored as request;
 
-/// If connecting takes longer than this, the agent watches the Open_vSwitch row for new chassis IDs
-/// meanwhile.
+/// If connecting takes longer than this, start watching the Open_vSwitch row in case the chassis
+/// IDs change.
 const SLOW_START: Duration = Duration::from_secs(1);
 
-/// `system-id` and `ovn-remote` of the Open_vSwitch row.
+/// The `system-id` and `ovn-remote` values from the Open_vSwitch row, in that order.
 type ChassisIds = [Option<Arc<str>>; 2];
 
-/// One database: its client and its monitor.
+/// A monitored database connection.
 #[derive(Debug)]
 pub struct Followed {
     /// Which of the three databases this is.
@@ -59,12 +60,12 @@ impl Followed {
     ) -> Self {
         let options = Options {
             tls: tls.cloned(),
-            // A writer needs the leader, because a lock does not exclude the clients of other
-            // cluster members. A reader can use any member that is not behind.
+            // Writers must use the leader because OVSDB locks are not shared between cluster
+            // members. Readers can use any up-to-date member.
             leader_only: writes,
-            // A transaction need not wait behind the monitor's updates.
+            // Avoid queueing transactions behind monitor updates.
             dedicated_writer: writes,
-            // The wait for a reconnect counts against `--mirror-grace`.
+            // Keep the backoff short, since time spent reconnecting eats into `--mirror-grace`.
             backoff: Backoff {
                 longest: Duration::from_secs(1),
                 ..Backoff::default()
@@ -91,7 +92,7 @@ impl Followed {
         Self::start(database, remotes, request(database, ""), tls, false)
     }
 
-    /// Switches to other servers, and logs the change. Does nothing if they are the same.
+    /// Switches to `remotes` and logs the change. Does nothing if they are already in use.
     fn move_to(&mut self, remotes: Vec<Remote>) {
         if remotes != self.remotes {
             let database = self.database.name();
@@ -105,20 +106,22 @@ impl Followed {
     /// Waits for the OVSDB monitor's next snapshot, row changes or disconnect. Cancel-safe.
     ///
     /// # Errors
-    /// If the connection's task has ended.
+    /// If the connection task has exited.
     pub async fn next(&mut self) -> anyhow::Result<Event> {
         let database = self.database.name();
         let event = self.monitor.next().await;
         event.with_context(|| format!("the task that monitors database {database} has ended"))
     }
 
-    /// Waits up to `max_wait` for the first snapshot. Fails early on errors that a retry is
-    /// unlikely to fix, such as no permission or a missing table. A missing socket or database is
-    /// such an error unless `is_awaited`: at boot, the server may start after the agent.
+    /// Waits up to `max_wait` for the first snapshot.
+    ///
+    /// Fails early on errors that a retry is unlikely to fix, such as a permission error or a
+    /// missing table. A missing socket or database is also fatal unless `wait_for_server` is set,
+    /// which allows for the server starting after the agent at boot.
     async fn first_snapshot(
         &mut self,
         max_wait: Duration,
-        is_awaited: bool,
+        wait_for_server: bool,
     ) -> anyhow::Result<Batch> {
         let database = self.database.name();
         let remotes = self.remotes();
@@ -127,23 +130,26 @@ impl Followed {
         // of them.
         let mut fatal_errors = 0;
         let max_fatal_errors = 2 * self.remotes.len() - 1;
-        // Some remotes are only places where the socket may be: a failure counts once each has been tried.
+        // Some remotes are only guesses at the socket path, so don't warn until all have been
+        // tried.
         let mut failures = 0_usize;
         let remote_count = self.remotes.len();
 
-        let waited = timeout(max_wait, async {
+        let snapshot = timeout(max_wait, async {
             while fatal_errors < max_fatal_errors {
                 match self.next().await? {
                     Event::Synced(batch) => return Ok(Some(batch)),
                     Event::Changes(_) => {}
                     Event::Disconnected { error } => {
-                        fatal_errors = if is_fatal(&error, is_awaited) {
+                        fatal_errors = if is_fatal(&error, wait_for_server) {
                             fatal_errors + 1
                         } else {
                             0
                         };
                         failures = failures.saturating_add(1);
-                        if is_awaited && failures == remote_count && fatal_errors < max_fatal_errors
+                        if wait_for_server
+                            && failures == remote_count
+                            && fatal_errors < max_fatal_errors
                         {
                             tracing::warn!(database, remotes, %error, "waiting up to {max_wait:?} for a database");
                         }
@@ -153,7 +159,7 @@ impl Followed {
             }
             anyhow::Ok(None)
         });
-        if let Some(batch) = waited.await.unwrap_or(Ok(None))? {
+        if let Some(batch) = snapshot.await.unwrap_or(Ok(None))? {
             return Ok(batch);
         }
         let Some(error) = last_error else {
@@ -174,14 +180,15 @@ impl Drop for Followed {
     }
 }
 
-/// `system-id` and `ovn-remote`, if `changes` has the Open_vSwitch row. An empty value counts as unset.
+/// Extracts `system-id` and `ovn-remote` if `changes` includes the Open_vSwitch row. Empty values
+/// are treated as unset.
 fn chassis_ids(changes: &[Change]) -> Option<ChassisIds> {
     let ids = external_ids(changes)?;
     let id = |key: &str| ids.get(key).filter(|value| !value.is_empty()).cloned();
     Some([SYSTEM_ID_KEY, "ovn-remote"].map(id))
 }
 
-/// The name of this chassis, and the remotes of its southbound database.
+/// Returns the chassis name and the southbound remotes.
 fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String, Vec<Remote>)> {
     let missing = |key| {
         format!(
@@ -199,8 +206,8 @@ fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String,
     Ok((name, in_both_folders(remotes, directory)))
 }
 
-/// Waits until `system-id` or `ovn-remote` differs from `ids`, but at least `SLOW_START`. On a new node, OVN's
-/// start-up may set them after the agent has started.
+/// Sleeps for `SLOW_START`, then waits until `system-id` or `ovn-remote` differs from `ids`. On a
+/// new node, OVN may set them after the agent has started.
 async fn wait_for_new_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<()> {
     sleep(SLOW_START).await;
     let mut ovs = Followed::open_vswitch(connection);
@@ -213,11 +220,13 @@ async fn wait_for_new_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::
     }
 }
 
-fn is_fatal(error: &SessionError, is_awaited: bool) -> bool {
+fn is_fatal(error: &SessionError, wait_for_server: bool) -> bool {
     use ovsdb::ConnectError::{NoPermission, NoTlsFiles, SocketMissing};
     match error {
-        SessionError::Connect(SocketMissing { .. }) => !is_awaited,
-        SessionError::Refused { error, .. } if error.error == "unknown database" => !is_awaited,
+        SessionError::Connect(SocketMissing { .. }) => !wait_for_server,
+        SessionError::Refused { error, .. } if error.error == "unknown database" => {
+            !wait_for_server
+        }
         SessionError::Connect(NoPermission { .. } | NoTlsFiles { .. })
         | SessionError::Schema(_)
         | SessionError::Refused { .. } => true,
@@ -225,7 +234,7 @@ fn is_fatal(error: &SessionError, is_awaited: bool) -> bool {
     }
 }
 
-/// The three databases, after the first snapshot of each.
+/// Connections to all three databases, each of which has delivered its initial snapshot.
 #[derive(Debug)]
 pub struct Databases {
     /// Open_vSwitch.
@@ -245,8 +254,8 @@ impl Databases {
     /// Connects to all three databases, waiting for servers that start late. Returns the first
     /// snapshots in the order Open_vSwitch, northbound, southbound.
     ///
-    /// The snapshots have no rows of `MAC_Binding`, `Static_MAC_Binding`, `Datapath_Binding` or
-    /// `Logical_Router_Policy`: which of those rows the agent needs follows from the snapshots.
+    /// `MAC_Binding`, `Static_MAC_Binding`, `Datapath_Binding` and `Logical_Router_Policy` start
+    /// out empty, because the agent needs the snapshots to work out which of their rows to monitor.
     ///
     /// # Errors
     /// If a database does not answer, or this node is not an OVN chassis.
@@ -330,8 +339,8 @@ impl Databases {
         Ok((databases, [ovs_batch, northbound_batch, southbound_batch]))
     }
 
-    /// Moves the southbound connection if these Open_vSwitch changes set a new `ovn-remote`, as
-    /// ovn-controller does. Ignores a missing or invalid value, and does nothing with `--ovn-sb`.
+    /// Reconnects to the southbound database when `ovn-remote` changes, as ovn-controller does.
+    /// Does nothing if the value is missing or invalid, or if `--ovn-sb` was passed.
     pub fn follow_ovn_remote(&mut self, changes: &[Change]) {
         if !self.follow_ovn_remote {
             return;
@@ -351,10 +360,10 @@ impl Databases {
         }
     }
 
-    /// The next event of any of the three databases. Cancel-safe.
+    /// Waits for the next event from any database. Cancel-safe.
     ///
     /// # Errors
-    /// If a connection's task has ended, or the node's `system-id` has changed.
+    /// If a connection task has exited or the node's `system-id` has changed.
     pub async fn next(&mut self) -> anyhow::Result<(Database, Event)> {
         tokio::select! {
             // Southbound first: a packet may be waiting for a binding.
@@ -376,7 +385,7 @@ impl Databases {
     }
 }
 
-/// `external_ids` of the one Open_vSwitch row.
+/// Extracts `external_ids` from the singleton Open_vSwitch row.
 fn external_ids(changes: &[Change]) -> Option<StringMap> {
     changes
         .iter()
@@ -425,10 +434,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn southbound_database_is_where_ovn_remote_says_unless_it_was_given() {
-        let mut given = databases(false);
-        given.follow_ovn_remote(&[ovs_row(Some("unix:/a"))]);
-        assert_eq!(given.southbound.remotes(), "unix:/nowhere");
+    async fn southbound_follows_ovn_remote_unless_overridden() {
+        let mut explicit = databases(false);
+        explicit.follow_ovn_remote(&[ovs_row(Some("unix:/a"))]);
+        assert_eq!(explicit.southbound.remotes(), "unix:/nowhere");
         let mut followed = databases(true);
         // A recreated row arrives as a delete and an insert.
         followed.follow_ovn_remote(&[ovs_row(None), ovs_row(Some("unix:/a,tcp:b:1"))]);

@@ -1,11 +1,11 @@
-//! The locks under which the agent writes to OVN's databases.
+//! Builds the names of the per-chassis OVSDB locks that guard the agent's writes.
 
-/// The name of one of this chassis' locks: `neighsteer_<what>_<chassis>`. Lock names allow only
-/// letters, digits and `_`, so each byte of `chassis` that is no letter or digit becomes `_` and
-/// two hexadecimal digits.
+/// Returns the lock name `neighsteer_<purpose>_<chassis>`. Lock names may only contain letters,
+/// digits and `_`, so non-alphanumeric bytes in `chassis` are escaped as `_` followed by two hex
+/// digits.
 #[must_use]
-pub fn lock_name(what: &str, chassis: &str) -> String {
-    let mut name = format!("neighsteer_{what}_");
+pub fn lock_name(purpose: &str, chassis: &str) -> String {
+    let mut name = format!("neighsteer_{purpose}_");
     for byte in chassis.bytes() {
         if byte.is_ascii_alphanumeric() {
             name.push(char::from(byte));
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_chassis_has_a_lock_of_its_own() {
+    fn lock_names_are_unique_per_chassis() {
         assert_eq!(lock_name("mirror", "node1"), "neighsteer_mirror_node1");
         assert_eq!(lock_name("static", "a-b.c"), "neighsteer_static_a_2db_2ec");
         assert_ne!(lock_name("mirror", "a_2d"), lock_name("mirror", "a-"));

@@ -1,4 +1,5 @@
-//! Rare reads and writes of the northbound database, each over its own connection.
+//! One-off access to the northbound database. Each call opens a new connection, so this is meant
+//! for infrequent operations.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::{
     rows::Database,
 };
 
-/// The timeout for a read from each server, and for connecting before a write.
+/// Per-server timeout for reads, and connection timeout for writes.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn options(connection: &Connection, request: MonitorRequest) -> Options {
@@ -36,12 +37,13 @@ pub(crate) async fn read(
 /// Runs transactions on the northbound database, in order.
 ///
 /// # Errors
-/// If the database does not answer, or refuses a transaction. The earlier ones stay committed.
+/// If the database does not respond or rejects a transaction. Earlier transactions are not rolled
+/// back.
 pub(crate) async fn write(
     connection: &Connection,
     transactions: impl IntoIterator<Item = &[Operation]>,
 ) -> Result<(), TransactError> {
-    // The driver ends when `client` and `_monitor` are dropped.
+    // The driver exits when `client` and `_monitor` are dropped.
     let (client, _monitor, driver) = Client::connect(options(connection, MonitorRequest::new()));
     tokio::spawn(driver.run());
     let deadline = Instant::now() + DATABASE_TIMEOUT;

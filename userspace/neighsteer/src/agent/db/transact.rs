@@ -1,4 +1,5 @@
-//! The connection that writes the rows of one table, under a lock.
+//! Runs write transactions for a single table in the background, optionally guarded by an OVSDB
+//! lock.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,7 +18,7 @@ use crate::{
 /// A finished transaction: the owner that sent it, its batch and its result.
 pub(crate) type Finished<O, W, R> = (O, Batch<W, R>, Result<Vec<OperationResult>, TransactError>);
 
-/// An event for a writer: a finished transaction, or a new state of its lock.
+/// A transaction result or lock state change for the writer to handle.
 #[derive(Debug)]
 pub enum Done<O, W, R> {
     /// A batch was committed, or has failed.
@@ -26,11 +27,12 @@ pub enum Done<O, W, R> {
     Lock(LockState),
 }
 
-/// What a heartbeat has shown.
+/// The outcome of a heartbeat transaction.
 #[derive(Debug)]
 pub(crate) enum Heartbeat {
     Accepted,
-    /// The server does not let the agent insert rows, for example because of its role. Has the server's error.
+    /// The server denied the insert, for example because of the agent's role. Contains the server's
+    /// error message.
     Refused(String),
     /// The connection or the lock is lost.
     Unanswered,
@@ -62,8 +64,7 @@ where
         }
     }
 
-    /// Monitors the rows of exactly these ports. Returns whether all of those rows have arrived
-    /// already.
+    /// Replaces the set of monitored ports. Returns `true` if all their rows have already arrived.
     pub(crate) fn cover(&mut self, ports: BTreeSet<Arc<str>>) -> bool {
         let covered = self.covered.cover(&self.client, ports);
         covered.unwrap_or_else(|error| {
@@ -98,7 +99,8 @@ where
         });
     }
 
-    /// A transaction that writes nothing: it inserts a row and aborts, so that the server checks the agent's permission.
+    /// Checks write permission without modifying the database, by inserting a row and then aborting
+    /// the transaction.
     pub(crate) fn heartbeat(
         &self,
         table: &'static str,
@@ -126,18 +128,18 @@ where
     /// transaction or a lock. Cancel-safe.
     pub(crate) async fn finished(&mut self) -> Done<O, W, R> {
         loop {
-            let ended = tokio::select! {
-                Some(ended) = self.tasks.join_next() => ended,
+            let join_result = tokio::select! {
+                Some(join_result) = self.tasks.join_next() => join_result,
                 state = if_any(self.lock.as_mut().map(Lock::changed)) => return Done::Lock(state),
             };
-            match ended {
+            match join_result {
                 Ok(finished) => return Done::Batch(Box::new(finished)),
                 Err(error) => pass_on_panic(error),
             }
         }
     }
 
-    /// Logs a new state of the lock.
+    /// Logs a lock state change.
     pub(crate) fn note_lock(&self, state: LockState) {
         let lock = self.lock.as_ref().map(|lock| &**lock.name());
         match state {

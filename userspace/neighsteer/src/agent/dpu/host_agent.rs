@@ -1,5 +1,5 @@
-//! The agent on the host of a DPU only attaches the datapath and counts frames. It opens no database and has
-//! no switch: flows and bindings are on the DPU.
+//! The agent's main loop in DPU host mode. Flows and bindings live on the DPU, so this mode only
+//! attaches the datapath and counts frames; it never connects to a database or switch.
 
 use std::{fs, sync::Arc};
 
@@ -29,7 +29,8 @@ const ROUTES: &str = "/proc/thread-self/net/route";
 /// `RTF_UP`.
 const ROUTE_IS_UP: u32 = 1;
 
-/// The interfaces that lead to the DPU: the configured ones, or else that of the IPv4 default route.
+/// Returns the interfaces connected to the DPU. If none are configured, falls back to the interface
+/// used by the IPv4 default route.
 ///
 /// # Errors
 /// If none is configured and no IPv4 default route is found.
@@ -45,7 +46,8 @@ pub fn interfaces(config: &HostConfig) -> anyhow::Result<Vec<Arc<str>>> {
     Ok(vec![interface.into()])
 }
 
-/// The interface of the default route with the lowest metric, in a text of `/proc/net/route`.
+/// Parses the contents of `/proc/net/route` and returns the interface for the lowest-metric default
+/// route.
 fn default_interface(routes: &str) -> Option<&str> {
     let default = |line| {
         let fields: Vec<&str> = str::split_whitespace(line).collect();
@@ -72,7 +74,7 @@ fn default_interface(routes: &str) -> Option<&str> {
 /// afterwards.
 ///
 /// # Errors
-/// If the agent cannot start, or one of its tasks has ended.
+/// If the agent fails to start or a background task exits.
 pub(crate) async fn run(
     config: Config,
     why: PassiveWhy,
@@ -85,7 +87,7 @@ pub(crate) async fn run(
     };
     http::start(&config, why, &mut control);
     let host = &config.connection.host;
-    let first = interfaces(host)?;
+    let initial_interfaces = interfaces(host)?;
     systemd::ready();
 
     let mut attachments = Attachments::from_config(&config);
@@ -94,7 +96,7 @@ pub(crate) async fn run(
             .await
             .context("cannot watch the network interfaces by netlink")?;
         let links = watch.table();
-        attachments.want_only(present(&first, &links));
+        attachments.want_only(attach_targets(&initial_interfaces, &links));
         attachments.attach_first().await;
         anyhow::Ok((watch, links))
     };
@@ -116,11 +118,11 @@ pub(crate) async fn run(
             }
             changed = watch.changed() => {
                 changed?;
-                let now = watch.table();
-                for (from, to) in LinkChanges::between(&links, &now).renamed {
+                let new_links = watch.table();
+                for (from, to) in LinkChanges::between(&links, &new_links).renamed {
                     attachments.renamed(&from, &to);
                 }
-                links = now;
+                links = new_links;
             }
             Some(outcome) = attachments.finished() => {
                 attachments.note(outcome);
@@ -134,7 +136,7 @@ pub(crate) async fn run(
         }
         // The default route may have moved to another interface.
         match interfaces(host) {
-            Ok(interfaces) => attachments.want_only(present(&interfaces, &links)),
+            Ok(interfaces) => attachments.want_only(attach_targets(&interfaces, &links)),
             // Keep the programs that are attached.
             Err(error) => tracing::debug!(%error, "no interface"),
         }
@@ -142,9 +144,12 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the `interfaces` that exist and have a MAC, each with an eBPF policy that has this MAC as the gateway routers'
-/// shared MAC.
-fn present(interfaces: &[Arc<str>], links: &LinkTable) -> impl Iterator<Item = (Arc<str>, Behind)> {
+/// Builds an eBPF policy for each interface, using its MAC as the gateway routers' shared MAC.
+/// Skips interfaces that are missing or lack a MAC.
+fn attach_targets(
+    interfaces: &[Arc<str>],
+    links: &LinkTable,
+) -> impl Iterator<Item = (Arc<str>, Behind)> {
     let existing = links
         .values()
         .filter(|link| interfaces.contains(&link.name));
@@ -196,16 +201,16 @@ eth0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
 ";
 
     #[test]
-    fn the_default_route_that_is_up_and_cheapest_names_the_interface() {
+    fn picks_active_default_route_with_lowest_metric() {
         assert_eq!(default_interface(ROUTES), Some("eth0"));
         let head = ROUTES.lines().next().unwrap();
-        for nothing in ["", head, "Iface\neth0\nx y z\n"] {
-            assert_eq!(default_interface(nothing), None, "{nothing:?}");
+        for input in ["", head, "Iface\neth0\nx y z\n"] {
+            assert_eq!(default_interface(input), None, "{input:?}");
         }
     }
 
     #[test]
-    fn an_interface_that_was_named_is_wanted_once_it_is_there_and_has_an_address() {
+    fn configured_interface_must_exist_and_have_mac() {
         let link = |name: &str, mac| Link {
             name: name.into(),
             mac,
@@ -217,10 +222,10 @@ eth0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
             (3, link("eth1", Some(mac))),
         ]
         .into();
-        let named: Vec<Arc<str>> = vec!["eth0".into(), "lo".into(), "later".into()];
-        let present: Vec<_> = present(&named, &links).collect();
-        let [(interface, Behind::Network(policy))] = &*present else {
-            panic!("{present:?}");
+        let configured: Vec<Arc<str>> = vec!["eth0".into(), "lo".into(), "later".into()];
+        let attach_targets: Vec<_> = attach_targets(&configured, &links).collect();
+        let [(interface, Behind::Network(policy))] = &*attach_targets else {
+            panic!("{attach_targets:?}");
         };
         assert_eq!((&**interface, policy.bridge_mac), ("eth0", mac.0));
     }

@@ -1,4 +1,4 @@
-//! DPU nodes: the host's representor, and the agent on the host.
+//! DPU support: representor discovery on the DPU, and the reduced agent that runs on its host.
 
 pub(crate) mod host_agent;
 pub mod representors;

@@ -1,5 +1,5 @@
-//! On a DPU, finds the host's representors: reads sysfs for new interfaces, and follows renames of
-//! configured ones.
+//! Discovers the host's representors when running on a DPU. New interfaces are classified through
+//! sysfs, and configured representors are tracked across renames.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,7 @@ use crate::{
     topology::{Dpu, is_mapped},
 };
 
-/// What the agent on a DPU knows of its host: the representors and the host's address.
+/// The DPU's view of its host: the representors and the host address.
 #[derive(Debug)]
 pub struct HostSide {
     sysfs: PathBuf,
@@ -33,10 +33,10 @@ pub struct HostSide {
     indexes: BTreeMap<Arc<str>, u32>,
     /// Reads sysfs on a helper thread, because a read may wait for the kernel's RTNL lock.
     reader: JoinSet<Vec<(Arc<str>, Reading)>>,
-    /// The interfaces that `reader` is reading. One that changes meanwhile is removed, which
-    /// discards its reading.
+    /// Interfaces that `reader` is working on. If one changes mid-read, it is removed from this set
+    /// so that the stale result is discarded.
     awaited: BTreeSet<Arc<str>>,
-    /// Known interfaces to read again. Their previous readings apply until then.
+    /// Interfaces queued for another read. Their previous results remain in use until it completes.
     to_reread: BTreeSet<Arc<str>>,
     /// Whether the groups cannot be rebuilt yet, because an interface has not been read.
     has_unknown: bool,
@@ -72,7 +72,7 @@ impl LinkChanges {
 
 /// Recomputes the model's groups, with `host` on a DPU. Returns whether they have changed.
 ///
-/// While sysfs is being read for a new interface, the groups stay as they are: call this again
+/// The groups are left unchanged while a sysfs read for a new interface is pending. Call this again
 /// after [`HostSide::read`].
 pub fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
     if let Some(host) = host {
@@ -98,8 +98,8 @@ pub async fn read_and_rebuild(
     Ok(rebuild(model, host))
 }
 
-/// The interfaces that may be an uplink or lead to the host. Pods' interfaces are on bridges
-/// without a bridge mapping and are left out, so that pod churn delays no group.
+/// Returns the interfaces that could be an uplink or a host representor. Pod interfaces sit on
+/// unmapped bridges and are excluded so that pod churn cannot delay a group rebuild.
 fn external_interfaces(rows: &Rows) -> BTreeSet<Arc<str>> {
     rows.bridges
         .values()
@@ -114,7 +114,8 @@ fn external_interfaces(rows: &Rows) -> BTreeSet<Arc<str>> {
 }
 
 impl HostSide {
-    /// In DPU mode, starts with the configured representors and reads no sysfs yet; `None` in any other mode.
+    /// Creates the initial state from the configured representors without reading sysfs. Returns
+    /// `None` outside DPU mode.
     #[must_use]
     pub fn of(config: &HostConfig) -> Option<Self> {
         (config.mode == NodeMode::Dpu).then(|| Self {
@@ -157,8 +158,8 @@ impl HostSide {
         self.has_unknown
     }
 
-    /// Waits for the current read of sysfs, and stores its results. Never completes if no read is
-    /// under way. Cancel-safe.
+    /// Waits for the pending sysfs read and stores the results. Never completes if there isn't one.
+    /// Cancel-safe.
     ///
     /// # Errors
     /// If the helper thread has panicked.
@@ -185,13 +186,14 @@ impl HostSide {
         Ok(())
     }
 
-    /// Marks the unreadable interfaces for the next rebuild to reread; with `plain`, also those without switch
-    /// attributes, which a driver may add late. Returns whether any is marked.
+    /// Queues unreadable interfaces to be retried on the next rebuild. If `plain` is set, also
+    /// queues interfaces without switch attributes, since a driver may add them late. Returns
+    /// `true` if anything was queued.
     pub fn read_again(&mut self, plain: bool) -> bool {
         let readings = self.dpu.representors.readings();
-        let doubtful =
+        let candidates =
             readings.filter(|(_, reading)| reading.is_err() || plain && **reading == Ok(None));
-        self.to_reread = doubtful.map(|(name, _)| Arc::clone(name)).collect();
+        self.to_reread = candidates.map(|(name, _)| Arc::clone(name)).collect();
         !self.to_reread.is_empty()
     }
 
@@ -206,8 +208,8 @@ impl HostSide {
         changed
     }
 
-    /// Replaces the table of interfaces, and returns the differences. Readings of the changed names
-    /// are discarded.
+    /// Replaces the link table and returns what changed. Cached sysfs results for the affected
+    /// names are discarded.
     pub fn links_changed(&mut self, links: LinkTable) -> LinkChanges {
         let changes = LinkChanges::between(&self.links, &links);
         let representors = &mut self.dpu.representors;
@@ -218,8 +220,8 @@ impl HostSide {
         changes
     }
 
-    /// Resolves each configured name: to the interface with that name or, while there is none, to
-    /// the interface that had the name last.
+    /// Resolves each configured name to an interface. If the name no longer exists, falls back to
+    /// the interface that last had it.
     fn follow_names(&mut self) {
         let representors = &mut self.dpu.representors;
         let configured: Vec<Arc<str>> = representors.configured().names().cloned().collect();
@@ -269,13 +271,13 @@ mod tests {
         .unwrap()
     }
 
-    fn found(host: &HostSide, ports: &[&str]) -> Option<String> {
-        let found = host.dpu.representors.host_of("br-ex", true, ports);
-        found.ok().map(str::to_owned)
+    fn host_port(host: &HostSide, ports: &[&str]) -> Option<String> {
+        let host_port = host.dpu.representors.host_of("br-ex", true, ports);
+        host_port.ok().map(str::to_owned)
     }
 
     #[test]
-    fn only_a_dpu_has_a_host_behind_a_representor() {
+    fn host_side_exists_only_in_dpu_mode() {
         assert!(HostSide::of(&HostConfig::default()).is_none());
         let host = HostConfig {
             mode: NodeMode::DpuHost,
@@ -285,7 +287,7 @@ mod tests {
     }
 
     /// Returns a `HostSide` that reads `sysfs`, and the rows of a bridge with `pf0hpf`.
-    fn reading(sysfs: &Path) -> (HostSide, Rows) {
+    fn setup(sysfs: &Path) -> (HostSide, Rows) {
         let host = HostSide::of(&HostConfig {
             mode: NodeMode::Dpu,
             sysfs: sysfs.to_owned(),
@@ -298,42 +300,49 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_incomplete_sysfs_entry_is_read_again_until_it_is_complete() {
+    async fn incomplete_sysfs_entry_is_retried() {
         let sysfs = tempfile::tempdir().unwrap();
         let port = sysfs.path().join("class/net/pf0hpf");
         std::fs::create_dir_all(&port).unwrap();
         std::fs::write(port.join("phys_switch_id"), "abc").unwrap();
-        let (mut host, rows) = reading(sysfs.path());
+        let (mut host, rows) = setup(sysfs.path());
         host.learn(&rows).await.unwrap();
-        assert_eq!(found(&host, &["pf0hpf"]), None);
+        assert_eq!(host_port(&host, &["pf0hpf"]), None);
         assert!(host.read_again(false));
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
         host.learn(&rows).await.unwrap();
         assert!(!host.read_again(false));
-        assert_eq!(found(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
+        assert_eq!(host_port(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
     }
 
     #[tokio::test]
-    async fn an_empty_sysfs_entry_is_read_again_if_a_bridge_lacks_its_host() {
+    async fn empty_sysfs_entry_is_retried_when_representor_is_missing() {
         let sysfs = tempfile::tempdir().unwrap();
         let port = sysfs.path().join("class/net/pf0hpf");
         std::fs::create_dir_all(&port).unwrap();
-        let (mut host, rows) = reading(sysfs.path());
+        let (mut host, rows) = setup(sysfs.path());
         host.learn(&rows).await.unwrap();
         std::fs::write(port.join("phys_switch_id"), "abc").unwrap();
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
         host.learn(&rows).await.unwrap();
-        assert_eq!(found(&host, &["pf0hpf"]), None, "it is known to be plain");
+        assert_eq!(
+            host_port(&host, &["pf0hpf"]),
+            None,
+            "the earlier result is cached"
+        );
         assert!(host.read_again(true));
-        assert!(!host.read_unknown(&rows), "no group waits for it");
+        assert!(
+            !host.read_unknown(&rows),
+            "a reread must not block a rebuild"
+        );
         host.read().await.unwrap();
-        assert_eq!(found(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
+        assert_eq!(host_port(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
     }
 
     #[tokio::test]
-    async fn an_interface_that_is_recreated_while_sysfs_is_read_is_read_again() {
+    async fn interface_recreated_mid_read_is_reread() {
         let sysfs = tempfile::tempdir().unwrap();
-        let (mut host, rows) = reading(sysfs.path());
+        let (mut host, rows) = setup(sysfs.path());
         assert!(host.read_unknown(&rows));
         host.links_changed(table(&[(3, "pf0hpf")]));
         host.read().await.unwrap();
@@ -343,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn no_group_waits_for_the_interface_of_a_pod() {
+    fn pod_interfaces_are_ignored() {
         let mut node = Node::default();
         node.bridge("br-ex", "p0", &[]);
         node.map("physnet", "br-ex");
@@ -365,25 +374,33 @@ mod tests {
     }
 
     #[test]
-    fn a_named_representor_is_followed_through_names_and_its_return() {
+    fn configured_representor_survives_rename_and_recreation() {
         let mut host = on_dpu("rep0-0");
         let ports = ["p0", "rep0-0", "host0"];
-        assert_eq!(found(&host, &ports).as_deref(), Some("rep0-0"), "late");
+        assert_eq!(
+            host_port(&host, &ports).as_deref(),
+            Some("rep0-0"),
+            "before the interface exists"
+        );
         host.links_changed(table(&[(2, "p0"), (3, "rep0-0")]));
         let renamed = host.links_changed(table(&[(2, "p0"), (3, "host0")]));
         assert_eq!(renamed.renamed.len(), 1);
-        assert_eq!(found(&host, &ports).as_deref(), Some("host0"));
+        assert_eq!(host_port(&host, &ports).as_deref(), Some("host0"));
         host.links_changed(table(&[(2, "p0")]));
-        assert_eq!(found(&host, &ports).as_deref(), Some("rep0-0"), "gone");
+        assert_eq!(
+            host_port(&host, &ports).as_deref(),
+            Some("rep0-0"),
+            "after the interface is deleted"
+        );
         // Another interface that reuses the ifindex is not the representor.
         host.links_changed(table(&[(2, "p0"), (3, "host0")]));
-        assert_eq!(found(&host, &ports).as_deref(), Some("rep0-0"));
+        assert_eq!(host_port(&host, &ports).as_deref(), Some("rep0-0"));
         host.links_changed(table(&[(2, "p0"), (3, "host0"), (9, "rep0-0")]));
         host.links_changed(table(&[(2, "p0"), (9, "host1")]));
-        assert_eq!(found(&host, &["p0", "host1"]).as_deref(), Some("host1"));
+        assert_eq!(host_port(&host, &["p0", "host1"]).as_deref(), Some("host1"));
         host.links_changed(table(&[(2, "p0"), (9, "host1"), (12, "rep0-0")]));
         assert_eq!(
-            found(&host, &["p0", "host1", "rep0-0"]).as_deref(),
+            host_port(&host, &["p0", "host1", "rep0-0"]).as_deref(),
             Some("rep0-0"),
             "the configured name takes precedence over the last ifindex"
         );

@@ -1,4 +1,4 @@
-//! Runs the commands of the agent's clients.
+//! Handles control commands from clients, such as status, metrics, pause and resume.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
@@ -71,7 +71,8 @@ impl Driver {
         })
     }
 
-    /// Pauses or resumes. If that cannot be saved for later runs, the answer has a `warning`.
+    /// Pauses or resumes the agent. The response includes a `warning` if the new state could not be
+    /// persisted.
     fn pause(&mut self, paused: bool) -> PauseAnswer {
         let changed = self.state.paused() != paused;
         let saved = self.state.set_paused(paused);
@@ -115,7 +116,7 @@ impl Driver {
         let suspended = self.suspended.iter();
         let active = &self.lookup.report.borrow().active;
         AgentStatus {
-            // `pause` waits until the lookup's flows are gone too.
+            // `pause` must also wait for the shared lookup flows to be removed.
             settled: status.settled
                 && self.suspended.is_empty()
                 && active.iter().all(|bridge| lookups.contains_key(bridge)),

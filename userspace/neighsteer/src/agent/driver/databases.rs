@@ -1,4 +1,5 @@
-//! Applies the events of the three databases.
+//! Handles OVSDB events: tracks connection status and forwards row changes to the model, mirrors
+//! and static bindings.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +34,7 @@ impl Driver {
             }
             Event::Changes(batch) => self.rows_changed(database, &batch),
             Event::Disconnected { error } => {
-                let text = chain(&*error);
+                let message = chain(&*error);
                 if status.connected {
                     let followed = match database {
                         Database::OpenVSwitch => &self.databases.ovs,
@@ -41,12 +42,12 @@ impl Driver {
                         Database::Southbound => &self.databases.southbound,
                     };
                     let remote = followed.client.last_remote().map(tracing::field::display);
-                    tracing::warn!(database = database.name(), remote, error = %text, "lost the connection to a database; using its cached rows until it is back");
+                    tracing::warn!(database = database.name(), remote, error = %message, "lost the connection to a database; using its cached rows until it is back");
                     status.disconnects += 1;
                 }
                 *status.reconnects.entry(error.cause()).or_default() += 1;
                 status.connected = false;
-                status.last_error = Some(text);
+                status.last_error = Some(message);
                 match (database, &mut self.mirrors, &mut self.nodes) {
                     (Database::Southbound, Some(mirrors), _) => mirrors.disconnected(),
                     (Database::Northbound, _, Some(nodes)) => nodes.rows.disconnected(),
@@ -90,7 +91,7 @@ impl Driver {
         }
     }
 
-    /// Makes the southbound monitor cover the datapaths of the known port bindings.
+    /// Updates the southbound monitor to include every datapath referenced by a known port binding.
     pub(super) fn cover_datapaths(&mut self) {
         let bindings = self.model.rows().port_bindings.values();
         let datapaths: BTreeSet<Uuid> = bindings.map(|binding| binding.datapath).collect();

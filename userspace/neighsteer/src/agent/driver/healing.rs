@@ -1,4 +1,5 @@
-//! Connects the healers with the mirrors, the static bindings and the monitor.
+//! Drives the per-bridge healers. Feeds them probe requests from the mirrors and static bindings,
+//! routes the results back, and reports repairs to the monitor.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +27,8 @@ use crate::{
     time::Now,
 };
 
-/// The [`Sources`] of a bridge. A method would borrow the driver's healers too.
+/// Builds the [`Sources`] for a bridge. This is a macro because a method would borrow the whole
+/// driver, including `healers`.
 macro_rules! sources {
     ($driver:ident, $bridge:expr) => {
         Sources {
@@ -53,7 +55,7 @@ impl Driver {
             .is_some_and(|status| status.connected)
     }
 
-    /// Passes the groups, the eBPF programs and a pause to the healers.
+    /// Updates the healers with the current groups, eBPF attachments and pause state.
     pub(super) fn serve_healers(&mut self) {
         let wanted = if !self.config.heal {
             State::Off
@@ -142,7 +144,7 @@ impl Driver {
         }
     }
 
-    /// Treats the MAC that healing has found like an announced one.
+    /// Applies a MAC discovered by healing as if the neighbour had announced it.
     fn apply_resolved_mac(
         &mut self,
         bridge: &Arc<str>,
@@ -177,7 +179,8 @@ impl Driver {
         }
     }
 
-    /// Passes the monitor the addresses that are being healed.
+    /// Marks the addresses currently being healed so that the monitor holds back incidents for
+    /// them.
     pub(super) fn hold_back_incidents(&mut self) {
         self.neighbours.healing.clear();
         for group in &self.model.topology().groups {

@@ -1,4 +1,4 @@
-//! The host of a DPU: which interfaces lead to it, and which address it has.
+//! Keeps the topology up to date on a DPU as the host's representors and address change.
 
 use anyhow::Context as _;
 
@@ -9,7 +9,7 @@ use crate::{
     topology::{SkipReason, Skipped},
 };
 
-/// Starts watching a DPU's network interfaces by netlink, and gives `host` the current ones.
+/// Subscribes to netlink interface events and seeds `host` with the current link table.
 pub(super) async fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch> {
     let mut watch = LinkWatch::start()
         .await
@@ -36,8 +36,8 @@ impl Driver {
         } else if self.attachments.concern(changes.names.iter())
             && !self.host.as_ref().is_some_and(HostSide::has_unknown)
         {
-            // While sysfs is being read, the groups still have the old names. `host_read` checks
-            // afterwards.
+            // Skipped during a sysfs read because the groups still use the old names. In that case
+            // `host_read` runs the check later.
             self.attachments.check();
         }
     }
@@ -51,18 +51,19 @@ impl Driver {
         self.reconcile();
     }
 
-    /// Rereads sysfs for unreadable interfaces, and for those without switch attributes while a bridge lacks its
-    /// representor. The attributes can change without an event.
+    /// Retries failed sysfs reads. If a bridge is missing its representor, also rechecks interfaces
+    /// that had no switch attributes, since these can appear without an event.
     pub(super) fn read_host_again(&mut self) {
         let lacks_host = |skipped: &Skipped| matches!(skipped.reason, SkipReason::NoRepresentor(_));
-        let is_left_out = self.model.topology().skipped.iter().any(lacks_host);
+        let representor_missing = self.model.topology().skipped.iter().any(lacks_host);
         let Some(host) = &mut self.host else { return };
-        if host.read_again(is_left_out) && rebuild(&mut self.model, Some(host)) {
+        if host.read_again(representor_missing) && rebuild(&mut self.model, Some(host)) {
             self.groups_changed();
         }
     }
 
-    /// Reconciles after a change of the nodes, their probes or a survey. On a DPU, first updates the host's address.
+    /// Reconciles after a node update, probe result or static binding survey. On a DPU, refreshes
+    /// the host address first.
     pub(super) fn nodes_changed(&mut self) {
         let nodes = self.nodes.as_ref();
         let topology = self.model.topology();

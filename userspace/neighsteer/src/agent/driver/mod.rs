@@ -1,4 +1,5 @@
-//! The agent's event loop. It owns all rows, and passes each event to the part that it concerns.
+//! The agent's main event loop. It owns the cached database rows and dispatches each event to the
+//! relevant component.
 
 mod commands;
 mod databases;
@@ -52,24 +53,25 @@ use crate::{
     stand_down::Duties,
 };
 
-/// By bridge: the source's name and the number of followers.
+/// Maps each bridge to its source router name and follower count.
 type Sources = BTreeMap<Arc<str>, (Arc<str>, usize)>;
 
 struct Driver {
     config: Config,
     databases: Databases,
     model: Model,
-    /// The `Datapath_Binding` rows that the southbound monitor covers: those of the known port bindings.
+    /// The monitored `Datapath_Binding` rows, which are the ones referenced by known port bindings.
     datapaths: BTreeSet<Uuid>,
     /// The DPU's host; `None` unless the agent runs on a DPU.
     host: Option<HostSide>,
-    /// Netlink events of interfaces, for `host`.
+    /// Netlink interface events that keep `host` up to date.
     links: Option<LinkWatch>,
-    /// `None` if `disable-udn-arp-ndp-flood` is off: then nothing is written to the southbound database.
+    /// `None` if `disable-udn-arp-ndp-flood` is off, in which case the agent never writes to the
+    /// southbound database.
     mirrors: Option<Mirrors>,
     lookup: SharedLookup,
-    /// The bindings for node IPs. `None` if the agent started with none of these: steering enabled, a source of Node
-    /// objects, `--keep-rows`, static bindings of an earlier run.
+    /// Bindings for node IPs. Only present if, at startup, steering was enabled, a node source or
+    /// `--keep-rows` was configured, or an earlier run had left static bindings behind.
     nodes: Option<NodeBindings>,
     neighbours: Neighbours,
     /// Posts incidents as Kubernetes events; `None` unless the source of nodes is an API server.
@@ -78,7 +80,7 @@ struct Driver {
     redirector: Redirector,
     healers: Healers,
     repairs: RepairLog,
-    /// The routes of the gateway routers, for the redirects and the incidents.
+    /// Gateway router routes, used for redirects and incident detection.
     routing: Routing,
     scans: Scans,
     attachments: Attachments,
@@ -91,7 +93,7 @@ struct Driver {
     sources: Sources,
     control: Control,
     state: StateFile,
-    /// On which bridges the agent steers, mirrors and writes static bindings, as of the last `reconcile`.
+    /// The bridges to steer, mirror and write static bindings for, as of the last `reconcile`.
     duties: Duties,
     health_checks: HealthChecks,
     suspended: Suspended,
@@ -120,10 +122,12 @@ impl Driver {
                     tokio::join!(self.resolvers.stop(), self.redirector.stop());
                     return Ok(());
                 }
-                // Unread updates of a database merge into one event, so the branches below get their turn.
+                // Pending database updates are coalesced into one event, so this branch cannot
+                // starve the others.
                 event = self.databases.next() => {
                     let (database, event) = event?;
-                    // A frame's report must come before the row that the source has learnt from that frame.
+                    // Handle the resolver's report for a frame before the row that the source
+                    // learnt from it.
                     if let Some(report) = self.resolvers.try_next() {
                         self.resolver_event(report);
                     }

@@ -1,4 +1,5 @@
-//! Acts on what the neighbour monitor finds.
+//! Runs the neighbour monitor from the event loop and forwards its results to Kubernetes, the node
+//! probes and the mirrors.
 
 use super::Driver;
 use crate::{

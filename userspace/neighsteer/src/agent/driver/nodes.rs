@@ -1,4 +1,5 @@
-//! What the driver derives from the configuration and the nodes.
+//! Node-related driver logic: checks node MACs, supplies node addresses to the mirrors, and finds
+//! static bindings left by earlier runs.
 
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ use crate::{
 };
 
 impl Driver {
-    /// Rereads in the background which static bindings an earlier release wrote, if the last read was not conclusive.
+    /// Repeats the background search for an earlier release's static bindings if the last attempt
+    /// was inconclusive.
     pub(super) fn survey_again(&mut self) {
         if let Some(nodes) = &mut self.nodes {
             nodes.survey_again(
@@ -33,8 +35,9 @@ impl Driver {
         }
     }
 
-    /// Checks the nodes' MACs against the host's kernel, the source's bindings, and the senders counted by eBPF. Those
-    /// include frames without a packet-in: in a flood, or before the agent's start.
+    /// Checks node MACs against the host kernel, the source's bindings and the eBPF sender
+    /// counters. The counters also cover frames that never caused a packet-in, because they arrived
+    /// during a flood or before the agent started.
     pub(super) fn check_node_macs(&mut self) {
         let Some(nodes) = &mut self.nodes else { return };
         for group in &self.model.topology().groups {
@@ -66,7 +69,7 @@ impl Driver {
     }
 }
 
-/// A group's members for its mirror, with the nodes' addresses on its bridge.
+/// Builds the membership for a group's mirror, including the node addresses on its bridge.
 pub(super) fn members(
     group: &BridgeGroup,
     config: &Config,
@@ -81,8 +84,8 @@ pub(super) fn members(
     }
 }
 
-/// Looks for the static bindings of earlier runs, including those at deleted ports. A failed read is logged, and gives an
-/// empty result.
+/// Finds static bindings left by earlier runs, even if their ports have been deleted. On failure,
+/// logs the error and returns an empty result.
 pub(super) async fn inherited(config: &Config, model: &Model, state: &StateFile) -> Inherited {
     let connection = &config.connection;
     let recorded = state.static_ports();

@@ -1,4 +1,5 @@
-//! Hands the desired state to the mirrors, the static bindings and the bridges.
+//! Recomputes the desired state when the topology or steering status changes, and pushes it to the
+//! mirrors, static bindings and steering tasks.
 
 use std::{sync::Arc, time::Instant};
 
@@ -16,7 +17,8 @@ use crate::{
     statics::northd_version,
 };
 
-/// The most skipped objects that are logged when a bridge loses its group; `status` has them all.
+/// Maximum number of skipped objects to log when a bridge loses its group. `status` shows the full
+/// list.
 const MAX_LOGGED_REASONS: usize = 5;
 
 impl Driver {
@@ -29,20 +31,20 @@ impl Driver {
         let groups: Sources = groups.collect();
         for (bridge, (source, followers)) in &groups {
             match self.sources.get(bridge) {
-                Some((former, _)) if former != source => {
-                    tracing::warn!(%bridge, %former, %source, followers, "a bridge's source router has changed");
+                Some((previous, _)) if previous != source => {
+                    tracing::warn!(%bridge, former = %previous, %source, followers, "a bridge's source router has changed");
                 }
-                Some((_, former)) if former == followers => {}
+                Some((_, previous)) if previous == followers => {}
                 _ => {
                     tracing::info!(%bridge, %source, followers, "a bridge has a new group of gateway routers")
                 }
             }
         }
-        for (bridge, (former, _)) in &self.sources {
+        for (bridge, (previous, _)) in &self.sources {
             if !groups.contains_key(bridge) {
                 let skipped = topology.skipped.iter().take(MAX_LOGGED_REASONS);
                 let skipped = skipped.map(ToString::to_string).collect::<Vec<_>>();
-                tracing::warn!(%bridge, source = %former, skipped = skipped.join("; "), "a bridge has no usable gateway router any more, and is not steered");
+                tracing::warn!(%bridge, source = %previous, skipped = skipped.join("; "), "a bridge has no usable gateway router any more, and is not steered");
             }
         }
         self.sources = groups;
@@ -67,8 +69,8 @@ impl Driver {
         }
     }
 
-    /// Recomputes what static bindings, resolvers, mirrors, steering and redirects should do on each bridge, and passes
-    /// that to them. The writes happen later.
+    /// Updates the per-bridge desired state for static bindings, resolvers, mirrors, steering and
+    /// redirects. The actual writes happen later.
     pub(super) fn reconcile(&mut self) {
         let duties = self.duties();
         if let Some(nodes) = &mut self.nodes {
@@ -121,8 +123,8 @@ impl Driver {
         self.choose_redirected_bridges();
     }
 
-    /// On which bridges the agent steers, mirrors and writes static bindings, given the feature gates, a pause, and which
-    /// bridges another program steers.
+    /// Decides which bridges to steer, mirror and write static bindings for, based on the feature
+    /// gates, the pause state and whether another program is already steering.
     pub(super) fn duties(&self) -> Duties {
         duties_of(
             &self.model,
@@ -153,7 +155,7 @@ pub(super) fn duties_of(
     }
 }
 
-/// The desired state of every bridge. A suspended bridge gets that of an observer.
+/// Computes the desired state for every bridge. Suspended bridges are treated as observe-only.
 pub(super) fn desired_of(model: &Model, duties: &Duties, suspended: &Suspended) -> Desired {
     let (gates, install) = duties.flows();
     let mut desired = model.desired(gates, install);

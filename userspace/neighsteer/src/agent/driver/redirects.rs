@@ -1,11 +1,12 @@
-//! Passes announcements and rows to the redirects, and reports their starts and ends.
+//! Feeds MAC announcements and router bindings to the redirector, and logs when redirects start and
+//! stop.
 
 use super::Driver;
 use crate::redirect::{Announcement, Bindings};
 
 impl Driver {
-    /// Enables redirects, if configured, on each bridge that this agent steers and mirrors and that does not wait for
-    /// ovnkube-node's flows. Ends them on all other bridges.
+    /// Enables redirects, if configured, on the bridges that this agent steers and mirrors, and
+    /// disables them elsewhere. Bridges still waiting for ovnkube-node's flows are excluded.
     pub(super) fn choose_redirected_bridges(&mut self) {
         let steering = self.steering.borrow();
         let is_steered = |bridge: &str| {
@@ -36,8 +37,9 @@ impl Driver {
         }
     }
 
-    /// Starts and ends redirects on all bridges from the routers' bindings, and records that for `neighsteer events`.
-    /// `announced` is a bridge's name and the MAC announcements that just arrived there.
+    /// Starts or stops redirects to match the routers' bindings and records the changes for
+    /// `neighsteer events`. `announced` holds any newly received MAC announcements and the bridge
+    /// they arrived on.
     pub(super) fn update_redirects(&mut self, announced: Option<(&str, &[Announcement])>) {
         self.cover_routing();
         for group in &self.model.topology().groups {

@@ -1,4 +1,5 @@
-//! Passes the resolvers' reports to redirects and mirrors, and what the rows show back to the resolvers.
+//! Forwards resolver reports to the redirector and mirrors, and notifies the resolvers when
+//! `MAC_Binding` rows change.
 
 use std::collections::BTreeSet;
 
@@ -84,7 +85,8 @@ impl Driver {
         }
     }
 
-    /// Passes the resolvers the sources' new bindings that followers wait for, and updates the resolvers' leases.
+    /// Notifies the resolvers when a source learns a binding that followers are waiting for, then
+    /// updates the leases.
     pub(super) fn update_resolvers(&mut self) {
         for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_resolved) {
             self.resolvers

@@ -1,4 +1,5 @@
-//! Passes the groups and the mirrors' exceptions to the shared lookup, and its reports to the mirrors.
+//! Keeps the shared lookup and the mirrors in sync. The lookup receives the router groups and
+//! per-address exceptions, and reports back where it is active.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +21,7 @@ impl Driver {
             shared_lookup::Groups::new()
         };
 
-        // A former agent's flows stay until the first comparison of the bridges.
+        // Keep the previous agent's flows until the bridges have been checked once.
         let is_starting = self.model.topology().groups.iter().any(|group| {
             self.duties.expects_steering(&group.bridge) && !self.duties.mirrors(&group.bridge)
         });

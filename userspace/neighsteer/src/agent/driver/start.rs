@@ -1,4 +1,5 @@
-//! Starts the agent: takes its locks, reads the first snapshots, and builds the parts that the loop drives.
+//! Agent startup: acquires the locks, loads the initial database snapshots and builds the
+//! components that the event loop drives.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -44,14 +45,17 @@ use crate::{
     sources,
 };
 
-/// How long a start may go on after SIGTERM. The chart gives a pod 10 s, and the stop needs up to 5 s.
+/// How long startup may continue after SIGTERM. The Helm chart allows a 10 s grace period, and
+/// shutdown needs up to 5 s of that.
 const START_TIMEOUT_AT_STOP: Duration = Duration::from_secs(3);
 
-/// Runs the agent until `shutdown` completes. Rows and pins stay. Flags and the flows
-/// on the external bridges stay only if `has_successor` then holds. `why` answers `/why`.
+/// Runs the agent until `shutdown` completes, serving `/why` requests with `why`.
+///
+/// Database rows and eBPF pins are left in place on exit. Port flags and flows on the external
+/// bridges are removed unless `has_successor` returns `true` at that point.
 ///
 /// # Errors
-/// If the agent cannot start, or one of its background tasks ends.
+/// If the agent fails to start or a background task exits.
 pub(crate) async fn run_with(
     config: Config,
     why: PassiveWhy,
@@ -117,7 +121,8 @@ pub(crate) async fn run_with(
     let give_up = async {
         shutdown.as_mut().await;
         is_stopping = true;
-        // Only an agent that knows the bridges can remove a former agent's flags and fallback flows.
+        // Removing the previous agent's flags and fallback flows requires the bridge topology, so
+        // allow startup some time to finish.
         let mut bridges = state.state().bridges.into_values();
         if !has_successor() && bridges.any(|bridge| !bridge.no_flood_set.is_empty()) {
             tracing::info!("finishing the start, to remove the former agent's flags");
@@ -127,7 +132,7 @@ pub(crate) async fn run_with(
             );
         }
     };
-    // Probes and signals are answered meanwhile.
+    // Keep responding to health probes and signals during startup.
     let (databases, model, routing, attachments, links, inherited) = tokio::select! {
         started = start => started?,
         () = give_up => return Ok(()),
@@ -150,10 +155,10 @@ pub(crate) async fn run_with(
         desired: desired_receiver,
         statuses,
     };
-    // No query or database update may delay the repair of a flow.
+    // Use a dedicated thread so that queries and database updates cannot delay flow repair.
     let thread = TaskThread::start("steering").context("cannot start the steering thread")?;
-    let (signs, managers) = watch::channel(Managers::new());
-    let steering_failed = thread.supervise(task.run_and_report(signs));
+    let (managers_sender, managers) = watch::channel(Managers::new());
+    let steering_failed = thread.supervise(task.run_and_report(managers_sender));
 
     let mirrors = if config.gates.steering() {
         let client = databases.southbound.client.clone();
@@ -227,7 +232,7 @@ pub(crate) async fn run_with(
     };
     driver.drive(shutdown, steering_failed).await?;
     if !has_successor() {
-        // The steering thread has ended, and the driver still holds the node's lock.
+        // At this point the steering thread has exited, but we still hold the node lock.
         let desired = Arc::clone(&driver.desired.borrow());
         let switch = driver.config.switch();
         tokio::join!(

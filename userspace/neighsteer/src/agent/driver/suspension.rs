@@ -1,4 +1,5 @@
-//! Suspends steering on the bridges that the agent cannot mirror for, and resumes it.
+//! Suspends steering on a bridge while the agent is unable to mirror bindings for it, and resumes
+//! once mirroring recovers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,16 +21,17 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// The bridges on which steering is suspended, each with the reason.
+/// Maps each suspended bridge to the reason for its suspension.
 pub(super) type Suspended = BTreeMap<Arc<str>, Obstacle>;
 
-/// The ticks and the southbound heartbeat, from which the mirrors' health follows.
+/// The timer and southbound heartbeat used to track mirror health.
 #[derive(Debug)]
 pub(super) struct HealthChecks {
     ticks: Interval,
     heartbeat: JoinSet<Heartbeat>,
-    /// By bridge, the ports that were left out when all databases were last connected. They are no new routers.
-    left_out: BTreeMap<Arc<str>, BTreeSet<OfPort>>,
+    /// Per-bridge ports that were already excluded from the group when all databases were last
+    /// connected. These must not be mistaken for new routers.
+    excluded_ports: BTreeMap<Arc<str>, BTreeSet<OfPort>>,
 }
 
 pub(super) enum HealthEvent {
@@ -44,16 +46,16 @@ impl HealthChecks {
         Self {
             ticks,
             heartbeat: JoinSet::new(),
-            left_out: BTreeMap::new(),
+            excluded_ports: BTreeMap::new(),
         }
     }
 
-    /// Waits for the next tick or the end of a heartbeat. Cancel-safe.
+    /// Waits for the next tick or heartbeat result. Cancel-safe.
     pub(super) async fn next(&mut self) -> HealthEvent {
         tokio::select! {
             biased;
-            Some(ended) = self.heartbeat.join_next() => HealthEvent::Heartbeat(
-                ended.map_err(pass_on_panic).unwrap_or(Heartbeat::Unanswered),
+            Some(result) = self.heartbeat.join_next() => HealthEvent::Heartbeat(
+                result.map_err(pass_on_panic).unwrap_or(Heartbeat::Unanswered),
             ),
             _ = self.ticks.tick() => HealthEvent::Tick,
         }
@@ -68,7 +70,7 @@ impl Driver {
         match event {
             HealthEvent::Tick => {
                 mirrors.health.tick();
-                self.remember_left_out();
+                self.record_excluded_ports();
             }
             HealthEvent::Heartbeat(Heartbeat::Accepted) => mirrors.health.heartbeat_answered(),
             HealthEvent::Heartbeat(Heartbeat::Refused(error)) => {
@@ -79,16 +81,16 @@ impl Driver {
         }
     }
 
-    fn remember_left_out(&mut self) {
+    fn record_excluded_ports(&mut self) {
         if self.lost_database().is_some() {
             return;
         }
         let managers = self.managers.borrow();
-        let left_out = self.model.topology().groups.iter().filter_map(|group| {
+        let excluded_ports = self.model.topology().groups.iter().filter_map(|group| {
             let ports = managers.get(&group.bridge)?.routers_outside(group);
             Some((Arc::clone(&group.bridge), ports))
         });
-        self.health_checks.left_out = left_out.collect();
+        self.health_checks.excluded_ports = excluded_ports.collect();
     }
 
     /// Sends a heartbeat if one is due, and reconciles if a bridge was suspended or resumed.
@@ -106,7 +108,7 @@ impl Driver {
         }
     }
 
-    /// Updates the suspended bridges for these duties. Returns whether a bridge has joined or left them.
+    /// Recomputes which bridges are suspended. Returns `true` if the set changed.
     pub(super) fn find_obstacles(&mut self, duties: &Duties) -> bool {
         let grace = self.config.mirror_grace;
         let southbound = self
@@ -122,17 +124,17 @@ impl Driver {
             }
         }
 
-        let former = std::mem::replace(&mut self.suspended, suspended);
-        if former.keys().eq(self.suspended.keys()) {
+        let previous = std::mem::replace(&mut self.suspended, suspended);
+        if previous.keys().eq(self.suspended.keys()) {
             return false;
         }
         for (bridge, reason) in &self.suspended {
-            if !former.contains_key(bridge) {
+            if !previous.contains_key(bridge) {
                 tracing::warn!(%bridge, %reason, "the agent cannot mirror, and stops steering until it can");
                 self.neighbours.node_checks.note_steering(bridge);
             }
         }
-        for bridge in former.keys() {
+        for bridge in previous.keys() {
             if !self.suspended.contains_key(bridge) && duties.expects_steering(bridge) {
                 tracing::info!(%bridge, "the agent can mirror again, and resumes steering");
                 self.neighbours.node_checks.note_steering(bridge);
@@ -141,8 +143,9 @@ impl Driver {
         true
     }
 
-    /// The obstacles that concern one bridge. A lost northbound or Open vSwitch database alone is none, because the
-    /// cached rows serve all known routers.
+    /// Returns a bridge-specific reason to suspend steering, if any. Losing the northbound or Open
+    /// vSwitch database only matters once a new router appears, since the cached rows cover the
+    /// existing ones.
     fn obstacle_of(&self, group: &BridgeGroup) -> Option<Obstacle> {
         if !self.resolvers.is_connected(&group.bridge) {
             return Some(Obstacle::NoPacketIns);
@@ -153,14 +156,14 @@ impl Driver {
             .borrow()
             .get(&group.bridge)?
             .routers_outside(group);
-        let left_out = self.health_checks.left_out.get(&group.bridge);
-        if outside.is_subset(left_out.unwrap_or(&BTreeSet::new())) {
+        let excluded_ports = self.health_checks.excluded_ports.get(&group.bridge);
+        if outside.is_subset(excluded_ports.unwrap_or(&BTreeSet::new())) {
             return None;
         }
         Some(Obstacle::UnknownRouter(lost))
     }
 
-    /// A disconnected database without which the agent does not see new routers.
+    /// Returns the name of a disconnected database that is needed to discover new routers.
     fn lost_database(&self) -> Option<&'static str> {
         let mut databases = [Database::OpenVSwitch.name(), Database::Northbound.name()].into_iter();
         databases.find(|name| {

@@ -1,4 +1,4 @@
-//! What `status` shows of the eBPF programs.
+//! Per-interface eBPF program state, as reported by `neighsteer status`.
 
 use neighsteer_ovn::lenient::or_default;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,8 @@ pub struct DatapathStatus {
     /// What this interface's program does with invalid frames: `off`, `count`, or, only on an uplink, `drop`.
     #[serde(deserialize_with = "word::one")]
     pub validate: Word,
-    /// Why the last attempt to attach failed, or that the interface does not exist; `None` if it succeeded.
+    /// The error from the last attach attempt, or a message that the interface does not exist.
+    /// `None` on success.
     pub error: Option<String>,
     /// Warnings from attaching the program, such as frames that its counters miss.
     pub warnings: Vec<String>,

@@ -1,4 +1,4 @@
-//! Finds the bridges for which tc cannot drop invalid frames.
+//! Detects bridges where `--validate drop` has no effect because frames bypass the eBPF program.
 
 use neighsteer_common::Validate;
 
@@ -10,8 +10,8 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// Why invalid frames reach a group's bridge although dropping them is configured. `None` if
-/// dropping works, or is not configured.
+/// Explains why invalid frames still reach a group's bridge despite `--validate drop`. Returns
+/// `None` if dropping works or is disabled.
 #[must_use]
 pub(crate) fn why_cannot_drop(group: &BridgeGroup, config: &Config) -> Option<&'static str> {
     if config.validate == Validate::Drop && group.is_dpdk() {
@@ -31,8 +31,8 @@ pub(crate) fn why_cannot_drop(group: &BridgeGroup, config: &Config) -> Option<&'
     }
 }
 
-/// Logs a warning for each bridge for which tc cannot drop invalid frames. Called only at start;
-/// afterwards `status` shows it.
+/// Warns about each bridge where tc cannot drop invalid frames. Only called at startup; after that,
+/// `status` reports the problem.
 pub(crate) fn warn_if_cannot_drop(model: &Model, config: &Config) {
     for group in &model.topology().groups {
         if let Some(reason) = why_cannot_drop(group, config) {

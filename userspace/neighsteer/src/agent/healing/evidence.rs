@@ -1,4 +1,5 @@
-//! Reads the unanswered paths and the replies that the eBPF program of an uplink reports.
+//! Collects healing input from an uplink's eBPF program: reports of unanswered traffic, and replies
+//! to probes.
 
 use std::{
     collections::BTreeMap,
@@ -20,21 +21,24 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// The most reports of one read. The ring buffer holds fewer, so a read gets all that came before it.
+/// Maximum number of reports per read. This exceeds the ring buffer's capacity, so a read always
+/// drains everything queued before it began.
 const MAX_REPORTS: usize = 8_192;
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     open: Option<(PathMaps, AsyncFd<Paths>)>,
-    /// Whether the last read has stopped before the ring buffer's end.
+    /// Whether the last read stopped before the ring buffer was empty.
     has_backlog: bool,
 }
 
 impl Evidence {
-    /// Opens the maps of a group's uplink if they have changed, and sets what the program tracks.
+    /// Reopens the uplink's maps if they have changed, and configures which traffic the program
+    /// tracks.
     ///
     /// # Errors
-    /// With the reason why the uplink gives no evidence of unanswered packets. Replies may still be reported.
+    /// Returns the reason if unanswered packets cannot be detected on this uplink. Replies may
+    /// still be reported.
     pub(super) fn follow(
         &mut self,
         group: &BridgeGroup,
@@ -56,16 +60,17 @@ impl Evidence {
         }
         let blind_spot = attachments.path_blind_spot(group);
         if let Some((_, paths)) = &mut self.open {
-            let tracked = match blind_spot {
+            let result = match blind_spot {
                 Some(_) => paths.get_mut().track(&[], false),
                 None => paths.get_mut().track(&subnets(group), has_neighbours),
             };
-            tracked.map_err(|error| chain(&error))?;
+            result.map_err(|error| chain(&error))?;
         }
         blind_spot.map_or(Ok(()), |reason| Err(reason.to_owned()))
     }
 
-    /// Whether to call [`take_reports`](Self::take_reports). If not, the task is woken at the next report.
+    /// Returns `true` if [`take_reports`](Self::take_reports) should be called. Otherwise, arranges
+    /// for the task to be woken when a report arrives.
     pub(super) fn has_reports(&self, context: &mut Context<'_>) -> bool {
         if let Some((_, paths)) = &self.open
             && let Poll::Ready(Ok(mut ready)) = paths.poll_read_ready(context)
@@ -86,7 +91,7 @@ impl Evidence {
         reports
     }
 
-    /// Makes the program report the replies for these addresses. Returns `false` if that has failed.
+    /// Configures the program to report replies for these addresses. Returns `false` on failure.
     pub(super) fn set_probed(&mut self, probed: &BTreeMap<IpAddr, Mac>) -> bool {
         if let Some((_, paths)) = &mut self.open
             && let Err(error) = paths.get_mut().set_probed(probed)
@@ -106,7 +111,7 @@ impl Evidence {
     }
 }
 
-/// The node's addresses with the lengths of their subnets.
+/// Returns the node's addresses and their prefix lengths.
 fn subnets(group: &BridgeGroup) -> Vec<(IpAddr, u8)> {
     let length = |ip| {
         let network = group

@@ -1,4 +1,4 @@
-//! The state and the counters of healing on one bridge.
+//! Per-bridge healing state and counters, as reported by `neighsteer status`.
 
 use std::fmt;
 
@@ -16,29 +16,30 @@ pub(crate) enum State {
     #[default]
     Off,
     Paused,
-    /// Healing is on, but the uplink gives no evidence.
+    /// Healing is enabled, but stale MACs cannot be detected on this uplink.
     Unavailable,
     Active,
 }
 
 impl fmt::Display for State {
-    /// The same name as in JSON.
+    /// Uses the same name as the JSON representation.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
 }
 
-/// Healing on one bridge. The counters begin at the agent's start.
+/// Healing status for one bridge. Counters reset when the agent restarts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Status {
     #[serde(deserialize_with = "or_default")]
     pub(crate) state: State,
-    /// Why the uplink gives no evidence, also if healing is off.
+    /// Why stale MACs cannot be detected on the uplink. Set even when healing is off.
     pub(crate) reason: Option<String>,
-    /// Unicast ARP requests and NS, including those for the mirror and the static bindings.
+    /// Unicast ARP requests and NS sent, including probes on behalf of the mirror and static
+    /// bindings.
     pub(crate) probes: u64,
-    /// ARP requests and NS to all hosts.
+    /// Broadcast ARP requests and multicast NS sent.
     pub(crate) requests: u64,
     /// Gratuitous ARP requests and unsolicited NAs.
     pub(crate) announcements: u64,

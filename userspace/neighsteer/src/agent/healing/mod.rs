@@ -1,4 +1,5 @@
-//! Runs the [`Healer`] of each bridge on the main thread, which has the rows that it reads.
+//! Runs one [`Healer`] per bridge to detect and repair stale MACs. Healers run on the main thread
+//! because it owns the database rows they need.
 
 mod evidence;
 mod healing_status;
@@ -26,10 +27,11 @@ use crate::{
     datapath::paths::PathReport, ids::Mac, openflow::Switch, time::Millis, topology::BridgeGroup,
 };
 
-/// The least time between two reads of an uplink's reports, ms. A flood of reports cannot keep the main loop busy.
+/// Minimum interval between reads of an uplink's reports, so that a flood cannot monopolise the
+/// main loop.
 const READ_INTERVAL_MS: u64 = 20;
 
-/// The healers of all bridges.
+/// Manages one healer per bridge.
 #[derive(Debug)]
 pub(crate) struct Healers {
     clock: Clock,
@@ -43,13 +45,14 @@ pub(crate) struct Healers {
 struct Bridge {
     healer: Healer,
     evidence: Evidence,
-    /// Dropping this ends the bridge's sender.
+    /// Dropping this stops the bridge's sender task.
     frames: mpsc::Sender<PacketOuts>,
     confirmations: mpsc::Receiver<bool>,
-    /// When the healer must run; the start of time after an input.
+    /// When the healer should next run. New input sets this to zero so that it runs immediately.
     due: Option<Millis>,
     probed: BTreeMap<IpAddr, Mac>,
-    /// The replies that packet-ins have reported since the last run. They also come from ports without an eBPF program.
+    /// Replies received as packet-ins since the last run. These also cover ports without an eBPF
+    /// program.
     packet_ins: BTreeMap<IpAddr, Mac>,
     status: Status,
 }
@@ -65,7 +68,8 @@ impl Healers {
         }
     }
 
-    /// Keeps a healer for each group, and follows the eBPF programs. `wanted` is the state of a bridge that has evidence.
+    /// Creates or removes healers to match `groups` and picks up changes to the eBPF attachments.
+    /// Each bridge enters the `wanted` state, provided that its uplink supports healing.
     pub(crate) fn serve(
         &mut self,
         groups: &[BridgeGroup],
@@ -126,7 +130,7 @@ impl Healers {
         }
     }
 
-    /// Notes the replies that the resolver has got as packet-ins.
+    /// Records replies that the resolver received as packet-ins.
     pub(crate) fn note_replies(
         &mut self,
         bridge: &str,
@@ -221,7 +225,8 @@ impl Healers {
         Some(output)
     }
 
-    /// The addresses on a group's bridge whose silence is no incident: neighbours that are being healed, and EgressIPs.
+    /// Returns the addresses on this bridge that should not raise an incident for being silent:
+    /// EgressIPs and neighbours currently being healed.
     pub(crate) fn expected_silence(
         &mut self,
         group: &BridgeGroup,

@@ -1,4 +1,5 @@
-//! Gives a healer read access to the other parts of the agent.
+//! Implements the healer's `Node` trait as a read-only view of the agent's bindings, routes and
+//! monitor state.
 
 use std::{
     cell::OnceCell,
@@ -26,7 +27,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) routing: &'a Routing,
     /// Whether `routing` is current.
     pub(crate) has_northbound: bool,
-    /// Whether the rows are current.
+    /// Whether the southbound rows are up to date.
     pub(crate) has_southbound: bool,
     /// Whether this agent steers and mirrors the bridge.
     pub(crate) is_mirrored: bool,
@@ -97,7 +98,7 @@ impl Node for View<'_> {
                 .is_some_and(|rows| rows.routers_not_read() == 0)
         };
         if !self.has_all_rows.get_or_init(has_all_rows) {
-            // An unread row can have any MAC that a frame has named.
+            // Rows we have not loaded could hold any MAC that has been claimed for this address.
             macs.extend(
                 self.sources
                     .monitor
@@ -116,7 +117,8 @@ impl Node for View<'_> {
 
     fn is_egress_ip(&self, ip: IpAddr) -> bool {
         let egress_ips = self.egress_ips.get_or_init(|| {
-            // The default network's EgressIPs have SNAT rules, and those of UDNs are addresses of the host.
+            // Default network EgressIPs appear as SNAT rules, whereas UDN EgressIPs are assigned to
+            // the host.
             let mut addresses = self.sources.routing.snat_addresses(self.group);
             addresses.extend(self.sources.monitor.host_addresses(&self.group.bridge));
             addresses

@@ -1,4 +1,4 @@
-//! Repairs in the log and as Kubernetes events.
+//! Logs stale MAC repairs and turns them into rate-limited Kubernetes events.
 
 use std::{
     collections::VecDeque,
@@ -9,30 +9,30 @@ use neighsteer_ovn::healing::Repair;
 
 use crate::sources::NodeEvent;
 
-/// How many repairs become Kubernetes events in a minute. Every node of a cluster may heal the same hosts.
+/// Rate limit for Kubernetes events, since every node in the cluster may be healing the same hosts.
 const MAX_EVENTS_PER_MINUTE: usize = 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct RepairLog {
-    /// The times of the last minute's Kubernetes events.
-    posted: VecDeque<Instant>,
+    /// Timestamps of the events posted in the last minute.
+    event_times: VecDeque<Instant>,
 }
 
 impl RepairLog {
-    /// Logs a repair. Returns whether to post its Kubernetes event.
+    /// Logs a repair. Returns `true` if the rate limit also allows a Kubernetes event.
     pub(crate) fn log(&mut self, bridge: &str, repair: &Repair) -> bool {
         tracing::info!(bridge, "repaired a stale MAC: {repair}");
-        self.posted
+        self.event_times
             .retain(|at| at.elapsed() < Duration::from_mins(1));
-        let has_room = self.posted.len() < MAX_EVENTS_PER_MINUTE;
+        let has_room = self.event_times.len() < MAX_EVENTS_PER_MINUTE;
         if has_room {
-            self.posted.push_back(Instant::now());
+            self.event_times.push_back(Instant::now());
         }
         has_room
     }
 }
 
-/// The Kubernetes event on the Node `node` for a repair.
+/// Builds the Kubernetes event that reports `repair` on `node`.
 pub(crate) fn node_event(repair: &Repair, node: &str) -> NodeEvent {
     NodeEvent {
         node: node.to_owned(),

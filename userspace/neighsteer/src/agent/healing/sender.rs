@@ -10,14 +10,14 @@ use crate::{
     openflow::{FrameWatch, Port, Switch, SwitchError},
 };
 
-/// Controller ID of the connection. No flow has it, so the connection gets no packet-in.
+/// OpenFlow controller ID for this connection. No flow uses it, so we never receive packet-ins.
 const CONTROLLER_ID: u16 = 0x6e7f;
 /// An idle connection is closed after this time, before ovs-vswitchd would send an echo request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) type PacketOuts = Vec<(Via, Vec<u8>)>;
 
-/// Sends each batch, and then reports whether ovs-vswitchd has processed it. Ends when `batches` is closed.
+/// Sends each batch and reports whether ovs-vswitchd processed it. Exits when `batches` is closed.
 pub(super) async fn run(
     switch: Switch,
     bridge: Arc<str>,

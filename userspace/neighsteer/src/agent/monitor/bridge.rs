@@ -1,4 +1,5 @@
-//! What is known of one bridge's external network.
+//! The monitor's per-bridge state. Each reading of the eBPF counters updates the bridge's
+//! neighbours, unanswered requests and carrier status.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -26,36 +27,38 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// Maximum number of stored rates: one for each reading of the last hour.
+/// Maximum number of rate samples to keep, which covers one hour of readings.
 const MAX_RATES: usize = 1_800;
 
-/// A history of pairs: a time in ms since the epoch, and the incoming ARP and NDP frames a second at that time.
+/// A time series of `(ms since the epoch, incoming ARP and NDP frames per second)`.
 pub(super) type Rates = VecDeque<(i64, u64)>;
 
 #[derive(Debug)]
 pub(super) struct Bridge {
     pub(super) mode: AgentMode,
-    /// The routers' MAC, VLAN, addresses and next hops as the databases have them. Each reading builds `gateway` from
-    /// this value.
+    /// The routers' MAC, VLAN, addresses and next hops according to the databases. `gateway` is
+    /// rebuilt from this on every reading.
     configured: Gateway,
     /// `configured`, plus the host's addresses, the service addresses and the routes' next hops as of the last reading.
     pub(super) gateway: Gateway,
-    /// The addresses of services, as last read.
+    /// The most recently read service addresses.
     services: Arc<BTreeSet<IpAddr>>,
-    /// The addresses with unanswered requests. The value is true if `services` was read since.
+    /// Addresses with unanswered requests. The value is `true` once `services` has been refreshed
+    /// after the address was added.
     unanswered: BTreeMap<IpAddr, bool>,
     pub(super) next_hops: NextHops,
     pub(super) neighbors: NeighborTable,
     /// This node's ARP requests and NS; `None` if they or their replies cannot be counted on the uplink.
     pub(super) requests: Option<RequestTable>,
     pub(super) destinations: Destinations,
-    /// The unanswered TCP SYNs and echo requests in `destinations` that no firewall explains.
+    /// Unanswered TCP SYNs and echo requests from `destinations` that cannot be attributed to a
+    /// firewall.
     pub(super) attempts: Vec<Attempts>,
     pub(super) blind_spot: Option<BlindSpot>,
     pub(super) carrier: Carrier,
     pub(super) own: OwnAddresses,
     host_traffic: HostTraffic,
-    /// The merged counts of a bond or of a patch port's interfaces; empty for a plain uplink.
+    /// Counts merged across the interfaces behind a bond or patch port. Empty for a plain uplink.
     uplink: UplinkCounts,
     /// The totals at the last reading, by interface. Their `senders` and `events` have been moved out.
     pub(super) counted: BTreeMap<Arc<str>, Counted>,
@@ -167,7 +170,8 @@ impl Bridge {
                 behind_uplink.push((interface, senders));
                 continue;
             }
-            // A frame that leaves by another port than the uplink was counted when it came in, or is a pod's.
+            // Ignore egress on non-uplink ports. Those frames were either counted on ingress or
+            // sent by a pod.
             for sender in senders {
                 match sender.port {
                     Some(_) => incoming.push(sender),
@@ -175,7 +179,7 @@ impl Bridge {
                     None => {}
                 }
             }
-            // A program that was reattached counts from zero.
+            // Counters may reset when a program is reattached.
             let total = counted.get(&interface).map_or(0, Counted::frames);
             let before = self.counted.get(&interface).map_or(total, Counted::frames);
             let new = total.checked_sub(before).unwrap_or(total);
@@ -223,8 +227,9 @@ impl Bridge {
         self.counted = counted;
     }
 
-    /// Stores the addresses with unanswered requests, and returns how soon they need a read of the
-    /// service addresses: a request for one of these must not open `no-answer`.
+    /// Records the addresses with unanswered requests and returns how urgently the service
+    /// addresses need refreshing. A request for a service address must not raise a `no-answer`
+    /// incident.
     pub(super) fn note_unanswered(&mut self, addresses: Vec<IpAddr>) -> Option<Urgency> {
         let is_checked = |address| self.unanswered.get(&address) == Some(&true);
         let addresses = addresses.into_iter();
@@ -247,7 +252,8 @@ impl Bridge {
         }
     }
 
-    /// Appends the last reading's rate of incoming ARP and NDP frames to `rates`, and keeps the last `MAX_RATES`.
+    /// Appends the latest incoming ARP and NDP frame rate to `rates`, keeping at most `MAX_RATES`
+    /// samples.
     pub(super) fn record_rate(&self, rates: &mut Rates, now: Now) {
         rates.push_back((now.wall_ms, self.neighbors.rate().frames));
         if rates.len() > MAX_RATES {

@@ -1,4 +1,5 @@
-//! Reads the eBPF programs' maps and the kernel's neighbour tables. Blocks.
+//! Takes a snapshot of the eBPF maps and the kernel neighbour tables for the monitor. These reads
+//! are blocking.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +23,7 @@ use crate::{
 #[derive(Debug)]
 pub struct Reading {
     pub(super) bridges: BTreeMap<Arc<str>, BridgeReading>,
-    /// The time of the reading in ns, by `CLOCK_MONOTONIC_COARSE`.
+    /// When the reading was taken, in `CLOCK_MONOTONIC_COARSE` nanoseconds.
     pub(super) now_ns: u64,
     pub(super) kernel: Vec<KernelTableUse>,
 }
@@ -33,33 +34,33 @@ pub struct Reading {
 pub(super) struct Interfaces {
     pub(super) uplink: Vec<Arc<str>>,
     pub(super) others: Vec<Arc<str>>,
-    /// The uplink's interfaces, for the carrier check, whether or not a program counts on them.
+    /// Uplink interfaces to check for carrier, including any without an eBPF program.
     pub(super) links: Vec<Arc<str>>,
 }
 
 /// One bridge's part of a [`Reading`].
 #[derive(Debug, Default)]
 pub(super) struct BridgeReading {
-    /// The counts of each interface whose maps could be read, the uplink first.
+    /// Counts for each interface whose maps were readable, starting with the uplink.
     pub(super) interfaces: Vec<(Arc<str>, Counted)>,
-    /// Why the counts of an interface of the uplink were not read.
+    /// The error, if an uplink interface could not be read.
     pub(super) error: Option<String>,
     /// The kernel's neighbours on the bridge's own interface, without `STALE` and unresolved entries.
     pub(super) host: BTreeMap<IpAddr, Mac>,
     /// The addresses of the bridge's own interface.
     pub(super) host_addresses: Vec<IpAddr>,
     pub(super) host_interfaces: HostInterfaces,
-    /// The counts of requests that have left by the uplink's interfaces, concatenated; `None` if no interface is
-    /// counted, or one cannot be read.
+    /// Outgoing request counts from all uplink interfaces. `None` if there are no counted
+    /// interfaces or any read failed.
     pub(super) requests: Option<Vec<RequestCounts>>,
-    /// The destinations of TCP SYNs and echo requests that have left by the uplink; `None` unless the uplink has
-    /// exactly one counted interface, and its map can be read.
+    /// Destinations of TCP SYNs and echo requests sent through the uplink. Only available if the
+    /// uplink has exactly one counted interface and its map is readable.
     pub(super) destinations: Option<Vec<Destination>>,
-    /// The carrier state of the uplink's interfaces; empty if the kernel lacks one of them.
+    /// Carrier state for each uplink interface. Empty if any of them is missing from the kernel.
     pub(super) links: BTreeMap<Arc<str>, LinkState>,
 }
 
-/// What the program on an interface has counted.
+/// The data collected by one interface's eBPF program.
 #[derive(Debug, Default)]
 pub(super) struct Counted {
     pub(super) senders: Vec<Sender>,
@@ -69,7 +70,7 @@ pub(super) struct Counted {
 }
 
 impl Counted {
-    /// The total of incoming ARP and NDP frames in the pinned counters, which survive a re-attach.
+    /// Total incoming ARP and NDP frames. The counters are pinned, so they survive a reattach.
     pub(super) fn frames(&self) -> u64 {
         let counters = self.counters.iter();
         let incoming = counters.filter(|counter| counter.direction == Direction::Ingress);
@@ -86,7 +87,7 @@ impl Counted {
     }
 }
 
-/// Converts a timestamp of the eBPF programs from ns to ms.
+/// Converts an eBPF timestamp from nanoseconds to milliseconds.
 pub(super) const fn millis_from_ns(ns: u64) -> Millis {
     Millis(ns / 1_000_000)
 }
@@ -117,7 +118,8 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
         })
     };
 
-    // Netlink reads may wait long for the RTNL lock. They come first, so that `now_ns` is the time of the counters.
+    // Netlink reads can block on the RTNL lock for a long time. Do them first so that `now_ns`
+    // reflects when the counters were read.
     let namespace = Host::read();
     let hosts = bridges.iter().map(|(bridge, interfaces)| {
         let host = netlink::neighbours(bridge).unwrap_or_else(|error| {
@@ -137,7 +139,7 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
     let now_ns = read::now_ns();
     let bridges = bridges.into_iter().zip(hosts);
     let bridges = bridges.map(|((bridge, interfaces), (host, host_interfaces, links))| {
-        // Requests are read before the senders, so that each request's reply is in the reading.
+        // Read requests before senders so that we never see a request but miss its reply.
         let Interfaces { uplink, others, .. } = interfaces;
         let requests: Option<Vec<_>> = uplink.iter().map(|name| requests(name, bpffs)).collect();
         let requests = requests
@@ -153,7 +155,7 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
         for name in uplink.iter().chain(&others) {
             match read(name) {
                 Ok(counted) => interfaces.push((Arc::clone(name), counted)),
-                // `status` says why nothing is attached.
+                // Debug level is enough, since `status` already reports attach failures.
                 Err(error) => {
                     tracing::debug!(interface = %name, %error, "neighbours not read");
                     if uplink.contains(name) {

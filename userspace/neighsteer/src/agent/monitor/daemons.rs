@@ -1,4 +1,5 @@
-//! Queries the node's daemons on their sockets. A pod sees these sockets, but not the processes.
+//! Checks the health of the OVS and OVN daemons by querying their sockets. This works from inside a
+//! pod, where the processes themselves are not visible.
 
 use std::{
     collections::BTreeSet,
@@ -16,8 +17,8 @@ use crate::{
     ovsdb::Remote,
 };
 
-/// The directories that may have the control sockets of OVN's daemons: those of OVN's database sockets, and that of
-/// Open vSwitch.
+/// Returns the directories to search for OVN control sockets: wherever the OVN database sockets
+/// are, plus the Open vSwitch run directory.
 pub(crate) fn ovn_directories(connection: &Connection) -> BTreeSet<PathBuf> {
     let southbound = connection.southbound.iter().flatten();
     let sockets = connection.northbound.iter().chain(southbound);
@@ -26,18 +27,18 @@ pub(crate) fn ovn_directories(connection: &Connection) -> BTreeSet<PathBuf> {
         Remote::Tcp { .. } | Remote::Ssl { .. } => None,
     });
     let directories = socket_directories.chain([connection.ovs_run_directory.clone()]);
-    // In a pod, one directory may have two names.
+    // In a pod, the same directory may be reachable through two paths.
     directories
         .map(|path| path.canonicalize().unwrap_or(path))
         .collect()
 }
 
-/// A client for one daemon, which finds the socket again after a restart.
+/// A client for one daemon. It rediscovers the socket if the daemon restarts.
 #[derive(Debug)]
 pub(crate) struct DaemonClient {
     pub(crate) daemon: Daemon,
     directories: BTreeSet<PathBuf>,
-    /// The current remotes of a database.
+    /// The current remotes, if this daemon is a database server.
     pub(super) remotes: Vec<Remote>,
     timeout: Duration,
     /// Kept open, because each connect and close makes the daemon run its whole main loop.
@@ -86,7 +87,8 @@ impl DaemonClient {
                 state => return state,
             }
         }
-        // A daemon that exits removes its pid file. ovn-northd's shows that OVN's run directory is visible here.
+        // Daemons remove their pid file on exit, but a missing file could also mean that we cannot
+        // see OVN's run directory. Finding ovn-northd's pid file rules that out.
         let mut is_visible = self.has_answered || self.daemon == Daemon::Switch;
         for directory in self.directories.clone() {
             is_visible |= UnixCtl::of_daemon(&directory, "ovn-northd").is_ok();
@@ -111,10 +113,11 @@ impl DaemonClient {
         }
     }
 
-    /// Only finds a server that hangs behind a Unix socket. ovn-controller has no inactivity probe there, and the agent's
-    /// takes two minutes. Any other failure ends their connections.
+    /// Detects a database server that is hung behind a Unix socket. ovn-controller does not use an
+    /// inactivity probe on such sockets, and the agent's probe takes two minutes. Other failures
+    /// close the connection, so they need no check here.
     async fn database_state(&self) -> DaemonState {
-        // All at once, because a pod has several paths to one socket.
+        // Query concurrently, because a pod may have several paths to the same socket.
         let mut calls = JoinSet::new();
         for remote in &self.remotes {
             let (Remote::Unix(path), [method]) = (remote, self.daemon.commands()) else {
@@ -139,7 +142,7 @@ impl DaemonClient {
         for command in self.daemon.commands() {
             match session.call(command, &[]).await {
                 Ok(reply) if state == DaemonState::Works => state = DaemonState::of_reply(&reply),
-                // A version without this command has still answered.
+                // Even a version that rejects the command has shown that it is responsive.
                 Ok(_) | Err(UnixCtlError::Command { .. }) => {}
                 Err(error) => return state_from_error(&error),
             }

@@ -1,20 +1,22 @@
-//! The list of neighbours that the agent serves.
+//! Builds the neighbour list returned by the agent's API.
 
 use super::{Known, Neighbours};
 use crate::diagnosis::incidents::{Bindings, Listed, Record};
 
-/// All that the agent knows of a neighbour.
+/// Everything the agent has recorded about a neighbour.
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub listed: Listed,
-    /// How many of the bridge's gateway routers are missing from the counts in `listed`, since their rows are not read.
+    /// Number of gateway routers omitted from the counts in `listed` because their rows are not
+    /// monitored.
     pub routers_not_read: usize,
     /// The neighbour's ARP and NDP frames, the MACs in its bindings, and its answers to TCP SYNs and echo requests.
     pub record: Record,
 }
 
 impl Neighbours {
-    /// The neighbours of all bridges: each address that a host claims or a router has a row for.
+    /// Lists the neighbours on all bridges. An address is included if a host claims it or a router
+    /// has a binding for it.
     pub(crate) fn entries(&self, known: Known<'_>) -> Vec<Entry> {
         let mut entries = Vec::new();
         for inspection in self.inspections(known) {

@@ -70,27 +70,28 @@ impl Neighbours {
             .filter_map(|table| self.overflows.since_last(table).finding())
             .collect();
 
-        let mut former = std::mem::take(&mut self.unrepaired);
+        let mut previous = std::mem::take(&mut self.unrepaired);
         let mut unrepaired = BTreeMap::new();
         for mut inspection in self.inspections(known) {
-            // A MAC that no frame has ever confirmed does not count as stale: a fabric may answer for all nodes.
+            // Only treat a node MAC as stale if a frame once confirmed it, since the fabric may
+            // answer on behalf of all nodes.
             let bridge = &inspection.evidence.group.bridge;
             inspection.evidence.nodes = known.nodes.and_then(|nodes| nodes.confirmed(bridge));
             let mut found = inspection.diagnose();
-            // A blind spot would hide the repair.
+            // Don't wait for a repair on bridges with a blind spot, where we would never see it.
             if let Some(state) = self
                 .bridges
                 .get(bridge)
                 .filter(|state| state.blind_spot.is_none())
             {
-                let mut kept = former.remove(bridge).unwrap_or_default();
-                kept.keep(
+                let mut pending_repairs = previous.remove(bridge).unwrap_or_default();
+                pending_repairs.keep(
                     &inspection,
                     &state.destinations,
                     &self.incidents,
                     &mut found,
                 );
-                unrepaired.insert(Arc::clone(bridge), kept);
+                unrepaired.insert(Arc::clone(bridge), pending_repairs);
             }
             findings.extend(found);
         }
@@ -103,7 +104,8 @@ impl Neighbours {
         self.meters = meters;
         findings.extend(self.binding_growth(known));
 
-        // An inspection does not know that static bindings have followed a node.
+        // Inspections cannot see that static bindings have switched to a node's new MAC, so
+        // failover findings take precedence.
         let failovers = known
             .nodes
             .iter()
@@ -147,7 +149,7 @@ impl Neighbours {
         changes
     }
 
-    /// Selects the bridges whose service flows the next read of the switch dumps.
+    /// Selects the bridges whose service flows should be dumped on the next switch poll.
     fn request_services(&mut self, known: Known<'_>, now: Millis) {
         let unanswered = self.inspections(known).map(|inspection| {
             (

@@ -1,4 +1,5 @@
-//! One check of the bridges' flows: dumps them, and traces as much as the budget allows.
+//! Checks each bridge's flows for faults by dumping them and tracing as many sample frames as the
+//! budget allows.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,20 +16,21 @@ use crate::{
     openflow::{Cookie, InstalledFlow, Match, Switch, unixctl::UnixCtl},
 };
 
-/// A round begins no further trace after this many resubmits. That is enough for all frames of a
-/// steered bridge, and for one frame through a large fan-out.
+/// Resubmit budget per round; no new trace starts once it is spent. It covers every frame on a
+/// steered bridge, or a single frame through a large fan-out.
 const ROUND_RESUBMITS: usize = 1_000;
 
-/// What a check may do besides dumping the common flows and tracing the frames that were lost.
+/// Optional work for this check. Every check dumps the common flows and retraces lost frames
+/// regardless.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Allowance {
-    /// The number of this round, if the timer of the traces is due.
+    /// The round number, if a periodic round of traces is due.
     pub(super) round: Option<usize>,
-    /// Whether all frames of a bridge are traced if its traces are outdated.
+    /// Whether to retrace all frames on bridges with outdated traces.
     pub(super) may_retrace: bool,
 }
 
-/// The result of one check of all bridges.
+/// The combined results for all bridges.
 #[derive(Debug, Default)]
 pub(super) struct FlowResults {
     pub(super) traces: BTreeMap<Arc<str>, Traces>,
@@ -49,7 +51,7 @@ pub(super) struct Costs {
     pub(super) retraces: Cost,
 }
 
-/// Checks each bridge. A bridge that cannot be read keeps its resubmits.
+/// Checks each bridge. If a bridge cannot be read, its previous resubmit counts are retained.
 pub(super) async fn check_flows(
     switch: &Switch,
     bridges: Vec<(Subject, Traces)>,
@@ -58,9 +60,9 @@ pub(super) async fn check_flows(
     let mut results = FlowResults::default();
     for (mut subject, mut traces) in bridges {
         let costs = &mut results.costs;
-        let checked = check_bridge(switch, &mut subject, &mut traces, allowance, costs).await;
+        let result = check_bridge(switch, &mut subject, &mut traces, allowance, costs).await;
         let bridge = &subject.group.bridge;
-        match checked {
+        match result {
             Ok(faults) => results.faults.extend(faults),
             Err(error) => {
                 let error = chain(&*error);
@@ -140,8 +142,8 @@ async fn check_bridge(
     Ok(faults)
 }
 
-/// Dumps the flows of all matches at once, so that the connections share iterations of
-/// ovs-vswitchd's main loop.
+/// Dumps the flows for all matches concurrently, so that ovs-vswitchd can serve them in the same
+/// main loop iterations.
 pub(super) async fn dump(
     switch: &Switch,
     bridge: &Arc<str>,
@@ -163,7 +165,8 @@ pub(super) async fn dump(
     Ok(flows)
 }
 
-/// The size of a dump. A flow that outputs to every router counts as several entries.
+/// Estimates the size of a dump. Flows with many actions, such as an output to every router, are
+/// weighted as several entries.
 fn entries(flows: &[InstalledFlow]) -> usize {
     let sizes = flows
         .iter()

@@ -1,4 +1,5 @@
-//! The last ARP and NDP events: first frames of a neighbour, frames that failed a check, redirects and repairs.
+//! A bounded log of recent events for `neighsteer events`. It records each neighbour's first ARP
+//! and NDP frames, frames that failed validation, redirects and repairs.
 
 use std::{collections::VecDeque, ops::Deref, sync::Arc};
 
@@ -15,18 +16,18 @@ use crate::{
 /// Maximum number of stored events.
 const MAX_EVENTS: usize = 2_000;
 
-/// An ARP or NDP frame that the eBPF program has reported, or a redirect's start or end, as `neighsteer events --output
-/// json` prints it.
+/// A frame reported by the eBPF program, or the start or end of a redirect, in the format printed
+/// by `neighsteer events --output json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeptEvent {
-    /// The event's sequence number. The first after the agent's start is 1.
+    /// Sequence number, starting from 1 each time the agent starts.
     pub number: u64,
     /// The event's time, in ms since the epoch.
     pub at_ms: i64,
     /// The bridge.
     pub bridge: Arc<str>,
-    /// The name of the interface on which the eBPF program saw the frame; empty for a redirect's start or end.
+    /// The interface on which the frame was seen. Empty for redirect events.
     pub interface: Arc<str>,
     /// The frame's direction: `ingress` into the node, `egress` out of it.
     #[serde(deserialize_with = "word::one")]
@@ -42,23 +43,24 @@ pub struct KeptEvent {
     pub notes: Vec<Word>,
     /// The frame's length on the wire, in bytes.
     pub length: u32,
-    /// The number of events that the eBPF program dropped on this event's CPU since that CPU's previous event, by its
-    /// rate limit or a full buffer.
+    /// Number of events dropped on this CPU since its previous event, due to rate limiting or a
+    /// full buffer.
     pub lost: u32,
-    /// The frame's first bytes in hex, from the destination MAC on.
+    /// The first bytes of the frame in hex, starting at the destination MAC.
     pub frame: String,
-    /// The start or end of a redirect. Such an event has no frame.
+    /// Set for redirect events, which do not carry a frame.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redirect: Option<redirect::Event>,
 }
 
-/// An entry of `neighsteer events`. [`KeptEvent`] is released, and can get no further field.
+/// An entry in `neighsteer events`. This wraps [`KeptEvent`], which is part of the released API and
+/// cannot gain new fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct LoggedEvent {
     #[serde(flatten)]
     pub(crate) event: KeptEvent,
-    /// The healing of a stale MAC. Such an event has no frame.
+    /// Set for stale MAC repairs, which do not carry a frame.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) repair: Option<Repair>,
 }
@@ -74,12 +76,12 @@ impl Deref for LoggedEvent {
 /// The last [`MAX_EVENTS`] entries of `neighsteer events`.
 #[derive(Debug, Default)]
 pub(super) struct Events {
-    kept: VecDeque<LoggedEvent>,
+    entries: VecDeque<LoggedEvent>,
     last: u64,
 }
 
 impl Events {
-    /// Stores the events that the eBPF program on a bridge's interface has reported.
+    /// Stores the events reported by the eBPF program on `interface`.
     pub(super) fn take(
         &mut self,
         bridge: &Arc<str>,
@@ -120,22 +122,22 @@ impl Events {
 
     /// Stores a repair.
     pub(super) fn take_repair(&mut self, bridge: Arc<str>, repair: Repair, now: Now) {
-        let logged = self.push(KeptEvent {
+        let entry = self.push(KeptEvent {
             at_ms: now.wall_ms,
             bridge,
             kind: "repair",
             ..KeptEvent::default()
         });
-        logged.repair = Some(repair);
+        entry.repair = Some(repair);
     }
 
     fn push(&mut self, mut event: KeptEvent) -> &mut LoggedEvent {
         self.last += 1;
-        if self.kept.len() >= MAX_EVENTS {
-            self.kept.pop_front();
+        if self.entries.len() >= MAX_EVENTS {
+            self.entries.pop_front();
         }
         event.number = self.last;
-        self.kept.push_back_mut(LoggedEvent {
+        self.entries.push_back_mut(LoggedEvent {
             event,
             repair: None,
         })
@@ -143,12 +145,13 @@ impl Events {
 
     /// The events whose sequence number is above `number`.
     pub(super) fn after(&self, number: u64) -> impl Iterator<Item = &LoggedEvent> {
-        let first = self.kept.partition_point(|event| event.number <= number);
-        self.kept.range(first..)
+        let first = self.entries.partition_point(|event| event.number <= number);
+        self.entries.range(first..)
     }
 }
 
-/// The frame in hex as it was on the wire, with the VLAN tag that the kernel took off.
+/// Hex-encodes the frame as it appeared on the wire, restoring the VLAN tag that the kernel
+/// stripped.
 fn hex(event: &Event) -> String {
     let (addresses, rest) = event.bytes.split_at(event.bytes.len().min(12));
     let tag = event
@@ -165,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_frames_are_kept_with_their_tag_and_numbered() {
+    fn keeps_latest_frames_with_vlan_tag_and_sequence_number() {
         let event = Event {
             at_ns: 1_000_000_000,
             direction: Direction::Egress,
@@ -193,13 +196,13 @@ mod tests {
             vec![event; MAX_EVENTS + 10],
             now,
         );
-        let kept: Vec<_> = events.after(0).collect();
+        let entries: Vec<_> = events.after(0).collect();
         assert_eq!(
-            (kept.len(), kept[0].number, kept[0].at_ms),
+            (entries.len(), entries[0].number, entries[0].at_ms),
             (MAX_EVENTS, 11, 8_000)
         );
-        assert_eq!(kept[0].frame, "000102030405060708090a0b810000050c0d");
-        assert_eq!(kept[0].notes, ["odd-sender"]);
+        assert_eq!(entries[0].frame, "000102030405060708090a0b810000050c0d");
+        assert_eq!(entries[0].notes, ["odd-sender"]);
         assert_eq!(events.after(2_009).count(), 1);
         assert_eq!(events.after(9_999).count(), 0);
     }

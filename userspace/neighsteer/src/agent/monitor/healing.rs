@@ -1,4 +1,5 @@
-//! What the monitor and healing know of each other.
+//! The monitor's interface to healing. It exposes bindings and address claims to the healers,
+//! records their repairs, and defers incidents while a repair is in progress.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -27,7 +28,8 @@ impl Neighbours {
         bridge.flat_map(|bridge| bridge.gateway.host_addresses())
     }
 
-    /// The latest ARP or NDP frame on the gateway VLAN that has named another MAC than `mac` for `address`.
+    /// Returns the latest ARP or NDP claim for `address` on the gateway VLAN with a MAC other than
+    /// `mac`.
     pub(crate) fn other_claim(
         &self,
         group: &BridgeGroup,
@@ -51,17 +53,18 @@ impl Neighbours {
         })
     }
 
-    /// Adds a repair to the events.
+    /// Records a repair in the event log.
     pub(crate) fn note_repair(&mut self, bridge: Arc<str>, repair: Repair) {
         self.events.take_repair(bridge, repair, self.clock.now());
     }
 
-    /// The stored events whose number is above `number`, with the details of repairs.
+    /// Returns the events after sequence number `number`, including repair details.
     pub(crate) fn logged_events(&self, number: u64) -> Vec<&LoggedEvent> {
         self.events.after(number).collect()
     }
 
-    /// Whether a finding must not open an incident yet, because its fault may heal.
+    /// Returns `true` if this finding should not open an incident yet because healing may still fix
+    /// it.
     pub(super) fn may_heal(&self, finding: &Finding) -> bool {
         let found = &finding.diagnosis;
         let Some(key) = found.bridge.clone().zip(found.subject.address()) else {

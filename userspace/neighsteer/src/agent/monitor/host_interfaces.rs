@@ -1,4 +1,5 @@
-//! Reads the host's interfaces: their MACs, addresses and VLANs, and which of them answer ARP for others. Blocks.
+//! Reads the MACs, addresses and VLANs of the host's interfaces, and detects interfaces that answer
+//! ARP on behalf of others. These reads are blocking.
 
 use std::{collections::BTreeMap, fs, net::IpAddr, sync::Arc};
 
@@ -23,7 +24,7 @@ struct Interface {
     has_arp: bool,
 }
 
-/// All interfaces of this network namespace at one moment.
+/// A snapshot of the interfaces in this network namespace.
 #[derive(Debug)]
 pub(super) struct Host(BTreeMap<Arc<str>, Interface>);
 
@@ -66,7 +67,8 @@ impl Host {
         interface.flat_map(|interface| &interface.networks)
     }
 
-    /// The interfaces other than `bridge`. `ports` are those on which a program counts for that bridge.
+    /// Describes every interface except `bridge`. `ports` lists the bridge's ports that have an
+    /// eBPF program attached.
     pub(super) fn other_interfaces<'a>(
         &self,
         bridge: &str,
@@ -80,7 +82,8 @@ impl Host {
             host.addresses
                 .extend(interface.networks.iter().map(|network| network.address));
             let Some(mac) = interface.mac else { continue };
-            // A bond and its members have one MAC. The interface with the addresses is the one to name.
+            // A bond shares its MAC with its members. Prefer to report the interface that has
+            // addresses.
             if !interface.networks.is_empty() || !host.macs.contains_key(&mac) {
                 host.macs.insert(mac, Arc::clone(name));
             }
@@ -96,7 +99,8 @@ impl Host {
                 });
             }
         }
-        // Without the module 8021q there is no VLAN interface, and the kernel would list all others.
+        // Skip the query if the 8021q module is not loaded. There can be no VLAN interfaces, and
+        // the kernel would list every other interface instead.
         if fs::exists("/proc/thread-self/net/vlan").unwrap_or(true) {
             let ports = ports.filter_map(|name| Some((if_nametoindex(&**name).ok()?, name)));
             let ports: BTreeMap<_, _> = ports.collect();
@@ -123,9 +127,10 @@ fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
     ipv4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
 }
 
-/// Whether an interface answers ARP requests for another's address, although that one has the route to the sender.
+/// Returns `true` if `interface` answers ARP requests for another interface's address, even when
+/// the route to the sender uses that other interface.
 fn answers_for_others(interface: &str) -> bool {
-    // The kernel uses the higher of the two values.
+    // The kernel uses the maximum of the `all` and per-interface values.
     let setting = |name: &str| {
         let read = |scope: &str| {
             let text = fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{scope}/{name}"));

@@ -1,4 +1,5 @@
-//! Incidents in the log and as Kubernetes events.
+//! Logs incidents as they open and close, subject to a rate limit, and formats them as Kubernetes
+//! events.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,28 +10,29 @@ use crate::{
     time::Millis,
 };
 
-/// How many starts and ends of incidents of one cause are reported in a minute: a tenant can cause many.
+/// Per-cause limit on open and close reports, since a tenant can trigger a large number of
+/// incidents.
 const MAX_PER_MINUTE: usize = 5;
 
 /// The rate-limited log of incidents.
 #[derive(Debug, Default)]
 pub(super) struct IncidentLog {
     /// When incidents were logged in the last minute, by cause.
-    logged: BTreeMap<Cause, VecDeque<Millis>>,
+    timestamps: BTreeMap<Cause, VecDeque<Millis>>,
 }
 
 impl IncidentLog {
-    /// Logs an incident that starts or ends. Returns `false` if the rate limit suppressed it.
+    /// Logs that an incident has opened or closed. Returns `false` if the rate limit suppressed it.
     pub(super) fn log(&mut self, incident: &Incident, now: Millis) -> bool {
         let cause = incident.cause();
-        let logged = self.logged.entry(cause).or_default();
-        logged.retain(|at| now.since(*at) < 60_000);
-        if logged.len() == MAX_PER_MINUTE {
+        let timestamps = self.timestamps.entry(cause).or_default();
+        timestamps.retain(|at| now.since(*at) < 60_000);
+        if timestamps.len() == MAX_PER_MINUTE {
             return false;
         }
-        logged.push_back(now);
+        timestamps.push_back(now);
         log_incident(incident);
-        if logged.len() == MAX_PER_MINUTE {
+        if timestamps.len() == MAX_PER_MINUTE {
             tracing::warn!(
                 cause = cause.to_string(),
                 "there may be more of these within a minute: see `neighsteer incidents`"
@@ -41,7 +43,7 @@ impl IncidentLog {
 }
 
 /// Formats an incident as one line, with its effect, advice and link.
-fn sentence(incident: &Incident) -> String {
+fn format_incident(incident: &Incident) -> String {
     let issue = &incident.issue;
     let what = &issue.what;
     let effect = &issue.effect;
@@ -50,8 +52,8 @@ fn sentence(incident: &Incident) -> String {
     on_one_line(&format!("{what}; {effect}; to do: {advice}; see {runbook}")).into_owned()
 }
 
-/// Returns the message for an incident that may have ended without a repair. A dispute also ends
-/// when its evidence expires.
+/// Returns a more cautious closing message for incidents that can close without being fixed. For
+/// example, an address dispute closes when its evidence expires.
 fn uncertain_end_message(incident: &Incident) -> Option<&'static str> {
     if incident.cause() == Cause::AddressDisputed {
         Some(
@@ -63,12 +65,13 @@ fn uncertain_end_message(incident: &Incident) -> Option<&'static str> {
     }
 }
 
-/// The Kubernetes event on the Node `node` for an incident's start (a warning) or end.
+/// Builds the Kubernetes event for an incident on `node`. The event is a warning unless the
+/// incident has closed.
 pub(crate) fn node_event(incident: &Incident, node: &str) -> NodeEvent {
     let issue = &incident.issue;
     let is_warning = !incident.is_over;
     let cause = incident.cause().to_string();
-    // As Kubernetes writes reasons: AddressDisputed.
+    // Kubernetes reasons are UpperCamelCase, such as `AddressDisputed`.
     let words = cause.split('-').map(|word| {
         let (first, rest) = word.split_at(1);
         first.to_ascii_uppercase() + rest
@@ -78,7 +81,7 @@ pub(crate) fn node_event(incident: &Incident, node: &str) -> NodeEvent {
         node: node.to_owned(),
         reason: if is_warning { reason } else { reason + "Over" },
         message: if is_warning {
-            sentence(incident)
+            format_incident(incident)
         } else {
             let end = uncertain_end_message(incident).unwrap_or("it is over");
             on_one_line(&format!("{}: {end}", issue.subject)).into_owned()
@@ -97,7 +100,7 @@ fn log_incident(incident: &Incident) {
         let end = uncertain_end_message(incident).unwrap_or("incident is over");
         tracing::info!(bridge, cause, subject, seconds, "{end}");
     } else {
-        tracing::warn!(bridge, cause, "{}", sentence(incident));
+        tracing::warn!(bridge, cause, "{}", format_incident(incident));
     }
 }
 
@@ -106,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_dispute_claims_no_repair() {
+    fn closed_dispute_is_not_reported_as_fixed() {
         for (cause, is_repaired) in [(Cause::AddressDisputed, false), (Cause::OldMac, true)] {
             let mut incident = Incident::default();
             incident.issue.cause = cause;

@@ -1,4 +1,4 @@
-//! The host's addresses, and how full the kernel's neighbour tables are.
+//! Reads the host's addresses and measures how full the kernel's neighbour tables are.
 
 use std::{collections::BTreeMap, fs, net::IpAddr};
 
@@ -10,14 +10,17 @@ use crate::{
     diagnosis::incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
 };
 
-/// Each family's name, and its names in `/proc/net/stat` and `/proc/sys/net`.
+/// `(family, display name, file in /proc/net/stat, directory in /proc/sys/net)`.
 const FAMILIES: [(AddressFamily, &str, &str, &str); 2] = [
     (AddressFamily::Inet, "IPv4", "arp_cache", "ipv4"),
     (AddressFamily::Inet6, "IPv6", "ndisc_cache", "ipv6"),
 ];
 
-/// The IPv4 and IPv6 neighbour tables with their overflows since the boot; empty outside the host's network namespace.
-/// This reads `/proc`, which is cheap enough for each reading. Entries are listed only if a table is half full.
+/// Returns IPv4 and IPv6 neighbour table usage, including overflows since boot. The result is empty
+/// outside the host network namespace.
+///
+/// This reads `/proc`, which is cheap enough to do on every poll. Individual entries are only
+/// listed once a table is half full.
 pub(super) fn tables() -> Vec<KernelTableUse> {
     let tables = FAMILIES
         .into_iter()
@@ -84,13 +87,13 @@ fn host_entries(family: AddressFamily) -> Option<HostEntries> {
     })
 }
 
-/// How often the kernel's neighbour table of each IP family has overflowed since the boot, as of the last reading.
+/// The last seen overflow count (since boot) for each IP family's neighbour table.
 #[derive(Debug, Default)]
 pub(super) struct Overflows(BTreeMap<&'static str, u64>);
 
 impl Overflows {
-    /// Replaces `table.overflows` with its increase since the last call for that IP family. A family's first call gives
-    /// 0, because the age of its overflows is unknown.
+    /// Replaces `table.overflows` with the increase since the last call for that IP family. The
+    /// first call yields 0, because earlier overflows could have happened at any time.
     pub(super) fn since_last(&mut self, mut table: KernelTableUse) -> KernelTableUse {
         let before = self.0.insert(table.table.family, table.overflows);
         table.overflows = before.map_or(0, |before| table.overflows.saturating_sub(before));
@@ -117,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_column_is_read_in_hex_below_its_title() {
+    fn parses_hex_column_by_header() {
         let text = "entries  allocs table_fulls\n0000001f  0000038c 0000000a\n0000001f 0 2\n";
         let values = |text, title| column(text, title).collect::<Vec<_>>();
         assert_eq!(values(text, "entries"), [31, 31]);
@@ -126,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn overflows_count_once_and_not_if_they_are_older_than_the_agent() {
+    fn only_new_overflows_are_reported() {
         let mut last = Overflows::default();
         let new = [7, 7, 9, 9].map(|overflows| {
             let table = KernelTable {

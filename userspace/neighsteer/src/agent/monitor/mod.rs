@@ -1,4 +1,5 @@
-//! Monitors the ARP and NDP of each bridge, and tracks incidents.
+//! Monitors ARP and NDP traffic on each bridge. The monitor periodically polls the eBPF counters,
+//! the kernel and Open vSwitch, and opens or closes incidents based on the results.
 
 mod bridge;
 mod counters;
@@ -70,8 +71,8 @@ use crate::{
 #[cfg(not(without_released))]
 pub use crate::released::monitor::*;
 
-/// The time without a successful FDB read after which ovs-vswitchd or the agent counts as stalled, in ms. The FDBs are
-/// read every 2 s.
+/// If no FDB read succeeds for this long, ovs-vswitchd or the agent is considered stalled. FDBs are
+/// normally read every 2 s.
 const STALL_MS: u64 = 4_000;
 
 /// The topology, mirrors and node addresses that incident detection borrows from the agent's main loop.
@@ -85,23 +86,23 @@ pub struct Known<'a> {
     pub nodes: Option<&'a NodeBindings>,
 }
 
-/// What an [update](Neighbours::update) has changed.
+/// The result of an [update](Neighbours::update).
 #[derive(Debug, Default)]
 pub(super) struct Update {
     /// Whether this update read the counters.
     pub has_new_counters: bool,
-    /// The incidents that have started or ended, except those that the log's rate limit suppressed.
+    /// Incidents that opened or closed, excluding any suppressed by the log's rate limit.
     pub incidents: Vec<Incident>,
 }
 
-/// A result or database event that waits for the next update.
+/// A poll result or database event queued for the next update.
 #[derive(Debug)]
 enum Pending {
     Poll(PollResult),
     Southbound(Event),
 }
 
-/// The neighbours and incidents of all bridges.
+/// Tracks neighbours and incidents across all bridges.
 #[derive(Debug)]
 pub struct Neighbours {
     clock: Clock,
@@ -112,26 +113,27 @@ pub struct Neighbours {
     /// A second southbound connection, which only reads `MAC_Binding` rows. It exists while any group is not steered.
     southbound: Option<Southbound>,
     tls: Option<TlsFiles>,
-    /// Whether the programs see frames leave: XDP does not.
+    /// Whether the programs see outgoing frames. XDP programs don't.
     sees_egress: bool,
     dropped: Option<Dropped>,
     meters: MeterHistory,
     overflows: kernel::Overflows,
     /// When ovs-vswitchd last answered.
     switch_answered: Millis,
-    /// When the last stall of the agent or of ovs-vswitchd was noticed; the agent's start if there was none.
+    /// When a stall in the agent or ovs-vswitchd was last detected. Initially the agent's start
+    /// time.
     stalled: Millis,
     bridges: BTreeMap<Arc<str>, Bridge>,
     missed: Missed,
     unrepaired: BTreeMap<Arc<str>, Unrepaired>,
     /// The status of each bridge's redirects, as of this update.
     pub(super) redirects: BTreeMap<String, redirect::Status>,
-    /// The addresses that are being healed, each with its bridge, as of this update.
+    /// The `(bridge, address)` pairs currently being healed.
     pub(super) healing: BTreeSet<(Arc<str>, IpAddr)>,
     pub(super) incidents: Incidents,
     log: IncidentLog,
     events: Events,
-    /// Each bridge's rates of ARP and NDP frames over the last hour.
+    /// Per-bridge ARP and NDP frame rates for the last hour.
     pub(super) rates: BTreeMap<Arc<str>, Rates>,
 }
 
@@ -176,8 +178,8 @@ impl Neighbours {
         }
     }
 
-    /// Starts the reads that are due, or applies one that has finished. `southbound` has the current addresses of the
-    /// southbound database.
+    /// Starts any reads that are due, or applies a completed one. `southbound` lists the current
+    /// southbound remotes.
     pub(super) fn update(
         &mut self,
         known: Known<'_>,
@@ -237,10 +239,11 @@ impl Neighbours {
         if let Some(missed) = self.node_checks.poll(topology, rows, &mut self.budget) {
             self.apply_trace(missed);
         }
-        // On a bridge that the agent steers, a trace may have met a short gap of the steering flows.
-        let fanning_out = self.unsteered(topology);
+        // Ignore misses on steered bridges, where the trace may have run while the steering flows
+        // were briefly absent.
+        let unsteered_groups = self.unsteered(topology);
         self.missed
-            .retain(|bridge, _| fanning_out.iter().any(|group| group.bridge == *bridge));
+            .retain(|bridge, _| unsteered_groups.iter().any(|group| group.bridge == *bridge));
     }
 
     fn read_switch(&mut self, rows: &Rows) {
@@ -361,8 +364,8 @@ impl Neighbours {
         }
     }
 
-    /// The MACs that incoming ARP and NDP frames on the gateway VLAN have claimed for `address`, each with the time of
-    /// its last frame; the latest last.
+    /// Returns the MACs claimed for `address` by incoming ARP and NDP frames on the gateway VLAN,
+    /// with the time each was last seen, oldest first.
     pub(super) fn claims(
         &self,
         group: &BridgeGroup,
@@ -380,7 +383,8 @@ impl Neighbours {
             .map(|claim| (claim.mac, claim.last))
     }
 
-    /// Notes a probe of `why`, whose replies can show the repair of a disputed address, and answer all of its requests.
+    /// Records a probe sent by `why`. Replies to it can show that an address dispute is resolved,
+    /// and are treated as answering all of the probe's requests.
     pub(super) fn note_probe(&mut self, probe: &Probe) {
         if let Some(bridge) = self.bridges.get_mut(&probe.bridge) {
             let place = VlanAddress {
@@ -403,7 +407,7 @@ impl Neighbours {
         self.bridges.get(bridge)?.host.get(&address).copied()
     }
 
-    /// The stored ARP and NDP events whose number is above `number`.
+    /// Returns the stored events after sequence number `number`.
     #[must_use]
     pub fn events(&self, number: u64) -> Vec<&KeptEvent> {
         self.events
@@ -412,7 +416,7 @@ impl Neighbours {
             .collect()
     }
 
-    /// Adds the start or end of a redirect to the events.
+    /// Records the start or end of a redirect in the event log.
     pub(crate) fn note_redirect(&mut self, bridge: Arc<str>, event: crate::redirect::Event) {
         self.events.take_redirect(bridge, event, self.clock.now());
     }
@@ -450,7 +454,7 @@ impl Neighbours {
     }
 }
 
-/// The bindings of a group's routers: from the bridge's mirror, or else from the read-only copy.
+/// Returns a group's MAC bindings from the bridge's mirror, falling back to the read-only copy.
 fn bindings<'a>(
     group: &'a BridgeGroup,
     known: Known<'a>,

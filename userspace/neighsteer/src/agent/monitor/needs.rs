@@ -1,4 +1,5 @@
-//! Each bridge's verdict for `status`, and the reads of OVN's meters that it needs.
+//! Assesses whether each bridge needs steering, for display in `status`. The verdict is based on
+//! the bridge's load, OVN's meter configuration and the faults observed so far.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,18 +14,20 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// The pause between two reads of the meters, in ms. Their rates almost never change.
+/// Interval between meter reads. The configured rates almost never change.
 const READ_INTERVAL_MS: u64 = 30_000;
 
-/// The inputs of the verdicts. The meters are read only while a bridge is not steered, and after a new incident.
+/// Collects the inputs for each bridge's verdict. Meters are only read while some bridge is
+/// unsteered or after a new incident.
 #[derive(Debug)]
 pub(crate) struct Needs {
     connection: Connection,
-    /// The load of each bridge at its last check, without `setups` and `observed`.
+    /// Each bridge's load as of its last check. `setups` and `observed` are merged in later.
     pub(super) loads: BTreeMap<Arc<str>, Load>,
     setups: BTreeMap<Arc<str>, Setup>,
     observed: BTreeMap<Arc<str>, Observed>,
-    /// Whether an incident has opened since the last read. Its effect depends on the gateway mode.
+    /// Whether an incident has opened since the last read. If so, we need the current gateway mode
+    /// to describe its effect.
     pub(super) has_new_incident: bool,
     read: JoinSet<Meters>,
     due: Millis,
@@ -43,14 +46,15 @@ impl Needs {
         }
     }
 
-    /// Stores a finished read of the meters, and starts the next if it is due.
+    /// Collects the result of a completed meter read and starts the next one if it is due.
     pub(super) fn poll(&mut self, groups: &[BridgeGroup], now: Millis) {
         if let Some(Ok(meters)) = self.read.try_join_next() {
-            let of_group = |group: &BridgeGroup| (Arc::clone(&group.bridge), meters.of(group));
-            let former = std::mem::replace(&mut self.setups, groups.iter().map(of_group).collect());
+            let setup_entry = |group: &BridgeGroup| (Arc::clone(&group.bridge), meters.of(group));
+            let previous =
+                std::mem::replace(&mut self.setups, groups.iter().map(setup_entry).collect());
             // Forget earlier losses if the meter's rate has changed.
             self.observed.retain(|bridge, _| {
-                let old = former
+                let old = previous
                     .get(bridge)
                     .map_or(Meter::NotRead, |setup| setup.meter);
                 self.setups.get(bridge).is_some_and(|new| {
@@ -76,7 +80,8 @@ impl Needs {
         self.setups.get(bridge).copied().unwrap_or_default()
     }
 
-    /// Notes what the current findings show. A loss by the meter still counts after its incident has ended.
+    /// Updates the observations from the current findings. Packet loss caused by the meter is
+    /// remembered after its incident closes.
     pub(super) fn observe(&mut self, findings: &[Finding], meters: &MeterHistory) {
         for (bridge, load) in &self.loads {
             let mut bridge_findings = findings.iter().filter(|finding| {
@@ -106,7 +111,7 @@ impl Needs {
     }
 }
 
-/// Reads the meters. After a failure they are empty, and the verdict says that they were not checked.
+/// Reads the meters. Returns an empty set on failure, which the verdict reports as not checked.
 pub(crate) async fn read(connection: &Connection) -> Meters {
     match oneshot::read(connection, Meters::request()).await {
         Ok(snapshot) => Meters::read(&snapshot),

@@ -1,4 +1,5 @@
-//! Runs the checks of the node itself in the background. They only read.
+//! Schedules read-only background health checks of the node's flows, daemons, ports and MAC
+//! bindings.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,39 +25,42 @@ use crate::{
     topology::{BridgeGroup, Topology},
 };
 
-/// The shortest pause between two checks, in ms. The monitor's tick rounds it up to 6 s.
+/// Minimum interval between checks. The monitor's tick effectively rounds this up to 6 s.
 const PAUSE_MS: u64 = 5_000;
 /// How long ovnkube-node and ovn-controller may take to write the flows for a change, in ms.
 const SETTLE_MS: u64 = 16_000;
 /// How long a busy daemon may take to answer, in ms. OVN drops a packet that has waited for 10 s.
 const DAEMON_TIMEOUT_MS: u64 = 9_000;
 
-/// The running checks and their results. No check waits for another.
+/// Tracks the running checks and their results. Checks run independently of each other.
 #[derive(Debug)]
 pub(crate) struct NodeChecks {
     clock: Clock,
     switch: Switch,
-    /// The clients that no task uses, each with the earliest time of its next query.
+    /// Idle daemon clients, each with the earliest time it may be queried again.
     idle: Vec<(DaemonClient, Millis)>,
+    /// Running daemon queries. Each result includes its `[start, end]` times.
     daemons: JoinSet<(DaemonClient, DaemonState, [Millis; 2])>,
+    /// The running flow check. Its result includes its `[start, end]` times.
     flows: JoinSet<(FlowResults, [Millis; 2])>,
-    /// The earliest time of the next check of the flows.
+    /// The earliest time at which the next flow check may start.
     flows_due: Millis,
-    /// The number of rounds of traces so far.
+    /// Number of trace rounds completed.
     round: usize,
     rows_due: Millis,
     /// The bridges at the last tick.
     groups: Vec<BridgeGroup>,
     /// The number of interfaces at the last tick, if a bridge has a localnet network.
     interfaces: Option<usize>,
-    /// When the flows should have followed the last change of `groups` or `interfaces`.
-    settled: Option<Millis>,
-    /// Whether all traces are outdated, including those of a running check.
+    /// When the flows should have caught up with the last change to `groups` or `interfaces`.
+    settle_deadline: Option<Millis>,
+    /// Whether all traces are outdated, including any still in progress.
     has_changed: bool,
-    /// Until when a new incident makes the checks urgent.
+    /// After a new incident, checks are treated as urgent until this time.
     urgent_until: Millis,
     traces: BTreeMap<Arc<str>, Traces>,
-    /// When the agent has begun or ceased to steer each bridge whose frames were not traced since.
+    /// Bridges that have not been traced since steering was turned on or off, with the time of the
+    /// change.
     untraced: BTreeMap<Arc<str>, Millis>,
     ports: KnownPorts,
     pub(super) history: FaultHistory,
@@ -86,7 +90,7 @@ impl NodeChecks {
             rows_due: Millis::default(),
             groups: Vec::new(),
             interfaces: None,
-            settled: None,
+            settle_deadline: None,
             has_changed: false,
             urgent_until: Millis::default(),
             traces: BTreeMap::new(),
@@ -104,8 +108,8 @@ impl NodeChecks {
         self.has_changed = true;
     }
 
-    /// Withholds a bridge's resubmits and verdict until its frames are traced again, because the agent has begun or
-    /// ceased to steer it.
+    /// Call this when steering starts or stops on a bridge. Hides its resubmit counts and verdict
+    /// until it has been traced again.
     pub(crate) fn note_steering(&mut self, bridge: &Arc<str>) {
         let now = self.clock.now().at;
         self.untraced.insert(Arc::clone(bridge), now);
@@ -121,7 +125,7 @@ impl NodeChecks {
         }
     }
 
-    /// Brings the checks forward, because a fault of the node may explain a new incident.
+    /// Runs the checks sooner, since a fault on this node may explain the new incident.
     pub(super) fn note_incident(&mut self, cause: Cause, now: Millis) {
         self.urgent_until = now.after(PAUSE_MS);
         self.needs.has_new_incident = true;
@@ -137,8 +141,8 @@ impl NodeChecks {
         }
     }
 
-    /// Stores the result of a finished check of the flows, and starts the next if it is due. After
-    /// a check, returns the routers that a fan-out misses.
+    /// Collects a completed flow check and starts the next one if it is due. If a check completed,
+    /// returns the routers that fan-out fails to reach.
     pub(super) fn poll(
         &mut self,
         topology: &Topology,
@@ -158,17 +162,18 @@ impl NodeChecks {
     }
 
     fn finish_check(&mut self, budget: &mut Budget) -> Option<Missed> {
-        let (results, [began, ended]) = self.flows.try_join_next()?.ok()?;
-        budget.charge(Read::Flows, results.costs.flows, began);
+        let (results, [started_at, finished_at]) = self.flows.try_join_next()?.ok()?;
+        budget.charge(Read::Flows, results.costs.flows, started_at);
         if let Some(cost) = results.costs.round {
-            budget.charge(Read::Traces, cost, began);
+            budget.charge(Read::Traces, cost, started_at);
             self.round = self.round.wrapping_add(1);
         }
-        budget.charge_reserve(results.costs.retraces, began);
+        budget.charge_reserve(results.costs.retraces, started_at);
 
         for bridge in results.traces.keys() {
             let error = results.errors.get(bridge).map(String::as_str);
-            self.unchecked.note(bridge, Input::Flows, error, ended);
+            self.unchecked
+                .note(bridge, Input::Flows, error, finished_at);
         }
         let has_failed = |fault: &Fault| {
             fault
@@ -176,18 +181,26 @@ impl NodeChecks {
                 .as_ref()
                 .is_some_and(|bridge| results.errors.contains_key(bridge))
         };
-        self.history
-            .update_partly(&Check::Flows, results.faults, has_failed, [began, ended]);
-        if self.untraced.values().all(|changed| *changed <= began) {
-            self.flows_due = ended.after(PAUSE_MS);
+        self.history.update_partly(
+            &Check::Flows,
+            results.faults,
+            has_failed,
+            [started_at, finished_at],
+        );
+        if self
+            .untraced
+            .values()
+            .all(|changed_at| *changed_at <= started_at)
+        {
+            self.flows_due = finished_at.after(PAUSE_MS);
         }
 
         self.traces = results.traces;
         self.resubmits = results.resubmits;
         self.needs.loads = results.loads;
-        self.untraced.retain(|bridge, changed| {
+        self.untraced.retain(|bridge, changed_at| {
             let traces = self.traces.get(bridge);
-            began < *changed || traces.is_some_and(|traces| traces.are_outdated)
+            started_at < *changed_at || traces.is_some_and(|traces| traces.are_outdated)
         });
         self.withhold_untraced();
         Some(results.missed)
@@ -203,17 +216,18 @@ impl NodeChecks {
             None
         };
         if *groups == self.groups && interfaces == self.interfaces {
-            self.has_changed |= self.settled.take_if(|at| now >= *at).is_some();
+            self.has_changed |= self.settle_deadline.take_if(|at| now >= *at).is_some();
             return;
         }
 
-        // A new uplink number is checked at once, before lost packets count against a neighbour.
+        // Check immediately if the uplink's port number changed, before lost packets are blamed on
+        // a neighbour.
         let uplink = |group: &BridgeGroup| group.uplink.ofport;
         if groups.iter().map(uplink).ne(self.groups.iter().map(uplink)) {
             self.flows_due = now;
         }
         if !self.groups.is_empty() {
-            self.settled = Some(now.after(SETTLE_MS));
+            self.settle_deadline = Some(now.after(SETTLE_MS));
         }
         self.groups.clone_from(groups);
         self.interfaces = interfaces;
@@ -249,23 +263,28 @@ impl NodeChecks {
         });
     }
 
-    /// Stores the states of the daemons that have been queried, and queries those that are due.
+    /// Collects completed daemon queries and starts any that are due.
     pub(super) fn poll_daemons(&mut self, southbound: &[Remote], budget: &mut Budget) {
-        while let Some(Ok((client, state, [began, ended]))) = self.daemons.try_join_next() {
-            // The main loops of the other daemons grow with the node too.
-            budget.charge(Read::Daemon(client.daemon), Cost::of_dump(0), began);
+        while let Some(Ok((client, state, [started_at, finished_at]))) =
+            self.daemons.try_join_next()
+        {
+            // Charge for every daemon, since their main loop iterations also become more expensive
+            // on larger nodes.
+            budget.charge(Read::Daemon(client.daemon), Cost::of_dump(0), started_at);
             let fault = client.daemon.fault(state);
             let pause = if fault.is_some() { 0 } else { PAUSE_MS };
-            // A query that took longer than its timeout shows a stall of the agent.
-            let began = began.max(Millis(ended.0.saturating_sub(DAEMON_TIMEOUT_MS)));
+            // If the query outlasted its timeout, the agent itself was stalled, so cap the
+            // duration.
+            let started_at =
+                started_at.max(Millis(finished_at.0.saturating_sub(DAEMON_TIMEOUT_MS)));
             let is_unknown = |_: &Fault| state == DaemonState::Unknown;
             self.history.update_partly(
                 &Check::Daemon(client.daemon),
                 fault,
                 is_unknown,
-                [began, ended],
+                [started_at, finished_at],
             );
-            self.idle.push((client, ended.after(pause)));
+            self.idle.push((client, finished_at.after(pause)));
         }
         let now = self.clock.now().at;
         for (mut client, earliest) in std::mem::take(&mut self.idle) {
@@ -285,7 +304,8 @@ impl NodeChecks {
         }
     }
 
-    /// If they are due, checks the ports and consumes `mirroring`, which lazily checks the MAC bindings.
+    /// Checks the ports and MAC bindings when due. `mirroring` is lazy, so the bindings are only
+    /// examined when it is consumed.
     pub(super) fn check_rows(
         &mut self,
         topology: &Topology,

@@ -23,33 +23,36 @@ impl Neighbours {
         }
     }
 
-    /// For each bridge whose flows cannot be checked, a sentence with the error. Other failed reads leave the node's
-    /// first packets checked, or are a problem of `status` already.
+    /// Returns an error message for each bridge whose flows cannot be checked. Other read failures
+    /// are omitted, because they either don't affect the check of the node's first packets or are
+    /// already reported by `status`.
     pub(crate) fn unchecked_bridges(&self) -> BTreeMap<Arc<str>, String> {
-        let failed = self.node_checks.unchecked.sentences(&self.incidents);
-        let flows = failed.filter(|(_, input, _)| *input == Input::Flows);
+        let failures = self.node_checks.unchecked.sentences(&self.incidents);
+        let flows = failures.filter(|(_, input, _)| *input == Input::Flows);
         flows
             .map(|(bridge, _, sentence)| (Arc::clone(bridge), sentence))
             .collect()
     }
 
-    /// For each bridge, sentences that say which incidents cannot be found there now, and why.
+    /// Returns a message for each bridge explaining which incidents are currently undetectable and
+    /// why.
     pub(crate) fn not_seen(&self) -> BTreeMap<Arc<str>, String> {
-        let blind = self.bridges.iter();
-        let blind = blind.filter_map(|(name, bridge)| Some((name, bridge.blind_spot?.to_string())));
-        let starting = self.node_checks.history.of_startup();
-        let starting =
-            starting.filter_map(|fault| Some((fault.bridge.as_ref()?, fault.to_string())));
-        let failed = self.node_checks.unchecked.sentences(&self.incidents);
-        let failed = failed.map(|(bridge, _, sentence)| (bridge, sentence));
-        let mut all = BTreeMap::<Arc<str>, String>::new();
-        for (bridge, sentence) in blind.chain(failed).chain(starting) {
-            let text = all.entry(Arc::clone(bridge)).or_default();
+        let blind_spots = self.bridges.iter();
+        let blind_spots =
+            blind_spots.filter_map(|(name, bridge)| Some((name, bridge.blind_spot?.to_string())));
+        let startup_faults = self.node_checks.history.of_startup();
+        let startup_faults =
+            startup_faults.filter_map(|fault| Some((fault.bridge.as_ref()?, fault.to_string())));
+        let failures = self.node_checks.unchecked.sentences(&self.incidents);
+        let failures = failures.map(|(bridge, _, sentence)| (bridge, sentence));
+        let mut messages = BTreeMap::<Arc<str>, String>::new();
+        for (bridge, sentence) in blind_spots.chain(failures).chain(startup_faults) {
+            let text = messages.entry(Arc::clone(bridge)).or_default();
             if !text.is_empty() {
                 text.push_str("; ");
             }
             text.push_str(&sentence);
         }
-        all
+        messages
     }
 }

@@ -35,7 +35,8 @@ pub enum PollResult {
     Missed(Missed),
 }
 
-/// Runs the periodic reads in the background. At most one read of each kind is in flight, and none waits for another.
+/// Runs the periodic reads in the background. Each kind of read runs independently, with at most
+/// one in flight.
 #[derive(Debug)]
 pub(crate) struct Poller {
     bpffs: PathBuf,
@@ -43,13 +44,13 @@ pub(crate) struct Poller {
     has_datapath: bool,
     tick: Interval,
     counters: JoinSet<PollResult>,
-    /// How many ticks have passed since the counters' read began.
-    skipped: u32,
+    /// Ticks elapsed since the current counter read started.
+    skipped_ticks: u32,
     switch: JoinSet<(FdbReader, SwitchStats)>,
     fdb: FdbReader,
     /// When the latest read of the switch was started.
     pub(super) switch_began: Millis,
-    /// The service flows that the next read of the switch dumps. Each reading of the counters sets them.
+    /// The service flows to dump on the next switch read. Updated after each counter read.
     pub(super) service_scopes: watch::Sender<services::Scopes>,
 }
 
@@ -63,7 +64,7 @@ impl Poller {
             has_datapath: config.hook.is_some(),
             tick,
             counters: JoinSet::new(),
-            skipped: 0,
+            skipped_ticks: 0,
             switch: JoinSet::new(),
             fdb: FdbReader::default(),
             switch_began: Millis::default(),
@@ -90,8 +91,8 @@ impl Poller {
     }
 
     pub(super) fn read_counters(&mut self, groups: &[BridgeGroup]) {
-        self.skipped += 1;
-        if self.skipped == MAX_SKIPPED {
+        self.skipped_ticks += 1;
+        if self.skipped_ticks == MAX_SKIPPED {
             tracing::warn!(
                 "counters and incidents are not up to date: the kernel does not answer; see `dmesg`"
             );
@@ -99,7 +100,7 @@ impl Poller {
         if !self.counters.is_empty() {
             return;
         }
-        self.skipped = 0;
+        self.skipped_ticks = 0;
         let interfaces = groups.iter().map(|group| {
             let mut interfaces = Interfaces::default();
             if self.has_datapath {
@@ -115,8 +116,8 @@ impl Poller {
             .spawn_blocking(move || PollResult::Reading(read_all(interfaces, &bpffs)));
     }
 
-    /// Starts a read of the FDBs, ovn-controller's meters and the service addresses after half a period, unless one is
-    /// pending. `dropped` has the meters' drop counts of the last read.
+    /// Schedules a read of the FDBs, ovn-controller's meters and the service addresses for half a
+    /// period from now, unless one is pending. `dropped` holds the previous meter drop counts.
     pub(super) fn read_switch(
         &mut self,
         bridges: Vec<Arc<str>>,
@@ -137,7 +138,8 @@ impl Poller {
         let mut fdb = std::mem::take(&mut self.fdb);
         self.switch_began = now;
         self.switch.spawn(async move {
-            // Between two reads of the counters, so that each FDB is compared with frames from before it.
+            // Run midway between counter reads, so that the FDB is only compared with frames that
+            // predate it.
             sleep(PERIOD / 2).await;
             let mut stats = fdb.read(&run_directory, &bridges, may_list).await;
             if may_read_meters {

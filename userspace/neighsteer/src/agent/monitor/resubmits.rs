@@ -1,4 +1,5 @@
-//! Reads a bridge and traces frames on it with `ofproto/trace`. Nothing is sent, learned or changed.
+//! Uses `ofproto/trace` to find out which routers a frame would reach and how many resubmits it
+//! would take. Tracing does not send packets, trigger learning or modify the bridge.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +30,7 @@ impl Tracing for UnixCtlSession {
     }
 }
 
-/// Traces each frame only once.
+/// A caching wrapper that traces each distinct frame only once.
 pub(crate) struct Cached<'a, T> {
     control: &'a mut T,
     /// The output of each trace, by bridge and flow.
@@ -94,7 +95,7 @@ pub(crate) async fn measure_frames(
     frames: Vec<(TrafficKind, Vec<u8>)>,
     control: &mut impl Tracing,
 ) -> anyhow::Result<Vec<Lookups>> {
-    let mut measured = Vec::new();
+    let mut measurements = Vec::new();
     let in_port = Port::Number(group.uplink.ofport);
     for (kind, frame) in frames {
         let fields = Fields::of(&frame);
@@ -103,7 +104,7 @@ pub(crate) async fn measure_frames(
         let (translation, deliveries) = translated?;
         // A flow may output to the source and also flood to it.
         let routers = unrequested(&translation, &deliveries).map(|delivery| &delivery.router);
-        measured.push(Lookups {
+        measurements.push(Lookups {
             frame: kind,
             lookups: translation.lookups,
             over_limit: translation.over_limit,
@@ -111,14 +112,15 @@ pub(crate) async fn measure_frames(
             source: deliveries.iter().any(|delivery| delivery.is_source),
         });
     }
-    Ok(measured)
+    Ok(measurements)
 }
 
 /// The external ports of the gateway routers that a fanned-out frame does not reach, by bridge.
 pub(crate) type Missed = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// Traces the probes that are new, and those that were lost, so that no old trace keeps a fault
-/// open. The other probes take turns, until they have taken `budget` resubmits.
+/// Traces the bridge's probes. New and previously lost probes are always traced, so that a stale
+/// result cannot keep a fault open. The rest are traced round-robin until `budget` resubmits have
+/// been spent.
 pub(crate) async fn trace_probes(
     subject: &Subject,
     flows: &[InstalledFlow],
@@ -134,8 +136,8 @@ pub(crate) async fn trace_probes(
     traces.retain(&probes.iter().map(|(probe, ..)| *probe).collect());
     probes.sort_by_key(|(probe, ..)| traces.turn(*probe));
     for (probe, port, fields) in probes {
-        let takes_turns = traces.turn(probe).is_some() && !lost.contains(&probe);
-        if budget > 0 || !takes_turns {
+        let is_round_robin = traces.turn(probe).is_some() && !lost.contains(&probe);
+        if budget > 0 || !is_round_robin {
             let translated = translate(
                 group,
                 &subject.names,
@@ -145,7 +147,7 @@ pub(crate) async fn trace_probes(
                 control,
             );
             let (translation, deliveries) = translated.await?;
-            if takes_turns {
+            if is_round_robin {
                 budget = budget.saturating_sub(translation.lookups);
             }
             cost += Cost::of_trace(translation.lookups);
@@ -170,8 +172,8 @@ pub(crate) async fn trace_probes(
     Ok(cost)
 }
 
-/// Traces the requests for the node's address. They are expensive and decide no incident, so they take no turns with the
-/// probes.
+/// Traces requests for the node's own address. These are expensive and never affect an incident, so
+/// they are kept out of the probe rotation.
 pub(crate) async fn trace_node_requests(
     subject: &Subject,
     traces: &mut Traces,
@@ -192,7 +194,7 @@ pub(crate) async fn trace_node_requests(
     Ok(cost)
 }
 
-/// Traces a frame, and returns its translation and the gateway routers that would get it.
+/// Traces a frame and returns its translation and the gateway routers that would receive it.
 pub(crate) async fn translate(
     group: &BridgeGroup,
     names: &PortNames,
@@ -202,8 +204,8 @@ pub(crate) async fn translate(
     control: &mut impl Tracing,
 ) -> anyhow::Result<(Translation, Vec<Delivery>)> {
     let bridge = &group.bridge;
-    let traced = control.trace_text(bridge, &flow(in_port, fields)).await;
-    let text = traced.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
+    let output = control.trace_text(bridge, &flow(in_port, fields)).await;
+    let text = output.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
     let translation = Translation::parse(&text).with_names(names, datapath);
     let deliveries = deliveries(group, names, &translation);
     Ok((translation, deliveries))

@@ -1,4 +1,4 @@
-//! The metrics of incidents and frames.
+//! Exports the monitor's incident, resubmit and frame counts as metrics.
 
 use super::{Neighbours, bridge::Bridge};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 };
 
 impl Neighbours {
-    /// Adds the metrics of the incidents and of the last reading's frame counts.
+    /// Adds the incident metrics and the latest frame counts to `samples`.
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
     pub fn sample(&self, samples: &mut Samples) {
         for cause in Cause::all() {

@@ -1,4 +1,4 @@
-//! Reads the addresses of services from ovnkube-node's flows.
+//! Extracts Kubernetes service addresses from ovnkube-node's flows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,13 +12,14 @@ use neighsteer_ovn::node_checks::Cost;
 use super::flow_check::dump;
 use crate::{agent::errors::chain, openflow::Switch, plan::ServiceScope};
 
-/// The flows to read, by bridge. Only a bridge with unanswered requests is read: a node can have thousands of services.
+/// The flows to dump for each bridge. A node can have thousands of services, so only bridges with
+/// unanswered requests are included.
 pub(super) type Scopes = BTreeMap<Arc<str>, ServiceScope>;
 
 /// The external and load-balancer addresses of services, by bridge.
 pub(super) type Addresses = BTreeMap<Arc<str>, BTreeSet<IpAddr>>;
 
-/// Reads the service addresses of the bridges in `scopes`. A bridge that does not answer is left out.
+/// Reads the service addresses for each bridge in `scopes`, skipping bridges that do not respond.
 pub(super) async fn read(run_directory: &Path, scopes: Scopes, cost: &mut Cost) -> Addresses {
     let switch = Switch::new(run_directory);
     let mut found = Addresses::new();

@@ -1,6 +1,8 @@
-//! Reads the MAC bindings of bridges that have no mirror. It takes no lock and sends no transaction.
+//! Keeps a read-only copy of the MAC bindings for bridges without a mirror. It never takes a lock
+//! or sends a transaction.
 //!
-//! This needs a second connection, because the mirrors own the `MAC_Binding` condition of the agent's main one.
+//! This uses a separate southbound connection because the mirrors control the `MAC_Binding` monitor
+//! condition on the main one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,12 +24,13 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// Maximum number of stored rows. Beyond it, the rows of fewer routers are read.
+/// Maximum number of cached rows. If this is exceeded, fewer routers are monitored.
 const MAX_ROWS: usize = 20_000;
-/// How long no further router's rows are monitored after `MAX_ROWS` was exceeded, in ms: the time until rows age out.
+/// How long to wait before monitoring more routers after exceeding `MAX_ROWS`. This matches the
+/// time it takes for rows to age out.
 const BACKOFF_MS: u64 = 300_000;
 
-/// A southbound connection with a read-only copy of the `MAC_Binding` rows of routers on bridges that have no mirror.
+/// A southbound connection and the `MAC_Binding` rows it has received.
 #[derive(Debug)]
 pub(super) struct Southbound {
     client: Client,
@@ -36,10 +39,11 @@ pub(super) struct Southbound {
     _task: JoinSet<()>,
     remotes: Vec<Remote>,
     covered: CoveredPorts,
-    /// The external ports of all routers whose rows are wanted, the sources' ports first. If the rows of all ports do
-    /// not fit into [`MAX_ROWS`], only the first ports are monitored.
+    /// The router external ports we would like to monitor, sources first. Only a prefix of this
+    /// list is used if the rows would exceed [`MAX_ROWS`].
     ports: Vec<Arc<str>>,
-    /// The external ports in the OVSDB monitor condition that was last requested. Their rows may not have arrived yet.
+    /// The ports in the most recently requested monitor condition. Their rows may not have arrived
+    /// yet.
     requested: BTreeSet<Arc<str>>,
     budget: Budget,
     table: BindingTable,
@@ -75,7 +79,7 @@ impl Southbound {
         }
     }
 
-    /// The rows of the monitored routers, which may not be all; `None` while the database is disconnected.
+    /// Returns the cached rows, which may not cover every router, or `None` while disconnected.
     pub(super) fn table(&self) -> Option<&BindingTable> {
         if self.is_connected {
             Some(&self.table)
@@ -89,7 +93,7 @@ impl Southbound {
         &self.overflow
     }
 
-    /// Monitors the rows of these groups' routers instead of the former ones, as far as they fit into `MAX_ROWS`.
+    /// Switches to monitoring the routers in `groups`, up to the `MAX_ROWS` limit.
     pub(super) fn follow(&mut self, groups: &[&BridgeGroup], remotes: &[Remote], now: Millis) {
         if remotes != self.remotes {
             self.remotes = remotes.to_vec();
@@ -105,7 +109,7 @@ impl Southbound {
         self.cover(now);
     }
 
-    /// The next event of the connection. Cancel-safe.
+    /// Waits for the next OVSDB event. Cancel-safe.
     pub(super) async fn next(&mut self) -> Event {
         match self.monitor.next().await {
             Some(event) => event,
@@ -115,7 +119,7 @@ impl Southbound {
 
     pub(super) fn apply(&mut self, event: Event, now: Millis) {
         let (Event::Synced(batch) | Event::Changes(batch)) = event else {
-            // The agent's own connection to this database reports the reason.
+            // The agent's main southbound connection already logs the reason.
             self.is_connected = false;
             return;
         };
@@ -138,8 +142,8 @@ impl Southbound {
         self.cover(now);
     }
 
-    /// Recomputes how many routers' rows fit into `MAX_ROWS`, and sets the OVSDB monitor condition to their ports. Does
-    /// nothing while a change of the condition is pending.
+    /// Recomputes how many routers fit within `MAX_ROWS` and updates the monitor condition. Does
+    /// nothing while an earlier update is pending.
     fn cover(&mut self, now: Millis) {
         if !self.covered.are_known() {
             return;
@@ -149,9 +153,9 @@ impl Southbound {
         } else if now >= self.budget.frozen_until {
             self.overflow.clear();
         }
-        let read = self.table.ports.len();
+        let router_count = self.table.ports.len();
         self.budget
-            .adjust(read, self.table.rows(), self.table.addresses(), now);
+            .adjust(router_count, self.table.rows(), self.table.addresses(), now);
         let wanted: BTreeSet<_> = self
             .ports
             .iter()
@@ -174,17 +178,20 @@ struct Budget {
 }
 
 impl Budget {
-    /// Recomputes how many routers to monitor, given that `read` routers have `rows` rows for `addresses` addresses.
-    /// Above `MAX_ROWS`, that is at most half of `read`, and does not grow for `BACKOFF_MS`.
-    fn adjust(&mut self, read: usize, rows: usize, addresses: usize, now: Millis) {
-        // Each further router may have a row for each address. Half of the room is left for new neighbours.
-        let fitting = MAX_ROWS / 2 / addresses.max(1);
+    /// Adjusts the router limit based on the current router, row and address counts. If `MAX_ROWS`
+    /// is exceeded, the number of routers is at least halved and cannot grow again for
+    /// `BACKOFF_MS`.
+    fn adjust(&mut self, router_count: usize, rows: usize, addresses: usize, now: Millis) {
+        // Assume that every router has a row for every address, and reserve half the capacity for
+        // new neighbours.
+        let max_routers = MAX_ROWS / 2 / addresses.max(1);
         if rows > MAX_ROWS {
-            self.routers = fitting.min(read / 2);
+            self.routers = max_routers.min(router_count / 2);
             self.frozen_until = now.after(BACKOFF_MS);
         } else if now >= self.frozen_until {
-            // Step by step: followers may have rows that the routers before them lack.
-            self.routers = self.routers.max(fitting.min(read * 8).max(1));
+            // Grow gradually, since additional followers may have rows for addresses we have not
+            // seen yet.
+            self.routers = self.routers.max(max_routers.min(router_count * 8).max(1));
         }
     }
 }
@@ -193,22 +200,28 @@ impl Budget {
 mod tests {
     use super::*;
 
-    /// The number of routers, out of 500, that are read in the end if each has rows for `addresses` addresses.
+    /// Simulates 500 routers with `addresses` rows each, and returns how many are monitored once
+    /// the budget settles.
     fn settle(budget: &mut Budget, addresses: usize, now: Millis) -> usize {
         for _ in 0..10 {
-            let read = budget.routers.min(500);
-            budget.adjust(read, read * addresses, addresses * read.min(1), now);
+            let router_count = budget.routers.min(500);
+            budget.adjust(
+                router_count,
+                router_count * addresses,
+                addresses * router_count.min(1),
+                now,
+            );
         }
-        let read = budget.routers.min(500);
-        assert!(read * addresses <= MAX_ROWS);
-        read
+        let router_count = budget.routers.min(500);
+        assert!(router_count * addresses <= MAX_ROWS);
+        router_count
     }
 
     #[test]
-    fn as_many_of_500_routers_are_read_as_have_room_for_their_rows() {
+    fn budget_limits_routers_to_row_capacity() {
         let mut budget = Budget::default();
-        let read = [10, 500, 10].map(|addresses| settle(&mut budget, addresses, Millis(1)));
-        assert_eq!(read, [500, 20, 20]);
+        let router_count = [10, 500, 10].map(|addresses| settle(&mut budget, addresses, Millis(1)));
+        assert_eq!(router_count, [500, 20, 20]);
         assert_eq!(settle(&mut budget, 10, Millis(1 + BACKOFF_MS)), 500);
         assert_eq!(settle(&mut budget, 100_000, Millis(1 + BACKOFF_MS)), 0);
         assert_eq!(settle(&mut Budget::default(), 500, Millis(1)), 20);

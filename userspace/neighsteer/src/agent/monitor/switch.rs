@@ -1,4 +1,5 @@
-//! Reads the FDBs of Open vSwitch and the meters of ovn-controller.
+//! Polls Open vSwitch for each bridge's forwarding database (FDB) and for drops on ovn-controller's
+//! meters.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -21,41 +22,42 @@ use crate::{
     rows::Rows,
 };
 
-/// The maximum number of entries of an FDB that is dumped with `fdb/show`. Of a larger FDB, only the size is read.
+/// FDBs with more entries than this are not dumped with `fdb/show`; only their size is read.
 const MAX_LISTED: u64 = 20_000;
 
-/// The total of packets that each of ovn-controller's meters has dropped, by OpenFlow meter ID.
+/// Cumulative drop counts for ovn-controller's meters, keyed by OpenFlow meter ID.
 pub(super) type Dropped = BTreeMap<u32, u64>;
 
-/// One read of the bridges' FDBs and of ovn-controller's meters.
+/// A snapshot of the bridge FDBs and ovn-controller's meters.
 #[derive(Debug, Default)]
 pub struct SwitchStats {
     /// The forwarding tables by bridge, and their entries if they were listed.
     pub(super) tables: BTreeMap<Arc<str>, (FdbSnapshot, Option<Vec<FdbEntry>>)>,
-    /// Each meter's total of dropped packets; `None` if the meters were not read.
+    /// Cumulative drops per meter, or `None` if the meters were not read.
     pub(super) dropped: Option<Dropped>,
-    /// The configured limit, in packets a second, of each meter that has dropped packets since the last read, by name.
+    /// Rate limits in packets per second, keyed by meter name. Only includes meters that dropped
+    /// packets since the last read.
     pub(super) rates: BTreeMap<String, u32>,
     /// The meters' drops since the last read; empty at the first read.
     pub(super) drops: Vec<MeterDrops>,
-    /// The external and load-balancer IP addresses of Kubernetes services, by bridge. A bridge whose flows were not
-    /// read has no entry.
+    /// External and load-balancer IPs for Kubernetes services, keyed by bridge. Bridges whose flows
+    /// were not read are omitted.
     pub(super) services: super::services::Addresses,
-    /// Why the FDBs that `tables` lacks were not read.
+    /// The error that caused any FDBs to be missing from `tables`.
     pub(super) fdb_error: Option<String>,
-    /// Why the meters were not read, or not named.
+    /// The error from reading the meters or looking up their names, if any.
     pub(super) meter_error: Option<String>,
-    /// The reads that were made.
+    /// The cost of each read performed.
     pub(super) costs: BTreeMap<Read, Cost>,
 }
 
-/// Reads the FDBs, and keeps its connection and listings between reads.
+/// Reads FDBs, reusing the connection and cached listings between reads.
 #[derive(Debug, Default)]
 pub(super) struct FdbReader {
     /// Kept open, because each connect and close makes ovs-vswitchd run its whole main loop.
     session: Option<UnixCtlSession>,
-    /// Each bridge's last listing, with the output of `fdb/stats-show` just before it. That output
-    /// counts learned, expired and moved entries, so the listing holds while the output is equal.
+    /// Each bridge's last listing, with the `fdb/stats-show` output taken just before it. The stats
+    /// count learned, expired and moved entries, so the listing is valid until they change.
     listings: BTreeMap<Arc<str>, (String, Vec<FdbEntry>)>,
 }
 
@@ -69,23 +71,23 @@ pub(crate) fn integration_bridge(rows: &Rows) -> Arc<str> {
 }
 
 impl FdbReader {
-    /// Reads the size of each FDB, which also shows that ovs-vswitchd answers. If `may_list`, also
-    /// lists the FDBs that have changed. A bridge that cannot be read is left out.
+    /// Reads the size of each FDB, which doubles as a liveness check for ovs-vswitchd. If
+    /// `may_list` is set, also dumps any FDBs that have changed. Unreadable bridges are omitted.
     pub(super) async fn read(
         &mut self,
         directory: &Path,
         bridges: &[Arc<str>],
         may_list: bool,
     ) -> SwitchStats {
-        let mut found = SwitchStats::default();
+        let mut snapshot = SwitchStats::default();
         if let Err(error) = self
-            .read_tables(directory, bridges, may_list, &mut found)
+            .read_tables(directory, bridges, may_list, &mut snapshot)
             .await
         {
             tracing::debug!(error = %chain(&*error), "forwarding tables not read");
-            found.fdb_error = Some(chain(&*error));
+            snapshot.fdb_error = Some(chain(&*error));
         }
-        found
+        snapshot
     }
 
     async fn read_tables(
@@ -93,9 +95,9 @@ impl FdbReader {
         directory: &Path,
         bridges: &[Arc<str>],
         may_list: bool,
-        found: &mut SwitchStats,
+        snapshot: &mut SwitchStats,
     ) -> anyhow::Result<()> {
-        let mut former = std::mem::take(&mut self.listings);
+        let mut previous = std::mem::take(&mut self.listings);
         let mut control = match self.session.take() {
             Some(session) => session,
             None => UnixCtl::of_vswitchd(directory)?.connect().await?,
@@ -105,11 +107,11 @@ impl FdbReader {
             let Some(size) = fdb_size(&stats) else {
                 continue;
             };
-            let entries = match former.remove(bridge) {
+            let entries = match previous.remove(bridge) {
                 Some((before, entries)) if before == stats => Some(entries),
                 _ if may_list && size.entries <= MAX_LISTED => {
                     let entries = control.fdb_show(bridge).await?;
-                    let cost = found.costs.entry(Read::Fdb).or_default();
+                    let cost = snapshot.costs.entry(Read::Fdb).or_default();
                     cost.turns += 1;
                     cost.entries += entries.len();
                     Some(entries)
@@ -120,23 +122,24 @@ impl FdbReader {
                 self.listings
                     .insert(Arc::clone(bridge), (stats, entries.clone()));
             }
-            found.tables.insert(Arc::clone(bridge), (size, entries));
+            snapshot.tables.insert(Arc::clone(bridge), (size, entries));
         }
         self.session = Some(control);
         Ok(())
     }
 }
 
-/// Adds the meters of the integration bridge to `found`. `dropped` has their last totals.
+/// Adds the integration bridge's meter statistics to `snapshot`. `dropped` holds the previous
+/// totals.
 pub(super) async fn read_meters(
     run_directory: &Path,
     bridge: &str,
     dropped: Option<&Dropped>,
-    found: &mut SwitchStats,
+    snapshot: &mut SwitchStats,
 ) {
-    if let Err(error) = meters(run_directory, bridge, dropped, found).await {
+    if let Err(error) = meters(run_directory, bridge, dropped, snapshot).await {
         tracing::debug!(error = %chain(&*error), "meters of ovn-controller not read");
-        found.meter_error = Some(chain(&*error));
+        snapshot.meter_error = Some(chain(&*error));
     }
 }
 
@@ -167,22 +170,23 @@ async fn meters(
     run_directory: &Path,
     bridge: &str,
     dropped: Option<&Dropped>,
-    found: &mut SwitchStats,
+    snapshot: &mut SwitchStats,
 ) -> anyhow::Result<()> {
     let switch = Switch::new(run_directory);
     let mut meters = switch.meters(bridge).await?;
-    found
+    snapshot
         .costs
         .insert(Read::Meters, Cost::of_dump(meters.len()));
     meters.retain(|meter| !neighsteer_ovn::shared_lookup::is_meter(meter.number));
-    found.dropped = Some(
+    snapshot.dropped = Some(
         meters
             .iter()
             .map(|meter| (meter.number, meter.dropped))
             .collect(),
     );
 
-    // At the first read, drops are of unknown age. A meter that is new or was recreated has counted from zero.
+    // Skip the first read, since we don't know when those drops happened. After that, new or
+    // recreated meters start from zero.
     let Some(dropped) = dropped else {
         return Ok(());
     };
@@ -201,14 +205,14 @@ async fn meters(
     let names = read_meter_names(run_directory).await?;
     let rates = switch.meter_rates(bridge).await?.into_iter();
     let rates = rates.filter(|(number, _)| drops.contains_key(number));
-    found.rates = rates
+    snapshot.rates = rates
         .filter_map(|(number, rate)| Some((names.get(&number)?.clone(), rate)))
         .collect();
     let named = drops.into_iter().filter_map(|(number, packets)| {
         let meter = names.get(&number)?.clone();
         Some(MeterDrops { meter, packets })
     });
-    found.drops = named.collect();
+    snapshot.drops = named.collect();
     Ok(())
 }
 
@@ -226,7 +230,7 @@ async fn read_meter_names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, 
     Ok(meter_names(&text))
 }
 
-/// Parses lines such as `arp-rate-limiter: 3`. A fair meter has a suffix behind `__`, which is cut off.
+/// Parses lines such as `arp-rate-limiter: 3`, stripping the `__` suffix from fair meters.
 fn meter_names(text: &str) -> BTreeMap<u32, String> {
     let names = text.lines().filter_map(|line| {
         let (name, number) = line.rsplit_once(':')?;
@@ -242,7 +246,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn the_size_of_a_table_is_read_whatever_the_bridge_is_called(
+        fn parses_fdb_size_for_any_bridge_name(
             bridge in "\\PC{1,15}",
             entries in 0..1_000_000_u32,
             max in 10..1_000_000_u32,
@@ -258,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_a_table_and_the_names_of_meters_are_read() {
+    fn parses_fdb_size_and_meter_names() {
         let text = "Statistics for bridge \"br-ex\":\n  Current/maximum MAC entries in the table: 3/8192\n  \
                     Current static MAC entries in the table : 1\n";
         let size = fdb_size(text).unwrap();

@@ -1,5 +1,5 @@
-//! Locks that allow one agent for each node and for each switch. Only the agent's user can open the lock
-//! files: another user could lock them, and keep the agent from starting.
+//! File locks that ensure only one agent runs per node and per switch. The lock files are private
+//! to the agent's user, so other users cannot block startup by holding them.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
@@ -20,7 +20,7 @@ use crate::plain_file;
 
 /// The name of the lock file in a state directory.
 const LOCK: &str = "agent.lock";
-/// The directory of the switches' lock files. It does not depend on the state directory.
+/// Directory for per-switch lock files. It is the same regardless of the state directory.
 const SWITCH_LOCKS: &str = "/run/neighsteer";
 
 /// Why a lock could not be taken.
@@ -39,7 +39,7 @@ pub enum LockError {
     Io {
         /// The lock file.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -51,13 +51,13 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded)
 }
 
-/// The agent's file locks. They are released when this is dropped, or when the process ends in any way.
+/// The agent's file locks. They are released on drop or when the process exits for any reason.
 #[derive(Debug)]
 pub struct NodeLock(#[expect(dead_code, reason = "open files hold the locks")] Vec<Flock<File>>);
 
 impl NodeLock {
-    /// Locks `directory`, which is made if it is missing. Also locks the switch with this run directory: two
-    /// agents with different state directories could still write to one switch.
+    /// Locks `directory`, creating it if necessary. Also locks the switch at `ovs_run_directory`,
+    /// since two agents with different state directories could otherwise write to the same switch.
     ///
     /// # Errors
     /// If another process holds either lock, or `directory` cannot be locked. An I/O error on the switch's lock is only
@@ -86,7 +86,8 @@ impl NodeLock {
     }
 }
 
-/// The lock file of a switch, by the inode of its run directory: a pod may see it under another path.
+/// Returns the lock file name for a switch. It is derived from the run directory's inode because a
+/// pod may mount that directory at a different path.
 fn switch_name(ovs_run_directory: &Path) -> Option<String> {
     let metadata = fs::metadata(ovs_run_directory).ok()?;
     let device = metadata.dev();
@@ -120,11 +121,11 @@ pub(crate) fn ensure_not_deleted(ovs_run_directory: &Path) -> anyhow::Result<()>
 /// Locks the file `name` in `directory` without waiting, and writes this process's PID into it.
 fn try_lock_file(directory: &Path, name: &str) -> Result<Flock<File>, LockError> {
     let path = directory.join(name);
-    let refused = |source| LockError::Io {
+    let io_error = |source| LockError::Io {
         path: path.clone(),
         source,
     };
-    let file = open(directory, &path).map_err(refused)?;
+    let file = open(directory, &path).map_err(io_error)?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(mut file) => {
             if let Err(error) = write_pid(&mut file) {
@@ -139,11 +140,11 @@ fn try_lock_file(directory: &Path, name: &str) -> Result<Flock<File>, LockError>
             }
             Err(LockError::Held { path, holder })
         }
-        Err((_, errno)) => Err(refused(errno.into())),
+        Err((_, errno)) => Err(io_error(errno.into())),
     }
 }
 
-/// Opens a lock file that only this user can open, and makes the file and its directory if they are missing.
+/// Opens a lock file with owner-only permissions, creating the file and its directory if necessary.
 pub(crate) fn open(directory: &Path, path: &Path) -> io::Result<File> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700).create(directory)?;
@@ -153,7 +154,7 @@ pub(crate) fn open(directory: &Path, path: &Path) -> io::Result<File> {
         .create(true)
         .truncate(false)
         .mode(0o600)
-        // The file is written to, so follow no symlink, and do not block on a FIFO.
+        // We write to this file, so don't follow symlinks or block on a FIFO.
         .custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits())
         .open(path)?;
     let metadata = file.metadata()?;
@@ -172,7 +173,7 @@ fn write_pid(file: &mut File) -> io::Result<()> {
     write!(file, "{}", std::process::id())
 }
 
-/// The pid in the lock file of a directory. The process may have ended since.
+/// Returns the PID recorded in `directory`'s lock file. That process may have since exited.
 #[must_use]
 pub fn holder_in(directory: &Path) -> Option<u32> {
     let path = directory.join(LOCK);
@@ -183,31 +184,32 @@ pub fn holder_in(directory: &Path) -> Option<u32> {
 mod tests {
     use super::*;
 
-    /// A state directory, a switch's run directory, and where switches are locked.
+    /// Creates the state directory, the switch run directory and the switch lock directory, in that
+    /// order.
     fn directories() -> [tempfile::TempDir; 3] {
         [(); 3].map(|()| tempfile::tempdir().unwrap())
     }
 
     #[test]
-    fn the_second_agent_is_refused_with_the_pid_of_the_first() {
+    fn lock_conflict_reports_holder_pid() {
         let [state, switch, switches] = directories();
         let other = tempfile::tempdir().unwrap();
         let acquire =
             |state: &Path, switch| NodeLock::acquire_in(switches.path(), state, Some(switch));
-        let refused = |state, switch| {
+        let assert_conflict = |state, switch| {
             let error = acquire(state, switch).unwrap_err().to_string();
             let own_pid = format!("pid {}", std::process::id());
             assert!(error.contains(&own_pid), "{error}");
         };
         let first = acquire(state.path(), switch.path()).unwrap();
-        refused(state.path(), other.path());
-        refused(other.path(), switch.path());
+        assert_conflict(state.path(), other.path());
+        assert_conflict(other.path(), switch.path());
         drop(first);
         acquire(state.path(), switch.path()).unwrap();
     }
 
     #[test]
-    fn no_lock_can_be_opened_by_other_users() {
+    fn lock_files_are_owner_only() {
         let [state, switch, switches] = directories();
         let _lock =
             NodeLock::acquire_in(switches.path(), state.path(), Some(switch.path())).unwrap();
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_on_a_directory_does_not_block_the_agent() {
+    fn directory_lock_does_not_block_agent() {
         let [state, switch, switches] = directories();
         let held =
             [&state, &switch, &switches].map(|directory| File::open(directory.path()).unwrap());
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fifo_or_symlink_is_not_mistaken_for_a_held_lock() {
+    fn fifo_or_symlink_is_not_mistaken_for_held_lock() {
         let [state, switch, switches] = directories();
         let acquire = || NodeLock::acquire_in(switches.path(), state.path(), Some(switch.path()));
         let path = state.path().join(LOCK);
@@ -257,10 +259,10 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_cannot_be_made_is_named() {
+    fn directory_creation_failure_is_io_error() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let below = file.path().join("below");
-        let error = NodeLock::acquire(&below, None).unwrap_err();
+        let nested_path = file.path().join("below");
+        let error = NodeLock::acquire(&nested_path, None).unwrap_err();
         assert!(matches!(error, LockError::Io { .. }));
     }
 }

@@ -1,4 +1,5 @@
-//! The agent as a process: its locks, systemd and the watchdog.
+//! Process-level plumbing: single-instance locks, systemd notifications, helper threads and the
+//! watchdog.
 
 pub mod lock;
 pub(crate) mod systemd;

@@ -1,4 +1,4 @@
-//! Notifies systemd that the agent is up, and that its main loop runs (`sd_notify(3)`).
+//! Sends readiness and watchdog notifications to systemd through `sd_notify(3)`.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::watchdog::{self, Activity};
 
-/// How long a busy main loop may keep the thread from other tasks. tokio alone would yield after 128 turns.
+/// How long a busy main loop may run before yielding to other tasks. Without this, tokio would only
+/// force a yield after 128 iterations.
 const MAX_BUSY: Duration = Duration::from_millis(50);
 
 /// Notifies systemd that the agent has started, even if databases are still missing. Does nothing
@@ -22,7 +23,7 @@ pub(crate) struct Heartbeat {
     /// The unit's `WatchdogSec`.
     systemd_timeout: Option<Duration>,
     due: Instant,
-    yielded: Instant,
+    last_yield: Instant,
 }
 
 impl Heartbeat {
@@ -30,27 +31,28 @@ impl Heartbeat {
         Self {
             systemd_timeout: sd_notify::watchdog_enabled(),
             due: Instant::now(),
-            yielded: Instant::now(),
+            last_yield: Instant::now(),
         }
     }
 
-    /// Waits until a feed is due, and feeds the watchdogs. For an idle loop. Cancel-safe.
+    /// Sleeps until the watchdogs are due, then feeds them. Use this when the loop is idle.
+    /// Cancel-safe.
     pub(crate) async fn tick(&mut self) {
         sleep_until(self.due).await;
         self.feed();
     }
 
-    /// Feeds the watchdogs if that is due, and yields to other tasks every 50 ms. For a loop that
-    /// always has work.
+    /// Feeds the watchdogs when due and yields to other tasks every 50 ms. Call this after each
+    /// iteration, since a busy loop may never go idle.
     pub(crate) async fn end_turn(&mut self) {
         self.feed();
-        if self.yielded.elapsed() >= MAX_BUSY {
+        if self.last_yield.elapsed() >= MAX_BUSY {
             tokio::task::yield_now().await;
-            self.yielded = Instant::now();
+            self.last_yield = Instant::now();
         }
     }
 
-    /// Feeds the watchdogs if that is due.
+    /// Feeds the watchdogs if they are due.
     pub(crate) fn feed(&mut self) {
         let now = Instant::now();
         if now < self.due {
@@ -75,6 +77,6 @@ impl Heartbeat {
 
 fn notify(state: NotifyState<'_>) {
     let _activity = Activity::begin("notifying systemd");
-    // systemd itself reports a missed notification.
-    let _not_sent = sd_notify::notify(&[state]);
+    // Ignore errors, since systemd reports missed notifications anyway.
+    let _result = sd_notify::notify(&[state]);
 }

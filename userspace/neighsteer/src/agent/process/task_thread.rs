@@ -1,4 +1,4 @@
-//! A thread for tasks that must not wait for the main loop.
+//! Runs latency-sensitive tasks on a dedicated thread so that the main loop cannot delay them.
 
 use std::{io, sync::mpsc, thread, time::Duration};
 
@@ -11,7 +11,7 @@ use tokio::{
 
 use super::watchdog::{MAX_SILENT_CHECKS, PERIOD};
 
-/// How long a drop waits for the thread, which may hang.
+/// How long `drop` waits for the thread, in case it is hung.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A thread with its own runtime. Dropping this cancels the tasks and waits for the thread, so that no task writes
@@ -20,13 +20,14 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct TaskThread {
     name: &'static str,
     pub(crate) runtime: Handle,
-    /// Takes a sender, which the thread drops once its tasks are gone.
+    /// Signals shutdown. The thread acknowledges by dropping the enclosed sender once its tasks
+    /// have been dropped.
     stop: Option<oneshot::Sender<mpsc::Sender<()>>>,
 }
 
 impl TaskThread {
     pub(crate) fn start(name: &'static str) -> io::Result<Self> {
-        let (stop, stopped) = oneshot::channel();
+        let (stop, stop_rx) = oneshot::channel();
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -34,7 +35,7 @@ impl TaskThread {
         thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
-                let _running = runtime.block_on(stopped);
+                let _ack_tx = runtime.block_on(stop_rx);
                 drop(runtime);
             })?;
         Ok(Self {
@@ -44,7 +45,8 @@ impl TaskThread {
         })
     }
 
-    /// Starts a task that must never end. The returned future completes if the task ends or the thread hangs.
+    /// Spawns a task that is expected to run forever. The returned future resolves to an error if
+    /// the task exits or the thread hangs.
     pub(crate) fn supervise(
         self,
         task: impl Future<Output = ()> + Send + 'static,
@@ -53,7 +55,7 @@ impl TaskThread {
         let task = self.runtime.spawn(task);
         async move {
             tokio::select! {
-                ended = task => anyhow!("the {name} task has ended: {ended:?}"),
+                result = task => anyhow!("the {name} task has ended: {result:?}"),
                 () = self.wait_for_hang() => anyhow!("the {name} thread has not run for {MAX_SILENT_CHECKS} s"),
             }
         }
@@ -76,11 +78,11 @@ impl TaskThread {
 
 impl Drop for TaskThread {
     fn drop(&mut self) {
-        let (running, ended) = mpsc::channel();
+        let (ack_tx, ack_rx) = mpsc::channel();
         if let Some(stop) = self.stop.take() {
-            drop(stop.send(running));
+            drop(stop.send(ack_tx));
         }
-        let _has_ended_or_hangs = ended.recv_timeout(STOP_TIMEOUT);
+        let _result = ack_rx.recv_timeout(STOP_TIMEOUT);
     }
 }
 
@@ -89,17 +91,20 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_that_panics_is_noticed() {
+    async fn detects_task_panic() {
         let thread = TaskThread::start("test").unwrap();
         let error = thread.supervise(async { panic!("on purpose") }).await;
         assert!(error.to_string().contains("task has ended"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_task_that_blocks_its_thread_is_noticed() {
+    async fn detects_blocked_thread() {
         let (_sender, receiver) = mpsc::channel::<()>();
-        let blocks = async move { receiver.recv().unwrap_or_default() };
-        let error = TaskThread::start("test").unwrap().supervise(blocks).await;
+        let blocking_task = async move { receiver.recv().unwrap_or_default() };
+        let error = TaskThread::start("test")
+            .unwrap()
+            .supervise(blocking_task)
+            .await;
         assert!(error.to_string().contains("has not run"), "{error}");
     }
 }

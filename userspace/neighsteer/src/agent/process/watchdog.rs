@@ -1,7 +1,7 @@
 //! Aborts the process if its main loop has not run for 30 s, and logs what the thread was doing.
 //!
-//! Most tasks share one thread, so a task that blocks or never yields stalls the main loop too. A
-//! task that awaits another program does not: each such wait has its own timeout.
+//! Most tasks share one thread, so a task that blocks or never yields also stalls the main loop.
+//! Awaiting another program does not trigger the watchdog; those waits have their own timeouts.
 
 use std::{
     fs, io,
@@ -20,11 +20,11 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 /// The process aborts after this many checks in a row without a feed. Counting checks instead of
 /// time avoids an abort after the machine was suspended.
 pub(super) const MAX_SILENT_CHECKS: u32 = 30;
-/// The main loop counts as stalled after this many checks without a feed.
+/// The main loop is considered stalled after this many checks without a feed.
 pub(super) const STALL_CHECKS: u32 = 3;
 /// How long logging the hang may delay the abort: the stalled thread may hold the log's lock.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a process can live on after its main loop has stopped.
+/// Maximum time between the main loop hanging and the process aborting.
 #[cfg(test)]
 pub(crate) const LONGEST_HANG: Duration = PERIOD
     .saturating_mul(MAX_SILENT_CHECKS + 1)
@@ -35,22 +35,22 @@ static CHECKS_SINCE_FEED: AtomicU32 = AtomicU32::new(0);
 /// What the main thread is doing, for the log line before an abort.
 static ACTIVITY: Mutex<&str> = Mutex::new("running a background task");
 
-/// Starts the watchdog's thread. It lasts as long as the process.
+/// Spawns the watchdog thread, which runs for the lifetime of the process.
 ///
 /// # Errors
-/// If no thread can be started.
+/// If the thread cannot be spawned.
 pub(crate) fn start() -> io::Result<()> {
     let watch = || {
         wait_for_silence(|| {
             thread::sleep(PERIOD);
             CHECKS_SINCE_FEED.fetch_add(1, Ordering::Relaxed) == 0
         });
-        let (logging, logged) = mpsc::channel::<()>();
-        let _aborts_in_any_case = thread::Builder::new().spawn(move || {
+        let (done_tx, done_rx) = mpsc::channel::<()>();
+        let _result = thread::Builder::new().spawn(move || {
             log_hang();
-            drop(logging);
+            drop(done_tx);
         });
-        let _aborts_in_any_case = logged.recv_timeout(LOG_TIMEOUT);
+        let _result = done_rx.recv_timeout(LOG_TIMEOUT);
         std::process::abort();
     };
     let thread = thread::Builder::new().name("watchdog".to_owned());
@@ -72,7 +72,7 @@ fn wait_for_silence(mut check: impl FnMut() -> bool) {
 }
 
 fn log_hang() {
-    // These files describe the process's first thread, which runs the tasks.
+    // These files describe the main thread, which runs the tasks.
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let status = read("/proc/self/status");
     let wchan = read("/proc/self/wchan");
@@ -91,8 +91,8 @@ fn activity() -> MutexGuard<'static, &'static str> {
     ACTIVITY.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Names the main thread's activity for the watchdog's log line, until this is dropped. Do not hold
-/// it across an `await`; use [`task`] for that.
+/// A guard that labels what the main thread is doing, for the watchdog's log message. Do not hold
+/// it across an `await`; use [`task`] instead.
 #[must_use]
 pub(crate) struct Activity(&'static str);
 
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_thirty_silent_checks_in_a_row_are_a_hang() {
+    fn hang_requires_thirty_consecutive_missed_feeds() {
         let mut checks = 0;
         wait_for_silence(|| {
             checks += 1;

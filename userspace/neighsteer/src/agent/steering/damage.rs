@@ -1,4 +1,5 @@
-//! Decides whether events of a bridge concern our flows and flags. Pure.
+//! Works out from a bridge's flow and port events whether our flows or flags need repair. This
+//! module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +8,11 @@ use crate::{
     plan::{BridgePlan, COOKIE, ManagerSigns, StaticFdb},
 };
 
-/// The repairs that a batch of a bridge's flow and port events requires: flows to restore, or a full comparison.
+/// The repairs needed after a batch of flow and port events: flows to restore, or a full
+/// comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Damage {
-    /// Flows of ours that were deleted or changed and did not come back.
+    /// Our flows that were deleted or modified and have not been restored.
     pub(super) lost: BTreeMap<FlowKey, Flow>,
     /// How many times one of the planned flows was deleted or changed.
     pub(super) losses: u64,
@@ -35,7 +37,7 @@ impl Damage {
                 let key = flow.key();
                 match wanted.get(&key) {
                     Some(ours) if flow.cookie == ours.cookie => self.mark_lost(key, ours),
-                    // Another program's flow with the table, priority and match of ours is gone.
+                    // A foreign flow with the same table, priority and match as ours was deleted.
                     Some(_) => self.compare = true,
                     None => {}
                 }
@@ -59,7 +61,8 @@ impl Damage {
         }
     }
 
-    /// Sets `dependencies` if the event concerns a service address, or shows another release of ovnkube-node.
+    /// Sets `dependencies` if the event affects a service address or indicates a different
+    /// ovnkube-node release.
     pub(super) fn dependency(
         &mut self,
         plan: &BridgePlan,
@@ -74,7 +77,7 @@ impl Damage {
     }
 
     fn mark_lost(&mut self, key: FlowKey, ours: &Flow) {
-        // Each half of a lasting flow has an event of its own.
+        // A lasting flow has two halves that each produce an event, so only count the first.
         let is_new = self.lost.insert(key, ours.clone()).is_none();
         self.losses += u64::from(is_new && ours.cookie == COOKIE);
     }
@@ -92,14 +95,15 @@ impl Damage {
                 let must_not_flood = plan.no_flood.contains(&port.ofport);
                 self.compare |= (must_flood && port.no_flood) || (must_not_flood && !port.no_flood);
             }
-            // The plan follows deleted ports through the database.
+            // Port deletions reach the plan through the database instead.
             PortEvent::Deleted(_) => {}
         }
     }
 }
 
-/// The matches that select every flow which can collide with the plan's flows, or on which they depend: their protocols
-/// and the shared MAC. If the plan has flows for more than ARP and ICMPv6, one match that selects all flows.
+/// Returns matches covering every flow that could conflict with the plan or that the plan depends
+/// on, based on its protocols and the shared MAC. If the plan handles more than ARP and ICMPv6,
+/// returns a single catch-all match.
 #[must_use]
 pub(super) fn cover(plan: &BridgePlan) -> Vec<Match> {
     let kinds = plan.flows.iter().map(|flow| Match {
@@ -151,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_of_ours_that_was_deleted_or_changed_is_put_back_as_it_is_wanted() {
+    fn deleted_or_modified_flow_is_restored() {
         let changed = flow(&OURS.replace("output:2,NORMAL", "drop"));
         for event in [
             FlowEvent::Deleted(flow(OURS)),
@@ -169,14 +173,14 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_that_came_back_is_counted_and_not_put_back_again() {
+    fn readded_flow_is_counted_but_not_restored() {
         let damage = damage_after(&[FlowEvent::Deleted(flow(OURS)), FlowEvent::Added(flow(OURS))]);
         assert!(damage.is_empty());
         assert_eq!(damage.losses, 1);
     }
 
     #[test]
-    fn a_flow_of_another_program_in_our_place_is_looked_at_before_anything_is_written() {
+    fn conflicting_foreign_flow_triggers_comparison() {
         let theirs = flow(&OURS.replace("0x6e65696768737472", "0xdeff105"));
         let damage = damage_after(&[
             FlowEvent::Deleted(flow(OURS)),
@@ -186,25 +190,25 @@ mod tests {
         assert!(damage_after(&[FlowEvent::Modified(theirs.clone())]).compare);
         assert!(
             damage_after(&[FlowEvent::Deleted(theirs)]).compare,
-            "we may resume"
+            "steering may resume once the foreign flow is gone"
         );
     }
 
     #[test]
-    fn unrelated_flows_of_other_programs_cause_no_damage() {
+    fn unrelated_foreign_flows_are_ignored() {
         let theirs = flow("cookie=0xdeff105, priority=11, table=0, in_port=1, arp, actions=NORMAL");
         let damage = damage_after(&[FlowEvent::Added(theirs.clone()), FlowEvent::Deleted(theirs)]);
         assert!(damage.is_empty());
     }
 
     #[test]
-    fn after_a_pause_the_bridge_is_compared_as_a_whole() {
+    fn resumed_monitor_triggers_full_comparison() {
         assert!(damage_after(&[FlowEvent::Paused]).is_empty());
         assert!(damage_after(&[FlowEvent::Resumed]).compare);
     }
 
     #[test]
-    fn only_a_flag_that_differs_from_the_plan_causes_a_comparison() {
+    fn only_mismatched_flags_trigger_comparison() {
         let number = |port: i64| OfPort::from_column(Some(port)).unwrap();
         let plan = BridgePlan {
             no_flood: [number(3)].into(),
@@ -230,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_covers_the_kinds_of_our_flows_or_everything() {
+    fn cover_matches_planned_protocols_or_all_flows() {
         let arp = flow(OURS);
         let validation = flow("priority=9, table=0, in_port=3, actions=drop");
         let matches_for = |flows| {

@@ -1,4 +1,5 @@
-//! Judges whether our flows outlast the syncs of each bridge's manager. Pure: time is an argument.
+//! Tracks whether our flows survive the manager's periodic syncs on each bridge. The caller
+//! supplies the current time.
 
 use std::{
     collections::BTreeMap,
@@ -10,51 +11,52 @@ use serde::{Deserialize, Serialize};
 
 use super::shared::Statuses;
 
-/// For how long a lost flow counts: four of ovnkube-node's periodic syncs.
+/// How long a lost flow affects the verdict. This spans four ovnkube-node sync periods.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// Whether our flows on a bridge last.
+/// Whether our flows on a bridge are surviving syncs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Lasting {
-    /// None was removed within [`WINDOW`].
+    /// No flows were removed within [`WINDOW`].
     Yes,
     No,
-    /// The agent writes ordinary flows.
+    /// Lasting flows are disabled.
     Off,
-    /// No flow monitor would report a removal.
+    /// The flow monitor is not connected, so removals would go unnoticed.
     Unknown,
 }
 
-/// For each bridge that has lost flows of ours: how many, and when last.
+/// Maps each bridge that has lost our flows to the total lost and the time of the latest loss.
 #[derive(Debug, Default)]
 pub(crate) struct Losses(BTreeMap<Arc<str>, (u64, Instant)>);
 
 impl Losses {
     pub(crate) fn update(&mut self, statuses: &Statuses, now: Instant) {
-        let losing = statuses.iter().filter(|(_, status)| status.flows_lost > 0);
-        let losses = losing.map(|(bridge, status)| {
-            let known = self.0.get(bridge).copied();
-            let known = known.filter(|(lost, _)| *lost == status.flows_lost);
+        let with_losses = statuses.iter().filter(|(_, status)| status.flows_lost > 0);
+        let losses = with_losses.map(|(bridge, status)| {
+            let previous = self.0.get(bridge).copied();
+            let previous = previous.filter(|(lost, _)| *lost == status.flows_lost);
             (
                 Arc::clone(bridge),
-                known.unwrap_or((status.flows_lost, now)),
+                previous.unwrap_or((status.flows_lost, now)),
             )
         });
         self.0 = losses.collect();
     }
 
-    /// The verdict for each bridge that has flows of ours. `is_on` says whether they are written as lasting flows.
+    /// Returns a verdict for each bridge with our flows on it. `enabled` indicates whether lasting
+    /// flows are turned on.
     pub(crate) fn verdicts(
         &self,
         statuses: &Statuses,
-        is_on: bool,
+        enabled: bool,
         now: Instant,
     ) -> BTreeMap<Arc<str>, Lasting> {
         let steered = statuses.iter().filter(|(_, status)| status.flows > 0);
         let verdicts = steered.map(|(bridge, status)| {
             let verdict = match self.0.get(bridge) {
-                _ if !is_on => Lasting::Off,
+                _ if !enabled => Lasting::Off,
                 Some((_, at)) if now < *at + WINDOW => Lasting::No,
                 _ if !status.watched => Lasting::Unknown,
                 _ => Lasting::Yes,
@@ -71,7 +73,7 @@ mod tests {
     use crate::agent::steering::BridgeSteering;
 
     #[test]
-    fn flows_count_as_lasting_again_a_minute_after_the_last_loss() {
+    fn verdict_recovers_one_minute_after_last_loss() {
         let mut losses = Losses::default();
         let start = Instant::now();
         let history = [(0, 0), (1, 23), (50, 46), (109, 46), (110, 46)];

@@ -1,9 +1,10 @@
-//! Brings each bridge to its plan (flows, no-flood flags, static FDB entries) and keeps it there.
+//! Continuously reconciles each bridge's flows, no-flood flags and static FDB entries with its
+//! plan.
 //!
-//! Each bridge has a task of its own, so that a bridge that hangs does not delay the others. The task gets
-//! the newest desired state through a watch channel, compares it with the switch, and writes only the
-//! differences. It also restores at once what other programs remove, or what has ended with the steering lease. The order
-//! of its writes is in docs/contributing/architecture.md.
+//! Each bridge has its own task, so a hung bridge does not delay the others. The task receives the
+//! latest desired state through a watch channel, compares it with the switch and writes only the
+//! differences. It also immediately restores anything that another program removes or that expires
+//! with the steering lease. See docs/contributing/architecture.md for the write order.
 
 mod damage;
 pub(crate) mod lasting;
@@ -32,13 +33,14 @@ pub(crate) use shared::Managers;
 pub use shared::{Statuses, Steering};
 
 impl Steering {
-    /// Runs one task for each bridge in `desired`. Returns when the sender of `desired` is dropped,
-    /// or a bridge's task ends unexpectedly.
+    /// Runs one task per bridge in `desired`. Returns when the `desired` sender is dropped or a
+    /// task exits unexpectedly.
     pub async fn run(self) {
         self.run_and_report(watch::Sender::default()).await;
     }
 
-    /// Like [`run`](Self::run), and publishes what each comparison finds out about ovnkube-node.
+    /// Like [`run`](Self::run), but also publishes the ovnkube-node behaviour detected by each
+    /// comparison.
     pub(crate) async fn run_and_report(self, managers: watch::Sender<Managers>) {
         let steering = Arc::new(self);
         let mut desired = steering.desired.clone();

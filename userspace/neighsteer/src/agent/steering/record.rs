@@ -1,4 +1,4 @@
-//! The steering status of a bridge. Each change is logged once.
+//! Tracks each bridge's steering status and counters, and logs every status transition once.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -19,55 +19,61 @@ use crate::{
 pub struct BridgeSteering {
     /// The bridge's name.
     pub bridge: String,
-    /// Whether the last pass succeeded. Also `true` if the agent stands down, and so has not installed its plan.
+    /// Whether the last pass succeeded. This is also `true` when the agent is standing down and has
+    /// not installed its plan.
     pub converged: bool,
-    /// Whether the agent stands down: another program steers the bridge.
+    /// Whether the agent is standing down because another program steers the bridge.
     pub standing_down: bool,
-    /// Whether nothing of ours is installed yet, because the bridge has no flows of ovnkube-node.
+    /// Whether installation is on hold until ovnkube-node has installed its flows.
     pub waits_for_manager: bool,
-    /// Whether another program undoes our changes more often than the agent may repair them.
+    /// Whether another program is undoing our changes faster than the rate limit lets us repair
+    /// them.
     pub contended: bool,
     /// Whether the flow and port monitors are connected, so that changes are noticed at once.
     pub watched: bool,
     /// How many flows the agent wants on the bridge.
     pub flows: usize,
-    /// How many service addresses have flows of ours that stop their ARP requests or NS from reaching the followers.
+    /// Number of service addresses whose ARP requests or NS our flows block from reaching the
+    /// followers.
     pub service_addresses: usize,
     /// How many service addresses exceed `MAX_SERVICE_ADDRESSES`. ARP requests and NS for them reach every gateway
     /// router.
     pub service_addresses_over_max: usize,
-    /// Service addresses whose requests, except gratuitous ARP, reach no gateway router, not even the source.
+    /// Service addresses whose requests bypass all gateway routers, including the source.
+    /// Gratuitous ARP is exempt.
     #[serde(skip)]
     pub bypassed: Arc<BTreeSet<IpAddr>>,
     /// How many ports should have no-flood set.
     pub no_flood_ports: usize,
-    /// How many times the bridge was compared with its plan since the start.
+    /// Comparisons with the plan since startup.
     pub checks: u64,
-    /// Flows added since the start.
+    /// Flows added since startup.
     pub flows_added: u64,
-    /// Flows deleted by us since the start.
+    /// Flows we have deleted since startup.
     pub flows_deleted: u64,
-    /// Flows of ours that others deleted or changed since the start.
+    /// Our flows deleted or modified by other programs since startup.
     pub flows_lost: u64,
-    /// No-flood flags changed since the start.
+    /// No-flood flags changed since startup.
     pub flags_changed: u64,
-    /// Static FDB entries added or removed since the start.
+    /// Static FDB entries added or removed since startup.
     pub fdb_changed: u64,
-    /// Other programs' flows with the table, priority and match of one of ours. The agent leaves
-    /// them alone.
+    /// Other programs' flows that have the same table, priority and match as ours. The agent never
+    /// modifies them.
     pub foreign_flows: Vec<String>,
-    /// Passes that failed since the start. Waiting for ovnkube-node's flows does not count.
+    /// Failed passes since startup, excluding passes spent waiting for ovnkube-node's flows.
     pub failures: u64,
-    /// Why the last pass failed, or that it waits for ovnkube-node's flows; `None` after a successful pass.
+    /// The error from the last pass, which may just be that we are waiting for ovnkube-node. `None`
+    /// on success.
     pub last_error: Option<String>,
-    /// The desired state of the last successful pass.
+    /// The desired state applied by the last successful pass.
     #[serde(skip)]
     pub done: Option<DesiredBridge>,
 }
 
 impl BridgeSteering {
-    /// Whether there is nothing to report, as on br-int: the bridge has converged, nobody steers it, and the agent has
-    /// changed no flow, flag or FDB entry since its start.
+    /// Returns `true` if there is nothing to report, as is usual for br-int. An idle bridge has
+    /// converged, is not steered by anyone, and has had no flow, flag or FDB changes from the agent
+    /// since startup.
     #[must_use]
     pub const fn is_idle(&self) -> bool {
         let changed = self.flows_added + self.flows_deleted + self.flags_changed + self.fdb_changed;
@@ -85,9 +91,9 @@ impl BridgeSteering {
         let changes = match result {
             Ok(changes) => changes,
             Err(error) => {
-                let text = chain(&*error);
-                if self.last_error.as_ref() != Some(&text) {
-                    tracing::warn!(bridge, error = %text, "a bridge has not converged");
+                let message = chain(&*error);
+                if self.last_error.as_ref() != Some(&message) {
+                    tracing::warn!(bridge, error = %message, "a bridge has not converged");
                 }
                 if self.waits_for_manager || error.is::<Managed>() {
                     // In both cases, the pass has removed our flows and flags.
@@ -103,7 +109,7 @@ impl BridgeSteering {
                 } else {
                     self.failures += 1;
                 }
-                self.last_error = Some(text);
+                self.last_error = Some(message);
                 return;
             }
         };

@@ -1,4 +1,4 @@
-//! What the tasks of all bridges share.
+//! Configuration and channels shared by the per-bridge steering tasks.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -14,10 +14,11 @@ use crate::{
 /// The steering status of every bridge, by name.
 pub type Statuses = BTreeMap<Arc<str>, BridgeSteering>;
 
-/// How the ovnkube-node of every bridge handles ARP and NDP, by the bridge's name.
+/// How ovnkube-node handles ARP and NDP on each bridge, keyed by bridge name.
 pub(crate) type Managers = BTreeMap<Arc<str>, ManagerSigns>;
 
-/// Keeps each bridge's flows, no-flood flags and static FDB entry as planned, with one task for each bridge.
+/// Keeps flows, no-flood flags and static FDB entries in sync with the plan, using one task per
+/// bridge.
 #[derive(Debug)]
 pub struct Steering {
     /// The OpenFlow client for the bridges' flows and ports.

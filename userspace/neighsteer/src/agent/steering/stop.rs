@@ -1,4 +1,4 @@
-//! The last pass over the bridges, when the agent stops and no other takes over.
+//! Cleans up the bridges when the agent shuts down without a successor.
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use crate::{
     plan::BridgePlan,
 };
 
-/// The timeout for all bridges together. The chart gives a pod 10 s to end.
+/// Overall timeout across all bridges. The Helm chart sets a 10 s termination grace period.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Removes our flows and flags, as a pause does. With `--flows complete` all stays, because the bridge has no other
-/// flows.
+/// Removes our flows and flags, as pausing does. Nothing is removed with `--flows complete`,
+/// because the bridge has no other flows.
 ///
-/// The bridges' tasks must have ended.
-pub(crate) async fn release_bridges(all: &Desired, switch: &Switch, state: &StateFile) {
+/// Only call this after the per-bridge tasks have exited.
+pub(crate) async fn release_bridges(bridges: &Desired, switch: &Switch, state: &StateFile) {
     let deadline = Instant::now() + TIMEOUT;
-    for (name, desired) in all {
-        // After a pause, flags are still on record if their removal has failed so far.
+    for (name, desired) in bridges {
+        // Check the record too: after a pause, it still lists any flags that we failed to remove.
         let is_clean = desired.plan.is_empty() && state.bridge(name) == BridgeState::default();
         if desired.alone || is_clean {
             continue;

@@ -1,4 +1,5 @@
-//! The flow and port monitors of one bridge, which reconnect whenever they end.
+//! Wraps a bridge's OpenFlow flow and port monitors in a single event stream that reconnects
+//! automatically.
 
 use std::time::Duration;
 
@@ -18,12 +19,12 @@ const BACKOFF: Backoff = Backoff {
     longest: Duration::from_secs(1),
 };
 
-/// An event of a bridge's OpenFlow flow monitor or port monitor.
+/// An event from the flow or port monitor.
 #[derive(Debug)]
 pub(super) enum Event {
     /// The watches have connected or reconnected. Earlier events may have been missed.
     Connected,
-    /// The watches ended, or could not connect.
+    /// The watches disconnected or failed to connect.
     Ended(SwitchError),
     /// A flow was added, changed or deleted.
     Flow(FlowEvent),
@@ -43,14 +44,14 @@ pub(super) struct Watches {
 
 #[derive(Debug)]
 enum State {
-    /// Nothing is to be watched.
+    /// Watching is disabled.
     Off,
     Waiting(Instant),
     Watching(Box<(FlowWatch, PortWatch)>),
 }
 
 impl Watches {
-    /// Watches nothing until [`Watches::want`] is called.
+    /// Creates the watches, which stay disabled until [`Watches::want`] is called.
     #[must_use]
     pub(super) fn new(switch: &Switch, bridge: &str) -> Self {
         Self {
@@ -82,7 +83,7 @@ impl Watches {
         matches!(self.state, State::Watching(_))
     }
 
-    /// The next event; forever pending if nothing is to be watched. Cancel-safe.
+    /// Waits for the next event. Never completes while watching is disabled. Cancel-safe.
     pub(super) async fn next(&mut self) -> Event {
         let event = match &mut self.state {
             State::Off => std::future::pending().await,
@@ -115,8 +116,8 @@ impl Watches {
         let State::Watching(watches) = &mut self.state else {
             return self.switch.add_flows(&self.bridge, flows).await;
         };
-        let written = watches.0.write(&self.switch, flows).await;
-        written.inspect_err(|_| self.reconnect_later())
+        let result = watches.0.write(&self.switch, flows).await;
+        result.inspect_err(|_| self.reconnect_later())
     }
 
     async fn connect(&mut self) -> Result<Event, SwitchError> {

@@ -1,4 +1,4 @@
-//! The agent's settings.
+//! Defines the agent's command-line flags and converts them into a validated `Config`.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -152,7 +152,8 @@ pub struct AgentSettings {
     pub(crate) bpffs: BpffsArgs,
 }
 
-/// Parses `--http`. Only a loopback address is allowed, because the responses name tenants' networks and addresses.
+/// Parses `--http`. Only loopback addresses are allowed, because responses expose tenant networks
+/// and addresses.
 fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
     match text.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_loopback() => Ok(address),
@@ -312,8 +313,8 @@ mod tests {
     }
 
     #[test]
-    fn healing_follows_steering_unless_its_flag_is_set() {
-        for (flags, is_on) in [
+    fn heal_defaults_to_steering_setting() {
+        for (flags, expected) in [
             ("", false),
             ("--heal", true),
             ("--steer", true),
@@ -325,13 +326,13 @@ mod tests {
             ("--steer=false --heal", true),
         ] {
             let args = Agent::parse_from(format!("agent {flags}").split_whitespace());
-            assert_eq!(args.settings.config().unwrap().heal, is_on, "{flags}");
+            assert_eq!(args.settings.config().unwrap().heal, expected, "{flags}");
         }
     }
 
     #[test]
-    fn scans_are_limited_only_with_the_flag_and_its_former_opposite_overrides_it() {
-        for (flags, is_on) in [
+    fn scan_limit_is_opt_in_and_no_scan_limit_wins() {
+        for (flags, expected) in [
             ("", false),
             ("--scan-limit", true),
             ("--scan-limit=false", false),
@@ -340,12 +341,12 @@ mod tests {
         ] {
             let args = Agent::parse_from(format!("agent {flags}").split_whitespace());
             let config = args.settings.config().unwrap();
-            assert_eq!(config.limit_scans, is_on, "{flags}");
+            assert_eq!(config.limit_scans, expected, "{flags}");
         }
     }
 
     #[test]
-    fn nodes_have_the_charts_default_unless_the_two_gates_steer() {
+    fn node_bindings_default_matches_chart_unless_gates_are_used() {
         use crate::statics::Strategy::{Asked, Static};
         let values = include_str!("../../../../../deploy/helm/neighsteer/values.yaml");
         assert!(values.contains(&format!("node-bindings: {Asked}\n")));

@@ -1,10 +1,10 @@
-//! Lists the commands in `--help` by purpose. clap has headings only for flags.
+//! Groups the subcommands in `--help` by purpose, since clap only supports headings for flags.
 
 use std::fmt::Write as _;
 
 use clap::Command;
 
-/// The visible commands under their headings, those of everyday use first.
+/// Headings and their visible commands, with the most common commands first.
 #[rustfmt::skip]
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Everyday commands", &["status", "incidents", "why"]),
@@ -13,10 +13,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Commands that change a node", &["agent", "pause", "resume", "cleanup", "attach", "detach"]),
     ("Other commands", &["config", "version", "help"]),
 ];
-/// clap adds the command `help` only when it parses.
+/// Description of the `help` subcommand, which clap does not add until parse time.
 const HELP: &str = "Print the help of a command";
 
-/// Replaces the one list of commands in the help of the root `command`.
+/// Replaces the flat subcommand list in the root command's help with a grouped one.
 pub(super) fn apply(command: Command) -> Command {
     let styles = command.get_styles();
     let header = styles.get_header();
@@ -47,7 +47,7 @@ mod tests {
     use crate::cli::Cli;
 
     #[test]
-    fn the_help_lists_each_visible_command_once_and_begins_with_the_everyday_ones() {
+    fn help_lists_each_command_once_with_common_ones_first() {
         let mut command = apply(Cli::command());
         let help = command.render_long_help().to_string();
         let (commands, _) = help.split_once("\nOptions:\n").unwrap();

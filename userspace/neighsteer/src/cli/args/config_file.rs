@@ -1,4 +1,5 @@
-//! The configuration file: TOML, with the names of the agent's flags as keys.
+//! Loads and validates the TOML configuration file. Its keys are the agent's flag names, and its
+//! values become the defaults for those flags.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,29 +13,30 @@ use clap::{Arg, Command, error::ErrorKind};
 use super::spelling;
 use crate::plain_file;
 
-/// The file that is read without `--config`. It need not exist.
+/// Path used when `--config` is not passed. The file is optional.
 const DEFAULT_FILE: &str = "/etc/neighsteer/config.toml";
 const MAX_BYTES: u64 = 1 << 20;
 
-/// A configuration file whose values the agent accepts.
+/// A validated configuration file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConfigFile {
     path: PathBuf,
-    /// Each flag's values as command-line text, by the flag's long name.
+    /// Raw values for each flag, keyed by long name.
     values: BTreeMap<String, Vec<String>>,
-    /// The names in `values` that are the running agent's.
+    /// Keys in `values` that were supplied by the running agent.
     from_running_agent: BTreeSet<String>,
 }
 
 impl ConfigFile {
-    /// Reads the file that `--config` names, or else the default file.
+    /// Reads the file passed to `--config`, falling back to the default path.
     ///
     /// # Errors
-    /// If the file cannot be read, or has keys or values that the agent does not accept. The error names all of them.
-    pub(super) fn read(named: Option<&Path>, command: &Command) -> anyhow::Result<Self> {
-        let path = named.unwrap_or(Path::new(DEFAULT_FILE)).to_owned();
+    /// If the file cannot be read or contains invalid keys or values. The error lists every invalid
+    /// entry.
+    pub(super) fn read(explicit_path: Option<&Path>, command: &Command) -> anyhow::Result<Self> {
+        let path = explicit_path.unwrap_or(Path::new(DEFAULT_FILE)).to_owned();
         let text = match plain_file::read_text(&path, MAX_BYTES) {
-            Err(error) if named.is_none() && error.kind() == io::ErrorKind::NotFound => {
+            Err(error) if explicit_path.is_none() && error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Self::default());
             }
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
@@ -49,7 +51,7 @@ impl ConfigFile {
         })
     }
 
-    /// The file's path or "the running agent", if either has this setting.
+    /// Returns where `setting` was defined, if anywhere: the file path or "the running agent".
     pub(crate) fn source_of(&self, setting: &str) -> Option<String> {
         if self.from_running_agent.contains(setting) {
             return Some("the running agent".to_owned());
@@ -64,26 +66,27 @@ impl ConfigFile {
         self.values.retain(|name, _| is_kept(name));
     }
 
-    /// Overrides settings with those of the running agent. Names and values that only its version knows are left out.
+    /// Overlays the running agent's settings, skipping any names or values that this version does
+    /// not recognise.
     pub(super) fn add_running(&mut self, values: BTreeMap<String, Vec<String>>, agent: &Command) {
         let agent = agent.clone().mut_args(|flag| flag.env(None));
-        for (key, texts) in values {
-            if let Ok((name, texts)) = setting(&key, &texts.into(), &agent) {
-                self.values.insert(name.to_owned(), texts);
+        for (key, raw_values) in values {
+            if let Ok((name, raw_values)) = setting(&key, &raw_values.into(), &agent) {
+                self.values.insert(name.to_owned(), raw_values);
                 self.from_running_agent.insert(name.to_owned());
             }
         }
     }
 
-    /// Makes each setting of the file the default of the flag with the same name, in all subcommands. The exception is
-    /// `--keep-rows` of `cleanup`.
+    /// Installs each setting as the default for the matching flag in every subcommand, except
+    /// `cleanup --keep-rows`.
     pub(super) fn as_defaults(&self, command: Command) -> Command {
-        // The rows that an observing agent keeps must not survive `cleanup`.
+        // `cleanup` must delete the rows even if an observing agent is configured to keep them.
         let is_cleanup = command.get_name() == "cleanup";
         let command = command.mut_args(|flag| match flag.get_long() {
             Some("keep-rows") if is_cleanup => flag,
             Some(name) => {
-                // For clap, a default does not satisfy `requires`.
+                // In clap, a default value does not satisfy `requires`.
                 let is_satisfied = name == "kube-context" && self.values.contains_key("kubeconfig");
                 let values = self.values.get(name).cloned();
                 let flag = if is_satisfied {
@@ -104,25 +107,26 @@ impl ConfigFile {
 
 fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
     let table: toml::Table = text.parse().map_err(|error| syntax_error(text, &error))?;
-    // A bad variable is not the file's fault.
+    // Ignore the environment so that an invalid variable is not blamed on the file.
     let agent = agent.clone().mut_args(|flag| flag.env(None));
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let mut values = BTreeMap::new();
     for (key, value) in table {
         match setting(&key, &value, &agent) {
-            Ok((name, texts)) => {
-                if values.insert(name.to_owned(), texts).is_some() {
-                    faults.push(format!("{name} is set twice, in different spellings"));
+            Ok((name, raw_values)) => {
+                if values.insert(name.to_owned(), raw_values).is_some() {
+                    errors.push(format!("{name} is set twice, in different spellings"));
                 }
             }
-            Err(fault) => faults.push(fault),
+            Err(fault) => errors.push(fault),
         }
     }
-    ensure!(faults.is_empty(), "{}", faults.join("; "));
+    ensure!(errors.is_empty(), "{}", errors.join("; "));
     Ok(values)
 }
 
-/// Describes a TOML error in one line, without the file's content: `--config` may name a file with secrets by mistake.
+/// Formats a TOML error on one line. File contents are never quoted, in case `--config`
+/// accidentally points to a file containing secrets.
 fn syntax_error(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let before = error.span().and_then(|span| text.get(..span.start));
     let before = before.unwrap_or_default();
@@ -134,7 +138,7 @@ fn syntax_error(text: &str, error: &toml::de::Error) -> anyhow::Error {
     )
 }
 
-/// Checks one key of the file, and returns its flag's long name and its values as command-line text.
+/// Validates one entry and returns the flag's long name and raw values.
 fn setting<'a>(
     key: &str,
     value: &toml::Value,
@@ -144,18 +148,18 @@ fn setting<'a>(
         .get_arguments()
         .filter(|flag| flag.get_id() != "dry_run");
     let names: Vec<&str> = flags.filter_map(Arg::get_long).collect();
-    let written = key.to_ascii_lowercase().replace('_', "-");
-    let other = spelling::other(&written);
+    let normalised = key.to_ascii_lowercase().replace('_', "-");
+    let other = spelling::other(&normalised);
     let name = names
         .iter()
-        .find(|name| **name == written || Some(**name) == other.as_deref());
+        .find(|name| **name == normalised || Some(**name) == other.as_deref());
     let name = *name.ok_or_else(|| match value {
         toml::Value::Table(_) => {
             format!("[{key}] is a table, but settings must be at the top level")
         }
         _ => format!(
             "{key} is not a setting of the agent{}",
-            spelling::suggestion(&written, names.iter().copied())
+            spelling::suggestion(&normalised, names.iter().copied())
         ),
     })?;
 
@@ -169,19 +173,19 @@ fn setting<'a>(
             "{key} must be a string, a number, a boolean, or an array of these"
         )),
     };
-    let texts = match value {
+    let raw_values = match value {
         toml::Value::Array(values) => values.iter().map(text).collect::<Result<Vec<_>, _>>()?,
         value => vec![text(value)?],
     };
 
-    let given = texts.iter().map(|text| format!("--{name}={text}"));
-    let line = ["agent".to_owned()].into_iter().chain(given);
+    let flag_args = raw_values.iter().map(|text| format!("--{name}={text}"));
+    let line = ["agent".to_owned()].into_iter().chain(flag_args);
     match agent.clone().try_get_matches_from(line) {
-        // A flag that this one requires may be on the command line.
+        // Tolerate missing required flags, since they may be supplied on the command line.
         Err(error) if error.kind() != ErrorKind::MissingRequiredArgument => {
             Err(in_one_line(&error))
         }
-        _ => Ok((name, texts)),
+        _ => Ok((name, raw_values)),
     }
 }
 
@@ -205,13 +209,13 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, args::agent::AgentSettings};
 
-    fn parsed(text: &str) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
+    fn parse_config(text: &str) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
         let command = Cli::command();
         parse(text, command.find_subcommand("agent").unwrap())
     }
 
     #[test]
-    fn the_schema_of_the_chart_names_every_setting_and_no_other() {
+    fn chart_schema_matches_agent_settings() {
         let schema = include_str!("../../../../../deploy/helm/neighsteer/values.schema.json");
         let schema: serde_json::Value = serde_json::from_str(schema).unwrap();
         let settings = <AgentSettings as clap::Args>::augment_args(clap::Command::new("agent"));
@@ -219,18 +223,18 @@ mod tests {
         let spellings = |name: &str| [name.to_owned()].into_iter().chain(spelling::other(name));
         let mut names: Vec<_> = names.flat_map(spellings).collect();
         names.sort_unstable();
-        let named = &schema["definitions"]["settings"]["propertyNames"]["enum"];
-        assert_eq!(*named, serde_json::json!(names));
+        let schema_names = &schema["definitions"]["settings"]["propertyNames"]["enum"];
+        assert_eq!(*schema_names, serde_json::json!(names));
     }
 
     #[test]
-    fn the_command_line_overrides_the_file_and_the_file_overrides_defaults() {
+    fn precedence_is_command_line_then_file_then_defaults() {
         let text = "disable-udn-arp-ndp-flood = true\ncheck-interval = 7\nmirror = \"asked\"\n\
                     node-address = [\"172.18.0.7\", \"172.18.0.8\"]\n";
         let file = ConfigFile {
             path: PathBuf::new(),
             from_running_agent: BTreeSet::new(),
-            values: parsed(text).unwrap(),
+            values: parse_config(text).unwrap(),
         };
         let command = file.as_defaults(Cli::command());
         let line = ["neighsteer", "agent", "--check-interval", "9"];
@@ -244,11 +248,11 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_turns_a_gate_off_that_the_file_turns_on() {
+    fn flag_can_disable_gate_enabled_in_file() {
         let file = ConfigFile {
             path: PathBuf::new(),
             from_running_agent: BTreeSet::new(),
-            values: parsed("disable-udn-arp-ndp-flood = true\n").unwrap(),
+            values: parse_config("disable-udn-arp-ndp-flood = true\n").unwrap(),
         };
         for (value, is_on) in [
             ("", true),
@@ -266,11 +270,11 @@ mod tests {
     }
 
     #[test]
-    fn cleanup_deletes_the_rows_that_an_agent_is_to_keep() {
+    fn cleanup_ignores_keep_rows_from_file() {
         let file = ConfigFile {
             path: PathBuf::new(),
             from_running_agent: BTreeSet::new(),
-            values: parsed("keep-rows = true\nstate-dir = \"/x\"\n").unwrap(),
+            values: parse_config("keep-rows = true\nstate-dir = \"/x\"\n").unwrap(),
         };
         let command = file.as_defaults(Cli::command());
         let matches = command.try_get_matches_from(["neighsteer", "cleanup"]);
@@ -282,10 +286,10 @@ mod tests {
     }
 
     #[test]
-    fn all_faults_of_a_file_are_reported_at_once() {
+    fn all_errors_are_reported_together() {
         let text = "check-interval = 0\nmirror = \"some\"\ncolour = 1\ndry-run = true\n\
                     enable-network-segmentation = \"maybe\"\nhttp = \"0.0.0.0:80\"\n";
-        let error = parsed(text).unwrap_err().to_string();
+        let error = parse_config(text).unwrap_err().to_string();
         for part in [
             "'--check-interval <SECONDS>': 0 is not in 1..=3600",
             "'some' for '--mirror <auto|all|asked>'",
@@ -296,11 +300,11 @@ mod tests {
         ] {
             assert!(error.contains(part), "{part}: {error}");
         }
-        assert!(parsed("mirror = ").is_err());
+        assert!(parse_config("mirror = ").is_err());
     }
 
     #[test]
-    fn of_steer_and_the_gates_the_command_line_overrides_the_file() {
+    fn command_line_overrides_file_for_steer_and_gates() {
         let gates = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true";
         for (text, flags, steers) in [
             ("", "", false),
@@ -320,7 +324,7 @@ mod tests {
             let file = ConfigFile {
                 path: PathBuf::new(),
                 from_running_agent: BTreeSet::new(),
-                values: parsed(text).unwrap(),
+                values: parse_config(text).unwrap(),
             };
             let line = format!("neighsteer agent {flags}");
             let matches = file

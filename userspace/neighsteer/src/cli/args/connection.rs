@@ -1,4 +1,4 @@
-//! The flags with the addresses of the databases, of ovs-vswitchd and of the agent's state directory.
+//! Command-line flags for locating the databases, ovs-vswitchd and the agent's state directory.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -10,7 +10,8 @@ use crate::{
     ovsdb::{Remote, TlsFiles},
 };
 
-/// A list that is one value of a flag. clap would make a flag repeatable if its type were spelt `Vec`.
+/// A list parsed from a single flag value. The alias hides the `Vec` from clap, which would
+/// otherwise make the flag repeatable.
 type List<T> = Vec<T>;
 
 /// The flags for connecting to the three databases and to ovs-vswitchd.
@@ -61,8 +62,8 @@ pub struct ConnectionArgs {
 }
 
 impl ConnectionArgs {
-    /// Checks the flags and builds the connection settings. `startup_timeout` is how long each database may take to
-    /// answer at start.
+    /// Validates the flags and builds the connection settings. `startup_timeout` is how long to
+    /// wait for each database at startup.
     pub(crate) fn parse(&self, startup_timeout: Duration) -> anyhow::Result<Connection> {
         let tls = match (&self.private_key, &self.certificate, &self.ca_cert) {
             (Some(private_key), Some(certificate), Some(ca_cert)) => Some(TlsFiles {

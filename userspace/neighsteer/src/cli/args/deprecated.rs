@@ -1,4 +1,5 @@
-//! Flags and values of earlier releases. They are still accepted, with a warning, and are not in the help.
+//! Handles deprecated flags and values. They are hidden from the help but still accepted, with a
+//! warning.
 
 use clap::{
     Arg, ArgMatches, Command,
@@ -8,16 +9,16 @@ use clap::{
 
 use crate::statics::Strategy;
 
-/// A flag that has no effect any more.
+/// A flag that no longer has any effect.
 struct IgnoredFlag {
     long: &'static str,
     variable: &'static str,
     commands: &'static [&'static str],
-    /// What applies instead of the flag, for the warning.
+    /// Describes the current behaviour, for use in the warning.
     instead: &'static str,
 }
 
-/// The commands that have the agent's settings. `show` is `config show`.
+/// Commands that accept the agent's settings. `show` refers to `config show`.
 const AGENT_COMMANDS: &[&str] = &["agent", "doctor", "show"];
 const STEERING_COMMANDS: &[&str] = &["agent", "doctor", "show", "flows"];
 const BY_HEADERS: &str = "frames are always steered by their headers";
@@ -43,11 +44,11 @@ const IGNORED: [IgnoredFlag; 3] = [
     },
 ];
 
-/// Former values of `--node-bindings`, each with the present value that it is read as.
+/// Deprecated `--node-bindings` values and their replacements.
 const NODE_BINDINGS: [(&str, Strategy); 2] =
     [("auto", Strategy::Static), ("dynamic", Strategy::Asked)];
 
-/// Adds the ignored flags, hidden, to the commands that had them.
+/// Adds the ignored flags as hidden arguments to the commands that used to accept them.
 pub(super) fn add_flags(command: Command) -> Command {
     let flags: Vec<Arg> = IGNORED
         .iter()
@@ -62,23 +63,23 @@ pub(super) fn add_flags(command: Command) -> Command {
     command.args(flags).mut_subcommands(add_flags)
 }
 
-/// The parser of `--node-bindings`, which also accepts the former values.
+/// Returns a `--node-bindings` parser that also accepts the deprecated values.
 pub(super) fn node_bindings() -> impl TypedValueParser<Value = Strategy> {
-    let present = [("static", Strategy::Static), ("asked", Strategy::Asked)];
-    let former = NODE_BINDINGS.map(|(name, _)| PossibleValue::new(name).hide(true));
-    let names = present
+    let current = [("static", Strategy::Static), ("asked", Strategy::Asked)];
+    let legacy = NODE_BINDINGS.map(|(name, _)| PossibleValue::new(name).hide(true));
+    let names = current
         .map(|(name, _)| PossibleValue::new(name))
         .into_iter()
-        .chain(former);
-    PossibleValuesParser::new(names).try_map(move |given| {
-        let mut all = present.into_iter().chain(NODE_BINDINGS);
-        all.find(|(name, _)| *name == given)
+        .chain(legacy);
+    PossibleValuesParser::new(names).try_map(move |input| {
+        let mut all = current.into_iter().chain(NODE_BINDINGS);
+        all.find(|(name, _)| *name == input)
             .map(|(_, strategy)| strategy)
             .ok_or("expected static or asked")
     })
 }
 
-/// One warning for each deprecated flag or value that is used.
+/// Returns a warning for each deprecated flag or value in use.
 pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
     if let Some((_, matches)) = matches.subcommand() {
         return warnings(matches);
@@ -94,7 +95,7 @@ pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
     });
     let replaced = NODE_BINDINGS
         .iter()
-        .filter(|(name, _)| value("node_bindings").is_some_and(|given| given == *name));
+        .filter(|(name, _)| value("node_bindings").is_some_and(|input| input == *name));
     let replaced = replaced.map(|(name, strategy)| {
         format!("--node-bindings {name} is deprecated and is taken as {strategy}")
     });

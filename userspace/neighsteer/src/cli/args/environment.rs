@@ -1,4 +1,4 @@
-//! The `NEIGHSTEER_` environment variables.
+//! Connects `NEIGHSTEER_*` environment variables to flags, and diagnoses unknown or malformed ones.
 
 use std::{collections::BTreeSet, env, ffi::OsString};
 
@@ -10,7 +10,7 @@ use clap::{
 use super::spelling;
 
 const PREFIX: &str = "NEIGHSTEER_";
-/// The variables of the build, the lab and the tests, without the prefix. They cause no warning.
+/// Variables used by the build, lab and tests, minus the prefix. These never trigger a warning.
 const DEVELOPMENT_VARIABLES: [&str; 8] = [
     "BIN",
     "BPF_OBJECT",
@@ -22,7 +22,8 @@ const DEVELOPMENT_VARIABLES: [&str; 8] = [
     "VM",
 ];
 
-/// Makes each flag read its variable with either spelling of "neighbor". An empty variable counts as not set.
+/// Lets each flag's variable use either spelling of "neighbor". Empty variables are treated as
+/// unset.
 pub(super) fn apply(command: Command) -> Command {
     let is_set = |name: &String| env::var_os(name).is_some_and(|value| !value.is_empty());
     let flag = |flag: Arg| {
@@ -49,8 +50,8 @@ fn flags(command: &Command) -> Vec<&Arg> {
     command.get_arguments().chain(subcommand_flags).collect()
 }
 
-/// A warning for each `NEIGHSTEER_` variable that no command reads, or whose value ends with a carriage return. No
-/// warning contains a value.
+/// Returns a warning for each `NEIGHSTEER_` variable that is unknown or ends with a carriage
+/// return. Warnings never include the value.
 pub(super) fn unknown(command: &Command) -> Vec<String> {
     let known = flags(command)
         .into_iter()
@@ -61,7 +62,7 @@ pub(super) fn unknown(command: &Command) -> Vec<String> {
     let set: BTreeSet<String> = set
         .filter(|name| name.to_ascii_uppercase().starts_with(PREFIX))
         .collect();
-    // Kubernetes gives each pod these variables for each Service of its namespace.
+    // Kubernetes injects these variables into every pod for each Service in its namespace.
     let services: Vec<&str> = set
         .iter()
         .filter_map(|name| name.strip_suffix("SERVICE_HOST"))
@@ -99,7 +100,7 @@ fn is_service_variable(name: &str, prefixes: &[&str]) -> bool {
         .any(|rest| rest.starts_with("SERVICE_") || rest.starts_with("PORT"))
 }
 
-/// The message for a variable from a file with Windows line ends.
+/// Builds the message for a variable loaded from a file with Windows line endings.
 pub(super) fn carriage_return(name: &str) -> String {
     format!(
         "the environment variable {name} ends with a carriage return; save the file that sets \
@@ -107,7 +108,7 @@ pub(super) fn carriage_return(name: &str) -> String {
     )
 }
 
-/// The name of the environment variable whose value caused a clap error; `None` if no variable did.
+/// Returns the name of the environment variable that caused a clap error, if any.
 pub(super) fn refused<'a>(
     error: &clap::Error,
     command: &'a Command,
@@ -117,11 +118,11 @@ pub(super) fn refused<'a>(
         return None;
     };
     let long = flag.split([' ', '[']).next()?;
-    let is_given = |long: String| {
+    let is_on_command_line = |long: String| {
         let mut arguments = arguments.iter().map(|argument| argument.to_string_lossy());
         arguments.any(|argument| argument.split('=').next() == Some(&long))
     };
-    if spellings(long).any(is_given) {
+    if spellings(long).any(is_on_command_line) {
         return None;
     }
     let flags = flags(command)

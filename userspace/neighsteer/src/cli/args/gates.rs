@@ -1,4 +1,5 @@
-//! `--steer`, and the two feature gates of OVN-Kubernetes that it sets.
+//! Defines `--steer` and the two OVN-Kubernetes feature gates that it controls, and resolves
+//! conflicts between them.
 
 use clap::{Arg, ArgMatches, Command, builder::Resettable};
 
@@ -18,7 +19,7 @@ pub(super) const STEERING: &str = "disable_udn_arp_ndp_flood";
 pub(crate) struct GateArgs {
     segmentation: bool,
     steering: bool,
-    /// The default of `--node-bindings`.
+    /// The default for `--node-bindings`.
     pub(crate) node_bindings: Strategy,
 }
 
@@ -28,10 +29,11 @@ impl GateArgs {
     }
 }
 
-/// The value that `--steer` gives the gate flag `id`. `None` if `--steer` is unset, `id` is no gate, or a source of
-/// higher precedence sets `id`.
+/// Returns the value that `--steer` implies for the gate flag `id`. Returns `None` if `--steer` is
+/// unset, `id` is not a gate, or `id` was set by a higher-precedence source.
 ///
-/// The order is command line, environment, file. `--steer=false` gives `None` for the segmentation gate.
+/// The precedence order is command line, environment, then file. `--steer=false` does not affect
+/// the segmentation gate.
 pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
     let steers = *matches.get_one::<bool>(STEER)?;
     let is_gate = id == STEERING || (steers && id == SEGMENTATION);
@@ -42,13 +44,14 @@ pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
     }
 }
 
-/// Whether the agent steers, which is also the default of `--heal`.
+/// Returns whether steering is enabled. This is also the default for `--heal`.
 pub(crate) fn steers(matches: &ArgMatches) -> bool {
     set_by_steer(matches, STEERING).unwrap_or_else(|| matches.get_flag(STEERING))
 }
 
-/// The default of `--node-bindings`: `static` if `--disable-udn-arp-ndp-flood` is on and `--steer` is unset, so that an
-/// upgrade keeps an earlier release's static bindings. Otherwise `asked`.
+/// Returns the default for `--node-bindings`. This is normally `asked`, but is `static` when
+/// `--disable-udn-arp-ndp-flood` is used without `--steer`, so that upgrades keep their existing
+/// static bindings.
 pub(crate) fn default_node_bindings(matches: &ArgMatches) -> Strategy {
     if matches.contains_id(STEER) || !matches.get_flag(STEERING) {
         Strategy::Asked

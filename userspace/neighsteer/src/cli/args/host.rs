@@ -1,4 +1,4 @@
-//! `--mode` and the flags for DPUs.
+//! Defines `--mode` and the DPU-specific flags, and checks that they are consistent.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -57,7 +57,7 @@ impl HostArgs {
     /// Checks the flags against `--mode`, and builds the host's settings.
     ///
     /// # Errors
-    /// If a flag belongs to another mode: `--mode` may have been forgotten.
+    /// If a flag only applies to a different mode, which suggests that `--mode` was forgotten.
     pub(crate) fn config(&self) -> anyhow::Result<HostConfig> {
         let mode = self.mode;
         ensure!(
@@ -104,15 +104,15 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_of_another_mode_is_refused() {
-        for (arguments, named) in [
+    fn rejects_flag_for_different_mode() {
+        for (arguments, expected) in [
             ("--host-representor pf0hpf", "--mode dpu,"),
             ("--mode dpu-host --host-representor pf0hpf", "--mode dpu,"),
             ("--host-interface eth0", "--mode dpu-host,"),
             ("--mode dpu --host-interface eth0", "--mode dpu-host,"),
         ] {
             let error = config(arguments).unwrap_err();
-            assert!(error.contains(named), "{arguments}: {error}");
+            assert!(error.contains(expected), "{arguments}: {error}");
         }
         assert!(config("--mode dpu --host-representor pf0hpf").is_ok());
         let host = config("--mode dpu-host --host-interface eth0,eth1").unwrap();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_no_interface_can_have_is_refused() {
+    fn rejects_invalid_interface_names() {
         for name in ["", "a/b", "..", "a b", "sixteen-or-longer"] {
             let arguments = ["agent", "--mode", "dpu-host", "--host-interface", name];
             assert!(Command::try_parse_from(arguments).is_err(), "{name:?}");

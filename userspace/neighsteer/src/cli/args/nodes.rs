@@ -1,4 +1,4 @@
-//! The flags about the cluster's other nodes and their static bindings.
+//! Command-line flags for discovering other cluster nodes and creating static bindings for them.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! Merges the sources of a setting. The command line overrides the environment, which overrides the running agent
-//! and the configuration file.
+//! Merges settings from all sources. The command line overrides the environment, which overrides
+//! the running agent and the configuration file.
 
 use std::{env, ffi::OsString, path::PathBuf};
 
@@ -15,7 +15,7 @@ use crate::agent::chain;
 /// This process' settings, merged from the command line, the environment and the configuration file.
 #[derive(Debug)]
 pub(crate) struct Parsed {
-    /// The value of each flag, from whichever source.
+    /// The resolved value of each flag.
     pub(crate) matches: ArgMatches,
     /// The definition of all commands and flags, with the file's values as defaults.
     pub(crate) command: Command,
@@ -27,8 +27,9 @@ pub(crate) struct Parsed {
 /// Reads this process' arguments, its environment and the configuration file.
 ///
 /// # Errors
-/// A [`clap::Error`] for the command line, `--help` included. A bad configuration file is an error only for the agent
-/// and for commands that check it: `cleanup` must work with any file.
+/// Returns a [`clap::Error`] for an invalid command line or for `--help`. An invalid configuration
+/// file is only fatal for the agent and for commands that validate it, because `cleanup` must work
+/// regardless.
 pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     let arguments: Vec<OsString> = env::args_os().collect();
     let command = spelling::add_aliases(deprecated::add_flags(command));

@@ -1,4 +1,5 @@
-//! The eBPF program's flags that several commands share: the classifier's policy, `--validate`, `--tag` and `--bpffs`.
+//! eBPF-related flags shared by several commands: the classifier policy, `--validate`, `--tag` and
+//! `--bpffs`.
 
 use std::{net::IpAddr, path::PathBuf};
 
@@ -48,7 +49,7 @@ fn parse_bridge_mac(text: &str) -> Result<Mac, String> {
     Ok(mac)
 }
 
-/// The parser of `--validate`.
+/// Returns the value parser for `--validate`.
 pub(crate) fn validate() -> impl TypedValueParser<Value = Validate> {
     let values = Validate::ALL.map(|action| {
         PossibleValue::new(action.name()).help(match action {
@@ -64,7 +65,8 @@ pub(crate) fn validate() -> impl TypedValueParser<Value = Validate> {
     })
 }
 
-/// Parses `--tag`: decimal, or hexadecimal after `0x`. Refuses a mark that would overflow when a decision is added.
+/// Parses `--tag` as decimal or `0x`-prefixed hex. Rejects marks that would overflow when the
+/// decision code is added.
 pub(crate) fn parse_tag(text: &str) -> Result<u32, String> {
     let parsed = match text.strip_prefix("0x") {
         Some(digits) => u32::from_str_radix(digits, 16),

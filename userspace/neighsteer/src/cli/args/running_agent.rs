@@ -1,4 +1,5 @@
-//! The running agent's settings, which replace the configuration file for the commands that describe the node.
+//! Fetches the running agent's settings, so that commands which inspect the node use them in place
+//! of the configuration file.
 
 use std::{
     collections::BTreeMap,
@@ -17,12 +18,13 @@ use crate::agent::{
     messages::{Message, Settings},
 };
 
-/// The commands that take the running agent's settings. `agent` and `config show` are about the next agent.
+/// Commands that inherit the running agent's settings. `agent` and `config show` are excluded
+/// because they configure the next agent.
 const COMMANDS: [&str; 11] = [
     "attach", "audit", "bindings", "bundle", "cleanup", "doctor", "flows", "stats", "topology",
     "trace", "why",
 ];
-/// Settings, each with the setting without which it is invalid.
+/// `(setting, prerequisite)` pairs, where the setting is only valid together with its prerequisite.
 const DEPENDENT: [(&str, &str); 4] = [
     ("host-interface", "mode"),
     ("host-representor", "mode"),
@@ -40,7 +42,8 @@ const PATHS: [&str; 8] = [
     "sysfs",
 ];
 
-/// The settings that the agent's command line, environment and file give; `None` for another command.
+/// Collects the settings supplied through the command line, environment and file. Returns `None`
+/// unless the command is `agent`.
 pub(crate) fn given(
     command: &Command,
     matches: &ArgMatches,
@@ -57,7 +60,7 @@ pub(crate) fn given(
             // The precedence of these flags depends on their sources, which are not sent, so send the resolved values.
             gates::STEER | gates::STEERING => vec![gate(gates::STEERING).to_string()],
             gates::SEGMENTATION => vec![gate(gates::SEGMENTATION).to_string()],
-            _ if is_given(matches, id) || file.source_of(name).is_some() => raw
+            _ if is_explicit(matches, id) || file.source_of(name).is_some() => raw
                 .map(|value| value.to_string_lossy().into_owned())
                 .collect(),
             _ => return None,
@@ -71,21 +74,21 @@ pub(crate) fn given(
 }
 
 /// Whether the command line or the environment sets a flag.
-fn is_given(matches: &ArgMatches, id: &str) -> bool {
+fn is_explicit(matches: &ArgMatches, id: &str) -> bool {
     matches.ids().any(|known| known == id)
         && matches.value_source(id) > Some(ValueSource::DefaultValue)
 }
 
-/// Returns `file` with the running agent's settings; `None` if no agent answers, or the command does not take them. `command`
-/// has the file's values as defaults.
+/// Overlays the running agent's settings on `file`. Returns `None` if no agent responds or the
+/// command does not inherit settings. `command` must already use the file's values as defaults.
 pub(super) fn merge_settings(
     file: &ConfigFile,
     command: &Command,
     matches: &ArgMatches,
 ) -> Option<ConfigFile> {
     let (name, sub_matches) = matches.subcommand()?;
-    let names_file = matches.value_source("config") == Some(ValueSource::CommandLine);
-    if !COMMANDS.contains(&name) || names_file || is_given(sub_matches, "bundle") {
+    let has_config_flag = matches.value_source("config") == Some(ValueSource::CommandLine);
+    if !COMMANDS.contains(&name) || has_config_flag || is_explicit(sub_matches, "bundle") {
         return None;
     }
 
@@ -94,13 +97,13 @@ pub(super) fn merge_settings(
     let mut file = file.clone();
     let mut values = BTreeMap::new();
     let is_in_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-    // `attach` changes the node, so it takes only the settings that describe the machine.
+    // `attach` modifies the node, so it only inherits settings that describe the machine.
     let is_inherited = |setting: &str| {
         setting != "state-dir"
             && (name != "attach" || ["bpffs", "host-representor", "sysfs"].contains(&setting))
     };
 
-    for (setting, texts) in &settings.values {
+    for (setting, raw_values) in &settings.values {
         let is_overridden = DEPENDENT.iter().any(|(dependent, needed)| {
             let raw = sub_matches
                 .try_get_raw(needed)
@@ -110,34 +113,35 @@ pub(super) fn merge_settings(
                 .flatten();
             let agent_values = settings.values.get(*needed).into_iter().flatten();
             dependent == setting
-                && is_given(sub_matches, needed)
+                && is_explicit(sub_matches, needed)
                 && !raw.eq(agent_values.map(String::as_str))
         });
-        let lacks_account = setting == "nodes"
-            && *texts == ["kubernetes"]
+        let lacks_service_account = setting == "nodes"
+            && *raw_values == ["kubernetes"]
             && !is_in_pod
             && !settings.values.contains_key("kubeconfig");
-        let texts = texts
+        let raw_values = raw_values
             .iter()
-            .map(|text| usable_here(setting, text, &settings.directory));
+            .map(|text| resolve_paths(setting, text, &settings.directory));
         if is_inherited(setting)
             && !is_overridden
-            && !lacks_account
-            && let Some(texts) = texts.collect::<Option<Vec<_>>>()
+            && !lacks_service_account
+            && let Some(raw_values) = raw_values.collect::<Option<Vec<_>>>()
         {
-            values.insert(setting.clone(), texts);
+            values.insert(setting.clone(), raw_values);
         }
     }
 
     if is_complete {
-        // The file may have changed since the agent has read it.
+        // The file may have changed since the agent read it.
         file.retain(|setting| !is_inherited(setting) || settings.values.contains_key(setting));
     }
     file.add_running(values, agent);
     Some(file)
 }
 
-/// The value of `--state-dir`. For a command without that flag, its variable and the file count.
+/// Resolves `--state-dir`. Commands without that flag fall back to the environment variable and the
+/// file.
 fn state_directory(agent: &Command, sub_matches: &ArgMatches) -> Option<PathBuf> {
     let state_dir_in = |matches: &ArgMatches| matches.try_get_one("state_dir").ok()?.cloned();
     let flag = agent
@@ -153,7 +157,8 @@ fn state_directory(agent: &Command, sub_matches: &ArgMatches) -> Option<PathBuf>
     })
 }
 
-/// The agent's settings, and whether they are complete. Agents up to 0.2.0 show only two, in their status.
+/// Fetches the agent's settings and returns them with a flag indicating whether they are complete.
+/// Agents up to 0.2.0 only expose two settings, through their status.
 fn query(directory: &Path) -> Option<(Settings, bool)> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().ok()?.block_on(async {
@@ -166,7 +171,8 @@ fn query(directory: &Path) -> Option<(Settings, bool)> {
             .await
             .ok()?;
         let mut values = BTreeMap::from([("mode".to_owned(), vec![status.mode.to_string()])]);
-        // Unlike `steer`, the gates leave the default of `node-bindings` to the file.
+        // Set the gates rather than `steer`, so that the file still determines the `node-bindings`
+        // default.
         let gates = [gates::SEGMENTATION, gates::STEERING];
         values
             .extend(gates.map(|id| (id.replace('_', "-"), vec![status.steering_gate.to_string()])));
@@ -180,8 +186,9 @@ fn query(directory: &Path) -> Option<(Settings, bool)> {
     })
 }
 
-/// A value with absolute paths; `None` if a path does not exist here, as outside the agent's container.
-fn usable_here(setting: &str, text: &str, directory: &Path) -> Option<String> {
+/// Makes any paths in the value absolute. Returns `None` if a path does not exist, for example
+/// because we are outside the agent's container.
+fn resolve_paths(setting: &str, text: &str, directory: &Path) -> Option<String> {
     if PATHS.contains(&setting) && (setting, text) != ("nodes", "kubernetes") {
         let path = directory.join(text);
         if !path.exists() {
@@ -207,15 +214,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_of_the_agents_container_is_not_used_outside_it() {
-        let here = |setting, text| usable_here(setting, text, Path::new("/"));
-        assert_eq!(here("sysfs", "sys").unwrap(), "/sys");
+    fn container_only_paths_are_ignored() {
+        let resolve = |setting, text| resolve_paths(setting, text, Path::new("/"));
+        assert_eq!(resolve("sysfs", "sys").unwrap(), "/sys");
         assert_eq!(
-            here("ovn-nb", "unix:nb.sock,tcp:a:1").unwrap(),
+            resolve("ovn-nb", "unix:nb.sock,tcp:a:1").unwrap(),
             "unix:/nb.sock,tcp:a:1"
         );
-        assert_eq!(here("nodes", "kubernetes").unwrap(), "kubernetes");
-        assert_eq!(here("sysfs", "/no-such-host/sys"), None);
-        assert_eq!(here("ovn-nb", "unix:/no-such-host/nb.sock"), None);
+        assert_eq!(resolve("nodes", "kubernetes").unwrap(), "kubernetes");
+        assert_eq!(resolve("sysfs", "/no-such-host/sys"), None);
+        assert_eq!(resolve("ovn-nb", "unix:/no-such-host/nb.sock"), None);
     }
 }

@@ -1,5 +1,5 @@
-//! Shortens `-h` to the flags of everyday use, on two screens. `--help`, the man pages and the reference have all
-//! flags.
+//! Trims `-h` to the commonly used flags so that it fits on two screens. `--help`, the man pages
+//! and the reference still list every flag.
 
 use std::ffi::OsString;
 
@@ -12,7 +12,7 @@ use super::{
     policy::BpffsArgs,
 };
 
-/// The settings that `-h` shows for a command that has all of the agent's.
+/// The agent settings that remain visible in `-h`.
 const COMMON_SETTINGS: [&str; 9] = [
     "config",
     "heal",
@@ -26,7 +26,7 @@ const COMMON_SETTINGS: [&str; 9] = [
 ];
 const MORE: &str = "--help has the other flags, the environment variables and examples.";
 
-/// Groups the commands. Hides rare flags from the help if `arguments` have only the program's name, or have `-h`.
+/// Groups the subcommands, and hides rarely used flags when invoked with `-h` or without arguments.
 /// Hidden flags are still accepted.
 pub(super) fn apply(command: Command, arguments: &[OsString]) -> Command {
     let command = command_groups::apply(command);
@@ -55,7 +55,7 @@ fn shorten(command: Command) -> Command {
                 .any(|other| other.get_id() == flag.get_id());
         let flag = flag.hide_env(true);
         if has_settings && is_common {
-            // Each heading would have one or two flags.
+            // Drop the headings, since each would only contain one or two flags.
             flag.help_heading(None)
         } else if is_rare {
             flag.hide(true)
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn each_short_help_fits_two_screens_of_80_by_24() {
+    fn short_help_fits_two_80x24_screens() {
         let cli = Cli::command();
         let names = cli.get_subcommands().map(Command::get_name);
         for name in names.chain(["", "config show"]) {
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rare_setting_is_in_the_long_help_only() {
+    fn rare_settings_appear_only_in_long_help() {
         let short = help("neighsteer agent -h");
         let long = help("neighsteer agent --help");
         for name in COMMON_SETTINGS.iter().chain(&["dry-run"]) {

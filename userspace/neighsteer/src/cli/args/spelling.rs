@@ -1,4 +1,5 @@
-//! Other spellings of the names of commands, flags, settings and variables.
+//! Accepts both British and American spellings in command, flag, setting and variable names, and
+//! suggests corrections for typos.
 
 use clap::{Arg, Command};
 

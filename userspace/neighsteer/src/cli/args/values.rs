@@ -1,4 +1,4 @@
-//! Parsers of booleans and durations, for flags, variables and the configuration file alike.
+//! Boolean and duration parsers shared by flags, environment variables and the configuration file.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -7,7 +7,7 @@ use jiff::SignedDuration;
 
 /// Adds `switch()` to clap's `Arg`, for use in `#[arg(…)]`.
 pub(crate) trait Switch {
-    /// Makes the flag a boolean as OVN-Kubernetes has them: `--flag`, `--flag=true` or `--flag=false`.
+    /// Makes this an OVN-Kubernetes-style boolean flag: `--flag`, `--flag=true` or `--flag=false`.
     fn switch(self) -> Self;
 }
 
@@ -31,12 +31,12 @@ fn boolean(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// A parser of durations in whole seconds within `range`: `90`, `90s` or `1m30s`.
+/// Parses a duration such as `90`, `90s` or `1m30s` into whole seconds within `range`.
 pub(crate) fn seconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = u64> {
     move |text: &str| duration(text, Duration::from_secs(1), "seconds", &range)
 }
 
-/// A parser of durations in whole milliseconds within `range`: `1500`, `1500ms` or `1.5s`.
+/// Parses a duration such as `1500`, `1500ms` or `1.5s` into whole milliseconds within `range`.
 pub(crate) fn milliseconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = u64> {
     move |text: &str| duration(text, Duration::from_millis(1), "milliseconds", &range)
 }
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_is_a_number_of_the_flags_unit_or_has_its_own() {
+    fn duration_accepts_bare_number_or_explicit_unit() {
         let read = |text| duration(text, Duration::from_secs(1), "seconds", &(1..=3600));
         for text in [
             "90",
@@ -100,12 +100,12 @@ mod tests {
     }
 
     #[test]
-    fn a_boolean_is_read_in_any_case_and_nothing_else_is_one() {
-        for (texts, value) in [
+    fn boolean_ignores_case_and_rejects_unknown_values() {
+        for (inputs, value) in [
             (["true", "Yes", "ON\r", "1"], true),
             (["False", "no", "off", "0"], false),
         ] {
-            assert_eq!(texts.map(boolean), [Ok(value); 4]);
+            assert_eq!(inputs.map(boolean), [Ok(value); 4]);
         }
         assert!(
             ["", "2", "ture"]

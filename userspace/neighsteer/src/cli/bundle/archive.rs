@@ -1,4 +1,4 @@
-//! The container that `neighsteer bundle` writes: a tar file with gzip, of one folder.
+//! Packs a bundle's files into a gzipped tar archive with a single top-level directory.
 
 use std::io;
 
@@ -6,8 +6,8 @@ use flate2::{Compression, write::GzEncoder};
 use tar::{Builder, EntryType, Header};
 
 pub(super) fn pack<'a>(
-    folder: &str,
-    modified_s: u64,
+    directory: &str,
+    mtime_secs: u64,
     files: impl IntoIterator<Item = (&'a str, &'a [u8])>,
 ) -> io::Result<Vec<u8>> {
     let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
@@ -18,8 +18,8 @@ pub(super) fn pack<'a>(
         header.set_mode(0o644);
         header.set_uid(0);
         header.set_gid(0);
-        header.set_mtime(modified_s);
-        archive.append_data(&mut header, format!("{folder}/{name}"), bytes)?;
+        header.set_mtime(mtime_secs);
+        archive.append_data(&mut header, format!("{directory}/{name}"), bytes)?;
     }
     archive.into_inner()?.finish()
 }

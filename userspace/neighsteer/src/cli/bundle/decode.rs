@@ -1,4 +1,4 @@
-//! Reads a bundle's parts as the types that commands get from a node.
+//! Decodes a bundle's parts into the same types that commands use when reading from a live node.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -27,7 +27,7 @@ use crate::{
 };
 
 impl Bundle {
-    /// The agent's answer to a command.
+    /// Returns the agent's recorded response to `command`.
     pub(crate) fn answer<T: DeserializeOwned>(&self, command: Command) -> anyhow::Result<T> {
         let part = parts::ANSWERS
             .iter()
@@ -40,7 +40,8 @@ impl Bundle {
         self.json(parts::HOST)
     }
 
-    /// The model of the node's bridges and gateway routers. Routers of other chassis are read only with `every_chassis`.
+    /// Rebuilds the model of the node's bridges and gateway routers. Routers on other chassis are
+    /// skipped unless `every_chassis` is set.
     pub(crate) fn model(&self, every_chassis: bool) -> anyhow::Result<Model> {
         let mut model = Model::default();
         for database in DATABASES {
@@ -81,14 +82,14 @@ impl Bundle {
                 meters.insert(&change.table, change.uuid, row);
             }
         };
-        // Up to 0.4.0, only this part shows the gateway mode.
+        // In bundles from 0.4.0 and earlier, the gateway mode is only available from this part.
         self.rows(parts::ROUTING, &mut insert).ok();
         meters.are_assumed = self.rows(parts::METERS, &mut insert).is_err();
         meters
     }
 
-    /// The `MAC_Binding` rows of these ports in `part`, without unreadable rows and, on a DPU, IPv6 rows. Fails if the
-    /// bundle left out the rows of one of the ports.
+    /// Reads the `MAC_Binding` rows for `ports` from `part`, skipping unparsable rows and, on a
+    /// DPU, IPv6 rows. Fails if the bundle omitted the rows for any of the ports.
     pub(crate) fn binding_rows(
         &self,
         part: &str,
@@ -111,7 +112,8 @@ impl Bundle {
         Ok(rows)
     }
 
-    /// The readable `Static_MAC_Binding` rows of these ports. Fails if the bundle left out the rows of one of them.
+    /// Reads the `Static_MAC_Binding` rows for `ports`, skipping unparsable rows. Fails if the
+    /// bundle omitted the rows for any of the ports.
     pub(crate) fn static_rows(&self, ports: &BTreeSet<Arc<str>>) -> anyhow::Result<Vec<StaticRow>> {
         if let Some(port) = self
             .manifest
@@ -151,7 +153,7 @@ impl Bundle {
         self.parse(parts::DATAPATH_PORTS, |text| Ok(text.to_owned()))
     }
 
-    /// The output of `ofproto/trace` for a flow, if that was traced.
+    /// Returns the recorded `ofproto/trace` output for `flow`, if any.
     pub(crate) fn trace(&self, bridge: &str, flow: &str) -> anyhow::Result<Option<&str>> {
         let traces = match self.traces.get() {
             Some(traces) => traces,
@@ -164,8 +166,8 @@ impl Bundle {
         Ok(trace.map(String::as_str))
     }
 
-    fn rows(&self, name: &str, take: impl FnMut(Change)) -> anyhow::Result<()> {
-        self.parse(name, |text| parts::decode_rows(text, take))
+    fn rows(&self, name: &str, on_row: impl FnMut(Change)) -> anyhow::Result<()> {
+        self.parse(name, |text| parts::decode_rows(text, on_row))
     }
 }
 

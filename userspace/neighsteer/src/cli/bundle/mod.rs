@@ -1,6 +1,8 @@
-//! A bundle: what `neighsteer bundle` has read of a node, and what commands read back with `--from`.
+//! Support bundles. `neighsteer bundle` records a snapshot of a node, which other commands can then
+//! read with `--from`.
 //!
-//! It holds what the daemons sent, not what was concluded from it, so a later release can conclude otherwise.
+//! Bundles store raw daemon output rather than conclusions, so later releases can apply their own
+//! analysis.
 
 mod archive;
 mod decode;
@@ -19,10 +21,10 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::output::terminal::say;
 
-/// The bytes of a bundle's limit that are kept free for the manifest and the headers of the archive.
+/// Space reserved within the size limit for the manifest and archive headers.
 const RESERVE_BYTES: u64 = 8 << 20;
 
-/// The recording of one node, with all its parts in memory.
+/// An in-memory snapshot of one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bundle {
     pub(crate) manifest: Manifest,
@@ -31,7 +33,7 @@ pub(crate) struct Bundle {
 }
 
 impl Bundle {
-    /// A bundle without parts.
+    /// Creates an empty bundle.
     pub(crate) fn new(node: String, at_ms: i64) -> Self {
         let manifest = Manifest {
             format: FORMAT,
@@ -69,7 +71,8 @@ impl Bundle {
         }
     }
 
-    /// The name of the one folder in the archive, from which the archive's default file name is made.
+    /// Returns the name of the archive's top-level directory. The default file name is derived from
+    /// it.
     pub(crate) fn folder(&self) -> String {
         let node: String = self.manifest.node.chars().take(100).collect();
         let time = self.time().strftime("%Y%m%dT%H%M%SZ");
@@ -90,7 +93,8 @@ impl Bundle {
         archive::pack(&self.folder(), seconds, files)
     }
 
-    /// Reads the one bundle in a folder, an archive or a pipe, or in standard input if the path is `-`.
+    /// Reads a bundle from a directory, archive or pipe, or from standard input if `path` is `-`.
+    /// The input must contain exactly one bundle.
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
         let input = Input::open(path).map_err(anyhow::Error::from);
         let bundle = input.and_then(|input| Self::read_single(&input));
@@ -107,7 +111,7 @@ impl Bundle {
                 let time = Timestamp::from_millisecond(found.at_ms).unwrap_or_default();
                 let node = &found.node;
                 let path = found.path.to_string_lossy();
-                // A path with a NUL cannot be quoted, nor given as an argument.
+                // Quoting only fails on NUL bytes, which could not be passed as an argument anyway.
                 let path = shlex::try_quote(&path).unwrap_or_default();
                 let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
                 let damaged = if found.is_damaged { " (damaged)" } else { "" };
@@ -126,7 +130,7 @@ impl Bundle {
             bail!("it has {bundles} bundles: choose one by its path above");
         };
 
-        // The other fields of a newer format may have other types.
+        // Check the version first, since a newer format may change the types of other fields.
         let format = found.format;
         ensure!(
             format <= FORMAT,
@@ -142,7 +146,8 @@ impl Bundle {
             let bytes = files.get(name);
             let bytes =
                 bytes.with_context(|| format!("it lacks {name}, which its manifest lists"))?;
-            // Check the agent's JSON here: commands treat an unreadable part as an absent agent.
+            // Validate the agent's JSON up front. Otherwise, commands would mistake a corrupt part
+            // for an agent that was not running.
             if name.starts_with(parts::AGENT_FOLDER) && name.ends_with(".json") {
                 serde_json::from_slice::<IgnoredAny>(bytes).with_context(|| damaged(name))?;
             }
@@ -159,7 +164,8 @@ impl Bundle {
         self.files.contains_key(name)
     }
 
-    /// When a part was read, in ms since the epoch; the start of the recording if the bundle lacks the part.
+    /// Returns when a part was read, in ms since the epoch. Falls back to the recording's start
+    /// time if the part is missing.
     pub(crate) fn read_at_ms(&self, name: &str) -> i64 {
         *self
             .manifest
@@ -168,7 +174,7 @@ impl Bundle {
             .unwrap_or(&self.manifest.at_ms)
     }
 
-    /// Parses a part. The error says why the bundle lacks it, or that it is damaged.
+    /// Parses a part. Fails with an explanation if it is missing or corrupt.
     fn parse<T>(
         &self,
         name: &str,

@@ -1,4 +1,5 @@
-//! The names and encodings of a bundle's parts. Released bundles have them, so they can only be added to.
+//! Defines the file names and encodings used in a bundle. Existing bundles depend on these, so
+//! changes must be purely additive.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +24,8 @@ use crate::{
 
 pub(super) const AGENT_FOLDER: &str = "agent/";
 pub(crate) const STATUS: &str = "agent/status.json";
-/// The agent's commands that a bundle records, each with the name of its part. No command here changes the node.
+/// The agent commands recorded in a bundle and the file each is stored in. All of them are
+/// read-only.
 pub(crate) const ANSWERS: [(Command, &str); 7] = [
     (Command::Status, STATUS),
     (Command::Incidents, "agent/incidents.json"),
@@ -41,17 +43,18 @@ pub(crate) const ROUTING: &str = "rows/routing.jsonl";
 pub(crate) const METERS: &str = "rows/meters.jsonl";
 pub(crate) const STATIC_BINDINGS: &str = "rows/static-mac-bindings.jsonl";
 pub(crate) const BINDINGS: &str = "rows/mac-bindings.jsonl";
-/// The `MAC_Binding` rows some seconds later, recorded only if a follower's row differed: its update may have been in flight.
+/// A second `MAC_Binding` snapshot taken a few seconds later. It is only recorded if a follower's
+/// row differed, in case an update was in flight.
 pub(crate) const LATER_BINDINGS: &str = "rows/mac-bindings-later.jsonl";
 pub(crate) const DATAPATH_PORTS: &str = "switch/dpif.txt";
-/// Our flows on the integration bridge. OVN's own flows there are too many.
+/// Our flows on the integration bridge. OVN's own flows are omitted because there are too many.
 pub(crate) const SHARED_LOOKUP: &str = "switch/shared-lookup.txt";
 pub(crate) const TRACES: &str = "switch/traces.json";
 
 /// The output of `ofproto/trace`, by bridge and flow.
 pub(crate) type Traces = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The name of the part with this database's rows that the topology is built from.
+/// Returns the name of the part that stores the topology rows from `database`.
 pub(crate) const fn database(database: Database) -> &'static str {
     match database {
         Database::OpenVSwitch => "rows/open-vswitch.jsonl",
@@ -72,7 +75,7 @@ pub(crate) fn fdb(bridge: &str) -> String {
     format!("switch/{}.fdb", file_name(bridge))
 }
 
-/// A name as one component of a path, with percent-encoding.
+/// Percent-encodes `name` for use as a single path component.
 pub(super) fn file_name(name: &str) -> String {
     let mut encoded = String::new();
     for byte in name.bytes() {
@@ -95,7 +98,7 @@ pub(crate) struct Host {
     pub(crate) without_carrier: BTreeSet<String>,
     /// The values of `--host-representor`.
     pub(crate) representors: Vec<String>,
-    /// On a DPU, what sysfs says of each interface.
+    /// The sysfs result for each interface. Only populated on a DPU.
     pub(crate) switch_ports: BTreeMap<Arc<str>, Reading>,
 }
 
@@ -106,7 +109,7 @@ struct RecordedPort {
     no_flood: bool,
 }
 
-/// One line of a file of rows. The values are those of RFC 7047.
+/// One line in a JSONL row file. Values use the RFC 7047 encoding.
 #[derive(Serialize, Deserialize)]
 struct RecordedRow {
     table: Arc<str>,
@@ -152,7 +155,7 @@ pub(super) fn decode_ports(text: &str) -> anyhow::Result<Vec<PortDescription>> {
     ports.collect()
 }
 
-/// Encodes rows as JSON, one line for each, with secrets redacted.
+/// Encodes rows as JSON Lines, redacting any secrets.
 pub(crate) fn encode_rows(changes: &[Change]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     for change in changes {
@@ -169,10 +172,10 @@ pub(crate) fn encode_rows(changes: &[Change]) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-pub(super) fn decode_rows(text: &str, mut take: impl FnMut(Change)) -> anyhow::Result<()> {
+pub(super) fn decode_rows(text: &str, mut on_row: impl FnMut(Change)) -> anyhow::Result<()> {
     for row in serde_json::Deserializer::from_str(text).into_iter() {
         let RecordedRow { table, uuid, row } = row?;
-        take(Change {
+        on_row(Change {
             table,
             uuid,
             old: None,

@@ -1,8 +1,8 @@
-//! Keeps secrets out of the rows in a bundle.
+//! Redacts likely secrets from database rows before they are written to a bundle.
 
 use crate::ovsdb::{Atom, Datum};
 
-/// If a key of a map such as `external_ids` contains one of these words, its value is not recorded.
+/// Values in maps such as `external_ids` are redacted if their key contains any of these words.
 const SECRET_WORDS: [&str; 8] = [
     "auth",
     "psk",
@@ -15,7 +15,8 @@ const SECRET_WORDS: [&str; 8] = [
 ];
 const REDACTED: &str = "(redacted)";
 
-/// Redacts the secrets in a map. No column that is read is meant for secrets, but any program can put one into a map.
+/// Redacts secrets in a map. None of the recorded columns is meant to hold secrets, but any program
+/// could store one there.
 pub(super) fn without_secrets(value: &Datum) -> Datum {
     let Datum::Map(pairs) = value else {
         return value.clone();
@@ -30,17 +31,17 @@ pub(super) fn without_secrets(value: &Datum) -> Datum {
 }
 
 fn is_secret(key: &str, value: &str) -> bool {
-    // OVN's `requested-tnl-key` is a number in a tunnel's header.
+    // OVN's `requested-tnl-key` is a tunnel ID, not a secret.
     let key = key.to_ascii_lowercase().replace("tnl-key", "");
-    // The keys of JSON in a value count too.
+    // Also check the keys of any JSON embedded in the value.
     let lower = value.to_ascii_lowercase();
-    let inner = lower.split("\":").zip(lower.split("\":").skip(1));
-    let inner = inner.filter_map(|(before, _)| before.rsplit('"').next());
+    let json_keys = lower.split("\":").zip(lower.split("\":").skip(1));
+    let json_keys = json_keys.filter_map(|(before, _)| before.rsplit('"').next());
     let mut hosts = value
         .split("://")
         .skip(1)
         .filter_map(|after_scheme| after_scheme.split('/').next());
-    let mut keys = inner.chain([key.as_str()]);
+    let mut keys = json_keys.chain([key.as_str()]);
     keys.any(|key| SECRET_WORDS.iter().any(|word| key.contains(word)))
         || hosts.any(|host| host.contains('@'))
         || value.contains("PRIVATE KEY-----")
@@ -51,7 +52,7 @@ mod tests {
     use super::is_secret;
 
     #[test]
-    fn a_secret_inside_a_value_is_found_and_a_name_is_none() {
+    fn detects_embedded_secrets_but_not_plain_names() {
         assert!(is_secret("proxy", "http://user:x@proxy.example:3128/"));
         assert!(is_secret("config", r#"{"a": 1, "Token": "x"}"#));
         assert!(is_secret("auth", "x"));

@@ -1,3 +1,5 @@
+//! Tests bundle round trips, secret redaction and the handling of corrupt or unusual archives.
+
 use std::io::{Read as _, Write as _};
 
 use flate2::{Compression, write::GzEncoder};
@@ -36,7 +38,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_bundle_reads_back_and_says_why_it_lacks_a_part() {
+fn round_trip_preserves_parts_and_missing_part_reasons() {
     let read = unpack(&bundle().pack().unwrap()).unwrap();
     assert_eq!(read.folder(), "neighsteer-..%2Fa%20b-20231114T221320Z");
     let status: Value = read.answer(Command::Status).unwrap();
@@ -48,25 +50,25 @@ fn a_bundle_reads_back_and_says_why_it_lacks_a_part() {
 }
 
 #[test]
-fn an_archive_that_is_cut_anywhere_or_has_a_wrong_byte_is_refused() {
-    let whole = bundle().pack().unwrap();
-    for length in 2..whole.len() {
-        let unpack_error = unpack_error(&whole[..length]);
+fn rejects_truncated_or_corrupt_archive() {
+    let intact = bundle().pack().unwrap();
+    for length in 2..intact.len() {
+        let unpack_error = unpack_error(&intact[..length]);
         assert!(
             unpack_error.contains("damaged or cut off"),
             "{length}: {unpack_error}"
         );
     }
-    // The header of gzip has fields that nothing checks.
-    for position in 10..whole.len() {
-        let mut changed = whole.clone();
-        changed[position] ^= 0xff;
-        unpack(&changed).unwrap_err();
+    // Skip the 10-byte gzip header, since some of its fields are not validated.
+    for position in 10..intact.len() {
+        let mut corrupt = intact.clone();
+        corrupt[position] ^= 0xff;
+        unpack(&corrupt).unwrap_err();
     }
 }
 
 #[test]
-fn what_is_no_bundle_of_this_release_is_refused_with_the_reason() {
+fn rejects_invalid_bundles_with_reason() {
     let manifest_with_status = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
     let other = r#"{"format":1,"node":"b"}"#;
     let nested = [
@@ -106,14 +108,14 @@ fn what_is_no_bundle_of_this_release_is_refused_with_the_reason() {
 }
 
 #[test]
-fn parts_and_fields_that_a_later_release_adds_are_no_error() {
+fn accepts_unknown_parts_and_fields() {
     let manifest = r#"{"format":1,"node":"a","new":[],"parts":{"new.bin":1}}"#;
     let read = unpack(&packed(&[("new.bin", "x"), (MANIFEST, manifest)])).unwrap();
     assert_eq!(read.manifest.node, "a");
 }
 
 #[test]
-fn a_bundle_is_read_after_gunzip_or_packed_from_inside_its_folder() {
+fn reads_uncompressed_and_flat_archives() {
     let manifest = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
     let files = [(MANIFEST, manifest.as_bytes()), (parts::STATUS, b"7")];
     let inside = archive::pack(".", 0, files).unwrap();
@@ -129,7 +131,7 @@ fn a_bundle_is_read_after_gunzip_or_packed_from_inside_its_folder() {
 }
 
 #[test]
-fn a_part_that_would_make_the_bundle_unreadable_is_left_out() {
+fn oversized_part_is_omitted() {
     let mut bundle = bundle();
     let large = vec![0; usize::try_from(MAX_UNPACKED_BYTES).unwrap()];
     bundle.add(parts::BINDINGS, 3, Ok(large));
@@ -139,16 +141,16 @@ fn a_part_that_would_make_the_bundle_unreadable_is_left_out() {
 }
 
 #[test]
-fn rows_read_back_without_the_values_that_may_be_secrets() {
+fn rows_round_trip_with_secrets_redacted() {
     let pem = "-----BEGIN EC PRIVATE KEY-----";
-    let ids = |hidden: Option<&'static str>| {
+    let ids = |replacement: Option<&'static str>| {
         let secrets = [
             ("psk", "a"),
             ("k8s-api-Token", "b"),
             ("api_key", "c"),
             ("x", pem),
         ];
-        let secrets = secrets.map(|(key, value)| (key, hidden.unwrap_or(value)));
+        let secrets = secrets.map(|(key, value)| (key, replacement.unwrap_or(value)));
         Datum::map(secrets.into_iter().chain([("requested-tnl-key", "7")]))
     };
     let change = |ids| {

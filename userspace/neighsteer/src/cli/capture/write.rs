@@ -1,4 +1,5 @@
-//! Writes pcapng (draft-ietf-opsawg-pcapng): one section, one Ethernet interface.
+//! Writes pcapng files (draft-ietf-opsawg-pcapng) with a single section and a single Ethernet
+//! interface.
 
 use std::io::{self, Write};
 
@@ -7,42 +8,42 @@ const INTERFACE: u32 = 1;
 const ENHANCED_PACKET: u32 = 6;
 const END_OF_OPTIONS: u16 = 0;
 const COMMENT: u16 = 1;
-/// The option `epb_flags`, which says whether a frame was received (1) or sent (2).
+/// The `epb_flags` option, which marks a frame as inbound (1) or outbound (2).
 const FLAGS: u16 = 2;
 /// The link type of Ethernet frames (`LINKTYPE_ETHERNET`).
 const ETHERNET: u16 = 1;
 
-/// A writer of a little-endian pcapng file.
+/// A little-endian pcapng writer.
 #[derive(Debug)]
 pub(crate) struct Pcapng<W>(W);
 
 impl<W: Write> Pcapng<W> {
-    /// Writes the section header and the description of the one interface.
+    /// Writes the section header and interface description blocks.
     pub(crate) fn new(writer: W) -> io::Result<Self> {
         let mut file = Self(writer);
-        // Byte-order magic, version 1.0, and a length that is not known.
+        // Byte-order magic, version 1.0 and an unspecified section length.
         let mut header = 0x1a2b_3c4d_u32.to_le_bytes().to_vec();
         header.extend([1, 0, 0, 0]);
         header.extend([0xff; 8]);
         file.block(SECTION, header)?;
-        // The link type, two bytes that are reserved, and no limit of the length.
+        // Link type, two reserved bytes and an unlimited snapshot length.
         let mut interface = ETHERNET.to_le_bytes().to_vec();
         interface.extend([0; 6]);
         file.block(INTERFACE, interface)?;
         Ok(file)
     }
 
-    /// Writes a frame with a comment. `at_ms` counts from the Unix epoch, and `length` is the length on the wire in
-    /// bytes.
+    /// Writes a frame with a comment. `at_ms` is a Unix timestamp in milliseconds, and `length` is
+    /// the on-wire length in bytes.
     pub(crate) fn frame(
         &mut self,
         at_ms: u64,
         bytes: &[u8],
         length: u64,
-        is_leaving: bool,
+        is_outbound: bool,
         comment: &str,
     ) -> io::Result<()> {
-        // Microseconds, the upper half first.
+        // The timestamp is in microseconds, with the high word first.
         let [h0, h1, h2, h3, low @ ..] = (at_ms * 1_000).to_be_bytes();
         let high = u32::from_be_bytes([h0, h1, h2, h3]);
         let low = u32::from_be_bytes(low);
@@ -55,7 +56,11 @@ impl<W: Write> Pcapng<W> {
         body.extend(bytes);
         pad(&mut body);
         option(&mut body, COMMENT, comment.as_bytes());
-        option(&mut body, FLAGS, &(1 + u32::from(is_leaving)).to_le_bytes());
+        option(
+            &mut body,
+            FLAGS,
+            &(1 + u32::from(is_outbound)).to_le_bytes(),
+        );
         option(&mut body, END_OF_OPTIONS, &[]);
         self.block(ENHANCED_PACKET, body)
     }
@@ -90,7 +95,7 @@ mod tests {
     use crate::cli::capture::read::Capture;
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn frames_round_trip() {
         let mut file = Pcapng::new(Vec::new()).unwrap();
         for length in [42, 61] {
             file.frame(1_700_000_000_123, &vec![7; length], 90, false, "steer-arp")

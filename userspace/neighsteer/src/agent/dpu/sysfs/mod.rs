@@ -1,4 +1,4 @@
-//! Reads from sysfs whether an interface is a port of an embedded switch.
+//! Uses sysfs to determine whether an interface is an embedded switch port.
 
 use std::path::Path;
 
@@ -16,8 +16,9 @@ mod tests;
 /// (`IFNAMSIZ`) are shorter.
 const MAX_ATTRIBUTE_BYTES: u64 = 128;
 
-/// Reads an interface's `phys_switch_id` and `phys_port_name` below `root` (`/sys`). `Ok(None)` if the interface is
-/// gone or is no switch port: a missing or unsupported attribute is no error.
+/// Reads an interface's `phys_switch_id` and `phys_port_name` under `root` (normally `/sys`).
+/// Returns `Ok(None)` if the interface no longer exists or is not a switch port. Missing or
+/// unsupported attributes are not treated as errors.
 ///
 /// # Errors
 /// If an attribute is unreadable or invalid, or `root` is not a sysfs.
@@ -43,7 +44,7 @@ pub(crate) fn read(root: &Path, interface: &str) -> Reading {
     Ok(found)
 }
 
-/// An attribute's trimmed text; `None` if it is missing or empty.
+/// Reads and trims an attribute. Returns `None` if it is missing or empty.
 fn attribute(file: &Path) -> Result<Option<String>, String> {
     // These errors mean that the interface is gone, or that its driver has no such attribute.
     let absent_errors = [

@@ -1,4 +1,5 @@
-//! Tests representor discovery on fake sysfs trees of real boards, simulators and broken setups.
+//! Tests representor discovery against fake sysfs trees modelled on real boards, simulators and
+//! broken setups.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -10,7 +11,8 @@ enum File {
     Text(&'static str, &'static str),
     Bytes(&'static str, &'static [u8]),
     Long(&'static str),
-    /// A directory in the place of a file. An unreadable file would not do: root reads every file.
+    /// A directory where a file is expected. This forces a read error even for root, which ignores
+    /// file permissions.
     Directory(&'static str),
     Fifo(&'static str),
 }
@@ -43,14 +45,14 @@ struct Layout {
     files: &'static [File],
     /// The bridge's ordinary ports.
     ports: &'static [&'static str],
-    named: &'static [&'static str],
-    /// The port that leads to the host, or a part of the error.
+    configured: &'static [&'static str],
+    /// The expected host port, or a substring of the expected error.
     found: Result<&'static str, &'static str>,
     /// Ports that may be the uplink.
     uplinks: &'static [&'static str],
 }
 
-/// Two switches, as of a card with two ports.
+/// Switch IDs for a dual-port card.
 const SWITCH_0: &str = "1c34da0003a1b2c0\n";
 const SWITCH_1: &str = "1c34da0003a1b2c1\n";
 
@@ -100,23 +102,23 @@ const LAYOUTS: &[Layout] = &[
         description: "BlueField-2: the PF is preferred to VFs and SFs",
         files: BLUEFIELD_2,
         ports: &["en3f0pf0sf0", "p0", "pf0hpf", "pf0vf0"],
-        named: &[],
+        configured: &[],
         found: Ok("pf0hpf"),
         uplinks: &["p0"],
     },
     Layout {
-        description: "BlueField-3: names with the host's controller",
+        description: "BlueField-3: port names include the host controller",
         files: BLUEFIELD_3,
         ports: &["p0", "pf0hpf", "pf0vf3"],
-        named: &[],
+        configured: &[],
         found: Ok("pf0hpf"),
         uplinks: &["p0"],
     },
     Layout {
-        description: "BlueField-3: a VF alone is the host's",
+        description: "BlueField-3: a lone VF is the host port",
         files: BLUEFIELD_3,
         ports: &["p0", "pf0vf3"],
-        named: &[],
+        configured: &[],
         found: Ok("pf0vf3"),
         uplinks: &["p0"],
     },
@@ -124,7 +126,7 @@ const LAYOUTS: &[Layout] = &[
         description: "a configured VF is preferred to the PF",
         files: BLUEFIELD_2,
         ports: &["p0", "pf0hpf", "pf0vf0"],
-        named: &["pf0vf0"],
+        configured: &["pf0vf0"],
         found: Ok("pf0vf0"),
         uplinks: &["p0"],
     },
@@ -132,23 +134,23 @@ const LAYOUTS: &[Layout] = &[
         description: "two PFs on one bridge: the first by name",
         files: TWO_PFS,
         ports: &["pf1hpf", "p1", "pf0hpf", "p0"],
-        named: &[],
+        configured: &[],
         found: Ok("pf0hpf"),
         uplinks: &["p1", "p0"],
     },
     Layout {
-        description: "two PFs on the bridge of the second port: that of the uplink's switch",
+        description: "two PFs: the one on the same switch as the uplink wins",
         files: TWO_PFS,
         ports: &["p1", "pf0hpf", "pf1hpf"],
-        named: &[],
+        configured: &[],
         found: Ok("pf1hpf"),
         uplinks: &["p1"],
     },
     Layout {
-        description: "two PFs and no uplink of a switch, such as a bond",
+        description: "two PFs and an uplink that is not a switch port, such as a bond",
         files: TWO_PFS,
         ports: &["bond0", "pf0hpf", "pf1hpf"],
-        named: &[],
+        configured: &[],
         found: Ok("pf0hpf"),
         uplinks: &["bond0"],
     },
@@ -156,7 +158,7 @@ const LAYOUTS: &[Layout] = &[
         description: "SR-IOV: the only VF",
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_3"],
-        named: &[],
+        configured: &[],
         found: Ok("enp3s0f0_3"),
         uplinks: &["enp3s0f0"],
     },
@@ -164,7 +166,7 @@ const LAYOUTS: &[Layout] = &[
         description: "SR-IOV: several VFs",
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_2", "enp3s0f0_3"],
-        named: &[],
+        configured: &[],
         found: Err("any of enp3s0f0_2, enp3s0f0_3: name its port by --host-representor"),
         uplinks: &["enp3s0f0"],
     },
@@ -172,19 +174,19 @@ const LAYOUTS: &[Layout] = &[
         description: "SR-IOV: several VFs, one named for this bridge and one for another",
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_2", "enp3s0f0_3"],
-        named: &["br-ex=enp3s0f0_2", "br-up=enp3s0f0_3"],
+        configured: &["br-ex=enp3s0f0_2", "br-up=enp3s0f0_3"],
         found: Ok("enp3s0f0_2"),
         uplinks: &["enp3s0f0"],
     },
     Layout {
-        description: "a simulator's lanes, by number; nothing in sysfs but what any device has",
+        description: "simulator lanes without switch attributes: the lowest number wins",
         files: &[
             Text("rep0-10/address", "52:54:00:00:00:0a\n"),
             Text("rep0-3/address", "52:54:00:00:00:03\n"),
             Text("eth0/address", "52:54:00:00:00:01\n"),
         ],
         ports: &["eth0", "rep0-10", "rep0-3"],
-        named: &[],
+        configured: &[],
         found: Ok("rep0-3"),
         uplinks: &["eth0"],
     },
@@ -195,7 +197,7 @@ const LAYOUTS: &[Layout] = &[
             Text("sim3/phys_port_name", "rep0-3"),
         ],
         ports: &["eth0", "sim3"],
-        named: &[],
+        configured: &[],
         found: Ok("sim3"),
         uplinks: &["eth0"],
     },
@@ -203,15 +205,15 @@ const LAYOUTS: &[Layout] = &[
         description: "no sysfs at all, as in a container: nothing is known",
         files: &[],
         ports: &["p0", "pf0hpf"],
-        named: &[],
+        configured: &[],
         found: Err(" is not a sysfs: mount it there, or name it by --sysfs, pf0hpf: "),
         uplinks: &["p0", "pf0hpf"],
     },
     Layout {
-        description: "no sysfs at all, and a name",
+        description: "no sysfs, but a configured representor",
         files: &[],
         ports: &["p0", "pf0hpf"],
-        named: &["pf0hpf"],
+        configured: &["pf0hpf"],
         found: Ok("pf0hpf"),
         uplinks: &["p0"],
     },
@@ -223,7 +225,7 @@ const LAYOUTS: &[Layout] = &[
             Text("pf0vf0/phys_switch_id", "\n"),
         ],
         ports: &["p0", "pf0vf0"],
-        named: &[],
+        configured: &[],
         found: Err("add the host's representor to the bridge"),
         uplinks: &["p0", "pf0vf0"],
     },
@@ -231,7 +233,7 @@ const LAYOUTS: &[Layout] = &[
         description: "a switch's port without a name",
         files: &[Text("pf0hpf/phys_switch_id", SWITCH_0)],
         ports: &["pf0hpf"],
-        named: &[],
+        configured: &[],
         found: Err("pf0hpf: it is a port of switch 1c34da0003a1b2c0 without phys_port_name"),
         uplinks: &["pf0hpf"],
     },
@@ -244,7 +246,7 @@ const LAYOUTS: &[Layout] = &[
             Text("rep/phys_port_name", "pf0vf1"),
         ],
         ports: &["odd", "rep"],
-        named: &[],
+        configured: &[],
         found: Ok("rep"),
         uplinks: &["odd"],
     },
@@ -255,26 +257,26 @@ const LAYOUTS: &[Layout] = &[
             Text("odd/phys_port_name", "pf0vfx"),
         ],
         ports: &["odd"],
-        named: &[],
+        configured: &[],
         found: Err("odd: its phys_port_name \"pf0vfx\" is of no known form"),
         uplinks: &["odd"],
     },
     Layout {
-        description: "a file that cannot be read is named",
+        description: "the error includes the unreadable file's path",
         files: &[Directory("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
-        named: &[],
+        configured: &[],
         found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is not a regular file"),
         uplinks: &["pf0hpf"],
     },
     Layout {
-        description: "bytes that are no text",
+        description: "binary data",
         files: &[
             Text("pf0hpf/phys_switch_id", SWITCH_0),
             Bytes("pf0hpf/phys_port_name", b"pf0\xff\0"),
         ],
         ports: &["pf0hpf"],
-        named: &[],
+        configured: &[],
         found: Err("class/net/pf0hpf/phys_port_name cannot be read: it is binary data"),
         uplinks: &["pf0hpf"],
     },
@@ -285,7 +287,7 @@ const LAYOUTS: &[Layout] = &[
             Text("pf0hpf/phys_port_name", "pf0\u{1b}[2Jhpf"),
         ],
         ports: &["pf0hpf"],
-        named: &[],
+        configured: &[],
         found: Err("class/net/pf0hpf/phys_port_name does not contain a valid name"),
         uplinks: &["pf0hpf"],
     },
@@ -293,7 +295,7 @@ const LAYOUTS: &[Layout] = &[
         description: "a file far larger than a page",
         files: &[Long("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
-        named: &[],
+        configured: &[],
         found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it has more than 128 bytes"),
         uplinks: &["pf0hpf"],
     },
@@ -301,7 +303,7 @@ const LAYOUTS: &[Layout] = &[
         description: "a FIFO without a writer does not block the read",
         files: &[Fifo("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
-        named: &[],
+        configured: &[],
         found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is not a regular file"),
         uplinks: &["pf0hpf"],
     },
@@ -312,7 +314,7 @@ const LAYOUTS: &[Layout] = &[
             Text("../../phys_port_name", "pf0\n"),
         ],
         ports: &["../..", "..", "", "a/b", "far-too-long-for-an-interface"],
-        named: &[],
+        configured: &[],
         found: Err("none of its ports leads to the host"),
         uplinks: &["../..", "..", "", "a/b", "far-too-long-for-an-interface"],
     },
@@ -320,7 +322,7 @@ const LAYOUTS: &[Layout] = &[
         description: "the configured representor is on no bridge",
         files: BLUEFIELD_2,
         ports: &["p0", "pf0vf0"],
-        named: &["pf0hpf"],
+        configured: &["pf0hpf"],
         found: Err(
             "the host's representor pf0hpf (--host-representor) is not a port of this bridge, \
              which has p0, pf0vf0;",
@@ -331,15 +333,15 @@ const LAYOUTS: &[Layout] = &[
         description: "a bridge without ports",
         files: BLUEFIELD_2,
         ports: &[],
-        named: &[],
+        configured: &[],
         found: Err("none of its ports leads to the host (no port)"),
         uplinks: &[],
     },
 ];
 
-fn discover(root: &Path, ports: &[&str], named: &[&str]) -> Representors {
-    let named = named.iter().map(|text| text.parse().unwrap());
-    let mut representors = Representors::new(named.collect());
+fn discover(root: &Path, ports: &[&str], configured: &[&str]) -> Representors {
+    let configured = configured.iter().map(|text| text.parse().unwrap());
+    let mut representors = Representors::new(configured.collect());
     for port in ports {
         representors.learn(&Arc::from(*port), read(root, port));
     }
@@ -347,22 +349,22 @@ fn discover(root: &Path, ports: &[&str], named: &[&str]) -> Representors {
 }
 
 #[test]
-fn the_hosts_port_is_found_in_every_layout_or_the_error_says_what_to_do() {
+fn each_layout_yields_host_port_or_actionable_error() {
     for layout in LAYOUTS {
         let root = tempfile::tempdir().unwrap();
         for file in layout.files {
             file.create(root.path());
         }
-        let representors = discover(root.path(), layout.ports, layout.named);
+        let representors = discover(root.path(), layout.ports, layout.configured);
         let found = representors.host_of("br-ex", true, layout.ports);
         let description = layout.description;
         match (found, layout.found) {
-            (Ok(found), Ok(wanted)) => assert_eq!(found, wanted, "{description}"),
-            (Err(error), Err(wanted)) => {
+            (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{description}"),
+            (Err(error), Err(expected)) => {
                 let error = error.to_string();
-                assert!(error.contains(wanted), "{description}: {error}");
+                assert!(error.contains(expected), "{description}: {error}");
             }
-            (found, wanted) => panic!("{description}: {found:?} instead of {wanted:?}"),
+            (found, expected) => panic!("{description}: {found:?} instead of {expected:?}"),
         }
 
         let uplinks: Vec<&str> = layout
@@ -376,7 +378,7 @@ fn the_hosts_port_is_found_in_every_layout_or_the_error_says_what_to_do() {
 }
 
 #[test]
-fn a_name_without_a_bridge_is_the_default_networks() {
+fn unqualified_name_applies_only_to_default_network() {
     let root = tempfile::tempdir().unwrap();
     for file in TWO_PFS {
         file.create(root.path());
@@ -388,7 +390,7 @@ fn a_name_without_a_bridge_is_the_default_networks() {
 }
 
 #[test]
-fn a_removed_reading_is_no_longer_used() {
+fn removed_interface_is_forgotten() {
     let root = tempfile::tempdir().unwrap();
     for file in BLUEFIELD_2 {
         file.create(root.path());

@@ -1,7 +1,8 @@
-//! Attaches the datapath to the interfaces of every group's uplink, with the group's policy. On a DPU, also to the host's
-//! representor.
+//! Attaches the eBPF datapath to each group's uplink interfaces using the group's policy. On a DPU,
+//! it is also attached to the host representor.
 //!
-//! A helper thread runs one job at a time: an attempt to attach, or a survey of what is attached.
+//! Work runs on a helper thread, one job at a time. A job is either an attach attempt or a survey,
+//! which checks what is still attached.
 
 mod path_maps;
 mod reporting;
@@ -34,20 +35,21 @@ use crate::{
 };
 use neighsteer_common::{Policy, Validate, backoff::Backoff};
 
-/// The backoff after a failed attempt. Each attempt costs a run of the kernel's verifier.
+/// Backoff between failed attempts, since each attempt runs the kernel verifier.
 const RETRY: Backoff = Backoff {
     first: Duration::from_secs(5),
     longest: Duration::from_secs(300),
 };
 
-/// How long the agent's start waits for the first attempts: less than a liveness probe would.
-/// Slower attempts continue in the background.
+/// How long startup waits for the initial attach attempts. This is shorter than a liveness probe
+/// allows; slower attempts continue in the background.
 const FIRST_ATTEMPTS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum number of queued interface renames. Further ones are found when the eBPF pins are next listed.
+/// Maximum number of queued interface renames. Any excess is picked up the next time the eBPF pins
+/// are listed.
 const MAX_RENAMES: usize = 256;
 
-/// What an interface connects the bridge to, which decides its program's direction and policy.
+/// What is on the other side of an interface. This determines the program's direction and policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behind {
     /// The external network. Incoming frames are classified with this policy.
@@ -58,7 +60,7 @@ pub enum Behind {
     Host,
 }
 
-/// The result of a job of the helper thread.
+/// The result of a background job.
 #[derive(Debug)]
 pub enum Outcome {
     /// An attempt to attach.
@@ -71,12 +73,12 @@ pub enum Outcome {
 #[derive(Debug)]
 struct Attempt {
     options: AttachOptions,
-    /// The members of the interface's bond at the time of the attempt.
+    /// The interface's bond members at the time of the attempt.
     bond: Vec<String>,
     result: Result<Attached, String>,
-    /// The maps that the program reports changed MACs through.
+    /// Maps used by the program to report MAC changes.
     maps: Option<MacChangeMaps>,
-    /// How many attempts in a row have failed. `retry_at` is the earliest time for the next one.
+    /// Number of consecutive failures. The next attempt waits until `retry_at`.
     failures: u32,
     retry_at: Instant,
 }
@@ -89,24 +91,25 @@ pub struct Attachments {
     validate: Validate,
     bpffs: PathBuf,
     wanted: BTreeMap<String, AttachOptions>,
-    /// The sorted interfaces of each uplink that has more than one. They share the first one's maps for MAC changes.
+    /// Sorted member lists for multi-interface uplinks. All members share the first member's MAC
+    /// change maps.
     bonds: Vec<Vec<String>>,
-    /// The bond of the attempt that is under way.
+    /// Bond members for the attempt in progress.
     attempted_bond: Vec<String>,
     has_hardware_offload: bool,
-    /// Whether that offload uses tc, as with the kernel's datapath.
+    /// Whether hardware offload goes through tc, as it does with the kernel datapath.
     has_tc_offload: bool,
     attempts: BTreeMap<String, Attempt>,
     /// Interfaces that may need an attempt.
     waiting: BTreeSet<String>,
-    /// The old and new names of renamed interfaces whose pins have not moved yet, the oldest first.
+    /// Pending `(old, new)` interface renames whose pins still need moving, oldest first.
     renames: Vec<(String, String)>,
     /// Interfaces that have lost their program. Their pins are removed once the interface is not
     /// wanted.
     lost: BTreeSet<String>,
     is_survey_due: bool,
-    /// The running attempt to attach, or survey. At most one: an attempt briefly takes about 10 MB for the kernel's
-    /// BTF.
+    /// The running job. Limited to one because each attach attempt briefly needs about 10 MB for
+    /// kernel BTF.
     tasks: JoinSet<Outcome>,
     /// The task that drains each program's log, by interface.
     #[cfg(feature = "log")]
@@ -114,7 +117,7 @@ pub struct Attachments {
 }
 
 impl Attachments {
-    /// Starts with no wanted interface and no program.
+    /// Creates an empty set of attachments.
     #[must_use]
     pub(crate) fn from_config(config: &Config) -> Self {
         Self {
@@ -138,9 +141,9 @@ impl Attachments {
         }
     }
 
-    /// Sets the wanted interfaces from the topology: each group's uplink with its policy, its other
-    /// ports, and on a DPU the host's representor. A former uplink keeps its program and
-    /// that program's settings until `cleanup` detaches it.
+    /// Selects the interfaces to attach to from the topology: each group's uplink, its other ports
+    /// and, on a DPU, the host representor. An interface that stops being an uplink keeps its
+    /// program and settings until `cleanup` detaches it.
     pub fn want(&mut self, topology: &Topology) {
         let groups = topology.groups.iter();
         self.has_hardware_offload = topology.hardware_offload;
@@ -174,7 +177,7 @@ impl Attachments {
         let wanted = interfaces
             .filter_map(|(name, behind)| Some((name.to_string(), self.options(&name, behind)?)));
         self.wanted = wanted.collect();
-        // Forget the failures of interfaces that are no longer wanted.
+        // Discard failed attempts for interfaces we no longer need.
         let wanted = &self.wanted;
         self.attempts
             .retain(|interface, attempt| attempt.result.is_ok() || wanted.contains_key(interface));
@@ -192,7 +195,7 @@ impl Attachments {
             direction,
             policy,
             tag: if policy.is_some() { self.tag } else { None },
-            // Frames of the node's own hosts are never dropped, even invalid ones.
+            // Never drop frames from local hosts, even if they are invalid.
             validate: match self.validate {
                 Validate::Drop if policy.is_none() => Validate::Count,
                 validate => validate,
@@ -202,14 +205,15 @@ impl Attachments {
         })
     }
 
-    /// Whether any of these interfaces is wanted, or has a recorded attempt to attach, even a failed one.
+    /// Returns `true` if any of `interfaces` is wanted or has had an attach attempt, successful or
+    /// not.
     pub fn concern<'a>(&self, mut interfaces: impl Iterator<Item = &'a Arc<str>>) -> bool {
         interfaces
             .any(|name| self.wanted.contains_key(&**name) || self.attempts.contains_key(&**name))
     }
 
-    /// Records an interface's rename. The next survey moves its pins, so that its program and
-    /// counters continue.
+    /// Records an interface rename. The next survey moves the pins, preserving the program and its
+    /// counters.
     pub fn renamed(&mut self, from: &str, to: &str) {
         // A running job may be attaching to the old name.
         let is_ours = self.attempts.contains_key(from) || !self.tasks.is_empty();
@@ -226,8 +230,8 @@ impl Attachments {
         self.start_next();
     }
 
-    /// The options to attach with, if an attempt is due on this interface. `None` if it is
-    /// unwanted, up to date, or in its backoff.
+    /// Returns the attach options if an attempt is due, or `None` if the interface is unwanted, up
+    /// to date or backing off.
     fn due(&self, interface: &str) -> Option<AttachOptions> {
         let options = self.wanted.get(interface)?;
         let bond = self.bond_of(interface);
@@ -244,7 +248,8 @@ impl Attachments {
         (!is_settled).then(|| options.clone())
     }
 
-    /// All members of an interface's bond; empty if it is in no bond.
+    /// Returns the members of the bond containing `interface`, or an empty slice if it is not
+    /// bonded.
     fn bond_of(&self, interface: &str) -> &[String] {
         let mut bonds = self.bonds.iter();
         let bond = bonds.find(|members| members.iter().any(|member| member == interface));
@@ -295,8 +300,8 @@ impl Attachments {
             .spawn_blocking(|| Outcome::Surveyed(survey.run()));
     }
 
-    /// Attaches the programs at start, and waits up to 5 s for that. A failure only shows in the
-    /// status and is retried later: neither the flows nor the mirror need a program.
+    /// Performs the initial attach, waiting up to 5 s. Failures are not fatal, because flows and
+    /// mirroring work without the program; they are reported in the status and retried later.
     pub async fn attach_first(&mut self) {
         self.check();
         let deadline = Instant::now() + FIRST_ATTEMPTS_TIMEOUT;
@@ -370,20 +375,23 @@ impl Attachments {
                 }
             }
             Err(error) => {
-                let text = chain(&error);
-                let former = self.attempts.get(&interface);
-                if former.is_none_or(|former| former.result.as_ref().err() != Some(&text)) {
-                    tracing::warn!(%interface, error = %text, "cannot attach the eBPF program; continuing without it");
+                let message = chain(&error);
+                let previous = self.attempts.get(&interface);
+                if previous.is_none_or(|previous| previous.result.as_ref().err() != Some(&message))
+                {
+                    tracing::warn!(%interface, error = %message, "cannot attach the eBPF program; continuing without it");
                 }
                 if wanted.is_none() {
                     return;
                 }
-                attempt.failures = former.map_or(0, |former| former.failures).saturating_add(1);
-                // No backoff: an attempt on a missing interface costs nothing.
+                attempt.failures = previous
+                    .map_or(0, |previous| previous.failures)
+                    .saturating_add(1);
+                // Skip the backoff for a missing interface, since retrying is free.
                 if !matches!(error, DatapathError::NoInterface { .. }) {
                     attempt.retry_at += RETRY.wait(attempt.failures, 0.0);
                 }
-                attempt.result = Err(text);
+                attempt.result = Err(message);
             }
         }
         self.attempts.insert(interface, attempt);
@@ -396,14 +404,14 @@ impl Attachments {
             let Err(error) = crate::datapath::log::drain(program_id).await;
             tracing::warn!(interface = %name, error = %chain(&error), "cannot read the eBPF program's log");
         });
-        let former = self.logs.insert(interface.to_owned(), task.abort_handle());
-        if let Some(former) = former {
-            former.abort();
+        let previous = self.logs.insert(interface.to_owned(), task.abort_handle());
+        if let Some(previous) = previous {
+            previous.abort();
         }
     }
 
-    /// The status of every interface with an attempt. An interface of `expected` without one is
-    /// reported as nonexistent.
+    /// Returns the status of every interface we have tried to attach to. Any other interface in
+    /// `expected` is reported as nonexistent.
     #[must_use]
     pub fn status(&self, expected: &[Arc<str>]) -> Vec<DatapathStatus> {
         let status = |interface: &str, direction: Direction| DatapathStatus {

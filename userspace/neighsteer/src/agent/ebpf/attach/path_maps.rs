@@ -1,4 +1,5 @@
-//! Whether the programs of an uplink give the evidence that healing needs.
+//! Locates the eBPF maps that healing uses to detect unanswered traffic on an uplink, or explains
+//! why they cannot be used.
 
 use std::path::PathBuf;
 
@@ -23,10 +24,10 @@ impl PathMaps {
 }
 
 impl Attachments {
-    /// The maps of a group's uplink.
+    /// Returns the maps for a group's uplink.
     ///
     /// # Errors
-    /// With the reason, unless each interface of the uplink has a program that uses these maps.
+    /// Returns the reason if any uplink interface lacks a program that uses the shared maps.
     pub(crate) fn path_maps(&self, group: &BridgeGroup) -> Result<PathMaps, String> {
         if self.hook.is_none() {
             return Err("--datapath none is set".to_owned());
@@ -55,7 +56,7 @@ impl Attachments {
         maps.ok_or_else(|| not_counted.unwrap_or("it has no interface").to_owned())
     }
 
-    /// Why the attached programs of a group's uplink do not see all IP packets in both directions.
+    /// Returns the reason if the uplink's programs cannot see all IP traffic in both directions.
     pub(crate) fn path_blind_spot(&self, group: &BridgeGroup) -> Option<&'static str> {
         let attached = group
             .counted_interfaces()

@@ -1,4 +1,5 @@
-//! Whether the programs of an uplink report every changed MAC, so that broadcast requests need no packet-in.
+//! Determines whether an uplink's eBPF programs report every MAC change. If they do, broadcast
+//! requests don't need to trigger packet-ins.
 
 use std::path::PathBuf;
 
@@ -19,17 +20,17 @@ pub(crate) struct Reporting {
 }
 
 impl Reporting {
-    /// Opens a reader of the ring buffer. Drop any previous reader first: after a rename, both
-    /// would read the same buffer.
+    /// Opens the ring buffer. Drop any previous reader first, or after a rename both would consume
+    /// the same buffer.
     pub(crate) fn open(&self) -> Result<MacChanges, DatapathError> {
         MacChanges::open(&self.interface, &self.bpffs)
     }
 }
 
 impl Attachments {
-    /// The ring buffer for the MAC changes on a group's uplink. `None` unless the reports are
-    /// complete: each interface of the uplink has the wanted program, and that sees all broadcast
-    /// frames with their VLAN tags.
+    /// Returns the MAC change ring buffer for a group's uplink, or `None` if changes could be
+    /// missed. Every uplink interface must have an up-to-date program that sees all broadcast
+    /// frames, including their VLAN tags.
     pub(crate) fn reporting(&self, group: &BridgeGroup) -> Option<Reporting> {
         self.reporting_of(group.counted_interfaces().map(|name| &**name))
     }

@@ -1,4 +1,5 @@
-//! Checks which programs are still attached, and under which names.
+//! Checks which eBPF programs are still attached, and moves or removes pins for interfaces that
+//! were renamed or deleted.
 
 use std::{collections::BTreeSet, mem, path::PathBuf};
 
@@ -8,19 +9,19 @@ use crate::datapath::{self, State};
 #[derive(Debug)]
 pub struct Survey {
     pub(super) bpffs: PathBuf,
-    /// The old and new names of renamed interfaces, the oldest first. After the run, only those
-    /// whose pins have moved.
+    /// `(old, new)` interface names, oldest first. After the run, contains only the renames whose
+    /// pins were moved.
     pub(super) renames: Vec<(String, String)>,
     /// The interfaces with a program.
     pub(super) attached: BTreeSet<String>,
-    /// The interfaces that have lost their program. Their pins stay for the next program.
+    /// Interfaces that have lost their program. Their pins are kept for the next program to reuse.
     pub(super) lost: BTreeSet<String>,
     pub(super) wanted: BTreeSet<String>,
 }
 
 impl Survey {
-    /// Moves the pins of renamed interfaces, and moves interfaces without a program from `attached` to `lost`. Removes
-    /// the pins of lost interfaces that are not wanted. Blocks.
+    /// Moves pins for renamed interfaces, marks interfaces without a program as `lost`, and removes
+    /// the pins for lost interfaces that are no longer wanted. This call blocks.
     pub(super) fn run(mut self) -> Self {
         let mut renames = mem::take(&mut self.renames).into_iter();
         while let Some((from, to)) = renames.next() {
@@ -74,7 +75,7 @@ impl Survey {
             self.lost.insert(interface);
         }
         self.lost.retain(is_lost);
-        // Each virtual machine has its own interface: free the maps of those that are gone.
+        // Every virtual machine has its own interface, so free the maps when one disappears.
         for interface in self.lost.extract_if(.., |name| !self.wanted.contains(name)) {
             match datapath::detach(&interface, &self.bpffs) {
                 Ok(_) => {
@@ -113,8 +114,9 @@ mod tests {
     use super::*;
     use crate::datapath::pins::Pins;
 
-    /// Returns the contents of the pins of `a` and `b` after `renames`. Each pin starts with its own
-    /// name. As with clsact, there is no pinned link that would show whether the interface exists.
+    /// Applies `renames` and returns the pin contents for `a` and `b`. Each pin initially contains
+    /// its interface name. As with clsact, there is no pinned link to show whether the interface
+    /// exists.
     fn pins_after(renames: &[(&str, &str)]) -> [Option<String>; 2] {
         let bpffs = tempfile::tempdir().unwrap();
         let pins = |name: &str| Pins::new(bpffs.path(), name).directory().to_owned();
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn no_pin_is_lost_if_two_interfaces_swap_their_names() {
+    fn swapping_names_preserves_both_pins() {
         assert!(
             pins_after(&[("a", "b"), ("b", "a")])
                 .iter()
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_move_to_the_name_of_an_interface_that_is_gone() {
+    fn rename_replaces_pins_of_deleted_interface() {
         assert_eq!(pins_after(&[("a", "b")]), [None, Some("a".into())]);
     }
 }

@@ -1,3 +1,5 @@
+//! Tests attach retries, status output and MAC change reporting for uplinks and bonds.
+
 use neighsteer_common::NodeAddresses;
 
 use super::*;
@@ -33,15 +35,15 @@ fn attachments(interface: &str) -> Attachments {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_attach_is_retried_with_exponential_backoff() {
+async fn failed_attach_is_retried_with_exponential_backoff() {
     let mut attachments = attachments("nowhere0");
     let options = attachments.wanted["nowhere0"].clone();
-    let refused = || {
+    let busy_error = || {
         let interface = "nowhere0".to_owned();
         Outcome::Attempted(options.clone(), Err(DatapathError::XdpBusy { interface }))
     };
     for wait in [5, 10, 20, 40, 80, 160, 300, 300] {
-        attachments.note(refused());
+        attachments.note(busy_error());
         tokio::time::advance(Duration::from_secs(wait - 1)).await;
         attachments.check();
         assert!(attachments.tasks.is_empty(), "retried before {wait} s");
@@ -51,28 +53,28 @@ async fn a_failed_attach_is_retried_with_exponential_backoff() {
     }
     assert!(attachments.status(&[])[0].error.is_some());
     // New options are tried without waiting for the backoff.
-    attachments.note(refused());
+    attachments.note(busy_error());
     attachments.want_only([("nowhere0".into(), Behind::Host)].into_iter());
     attachments.check();
     assert!(attachments.finished().await.is_some());
 }
 
 #[tokio::test]
-async fn a_check_during_an_attempt_causes_no_second_attempt() {
+async fn check_does_not_duplicate_running_attempt() {
     let mut attachments = attachments("nowhere0");
     let options = attachments.wanted["nowhere0"].clone();
     attachments.check();
     attachments.check();
     attachments.finished().await.unwrap();
-    let refused = Err(DatapathError::XdpBusy {
+    let busy_error = Err(DatapathError::XdpBusy {
         interface: "nowhere0".to_owned(),
     });
-    attachments.note(Outcome::Attempted(options, refused));
+    attachments.note(Outcome::Attempted(options, busy_error));
     assert!(attachments.tasks.is_empty());
 }
 
-/// Notes a program that reports through these maps, in the bond that the interface is in now.
-fn note_attached(attachments: &mut Attachments, interface: &str, ring: u32, last_macs: u32) {
+/// Records a successful attach with the given map IDs and the interface's current bond membership.
+fn mark_attached(attachments: &mut Attachments, interface: &str, ring: u32, last_macs: u32) {
     let attached = Attached {
         interface: interface.to_owned(),
         interface_index: 1,
@@ -94,15 +96,15 @@ fn note_attached(attachments: &mut Attachments, interface: &str, ring: u32, last
 }
 
 #[test]
-fn an_uplink_reports_only_while_its_program_sees_all_frames_and_their_tags() {
+fn reporting_requires_visibility_of_all_frames_and_tags() {
     let mut attachments = attachments("eth0");
     let reporting = |attachments: &Attachments| attachments.reporting_of(["eth0"].into_iter());
     assert_eq!(reporting(&attachments), None);
-    note_attached(&mut attachments, "eth0", 1, 2);
+    mark_attached(&mut attachments, "eth0", 1, 2);
     let first = reporting(&attachments).unwrap();
-    note_attached(&mut attachments, "eth0", 1, 3);
+    mark_attached(&mut attachments, "eth0", 1, 3);
     assert_eq!(reporting(&attachments).unwrap(), first, "the same ring");
-    note_attached(&mut attachments, "eth0", 4, 5);
+    mark_attached(&mut attachments, "eth0", 4, 5);
     assert_ne!(reporting(&attachments).unwrap(), first);
 
     attachments.has_hardware_offload = true;
@@ -116,7 +118,7 @@ fn an_uplink_reports_only_while_its_program_sees_all_frames_and_their_tags() {
 }
 
 #[test]
-fn the_status_shows_drop_only_for_an_uplink() {
+fn status_shows_drop_only_for_uplinks() {
     let mut attachments = attachments("eth0");
     attachments.validate = Validate::Drop;
     for (behind, expected) in [
@@ -125,16 +127,16 @@ fn the_status_shows_drop_only_for_an_uplink() {
         (Behind::Host, "count"),
     ] {
         attachments.want_only([("eth0".into(), behind)].into_iter());
-        note_attached(&mut attachments, "eth0", 1, 2);
+        mark_attached(&mut attachments, "eth0", 1, 2);
         assert_eq!(attachments.status(&[])[0].validate, expected);
     }
 }
 
 #[test]
-fn a_bond_reports_once_all_members_have_the_maps_of_the_first() {
+fn bond_reports_once_all_members_share_maps() {
     let members = ["eth0", "eth1"];
     let mut attachments = attachments("eth0");
-    note_attached(&mut attachments, "eth0", 1, 2);
+    mark_attached(&mut attachments, "eth0", 1, 2);
     attachments.want_only(
         members
             .map(|member| (member.into(), Behind::Network(POLICY)))
@@ -147,29 +149,29 @@ fn a_bond_reports_once_all_members_have_the_maps_of_the_first() {
     };
     assert_eq!(state(&attachments), ([true, true], false));
     for last_macs in [3, 4] {
-        note_attached(&mut attachments, "eth0", 1, last_macs);
+        mark_attached(&mut attachments, "eth0", 1, last_macs);
         assert_eq!(state(&attachments), ([false, true], false));
-        note_attached(&mut attachments, "eth1", 1, last_macs);
+        mark_attached(&mut attachments, "eth1", 1, last_macs);
         assert_eq!(state(&attachments), ([false, false], true));
     }
 }
 
 #[test]
-fn a_failure_is_forgotten_when_the_interface_is_an_uplink_no_more() {
+fn failure_is_cleared_when_uplink_is_removed() {
     let mut attachments = attachments("eth0");
     let options = attachments.wanted["eth0"].clone();
-    let failed = || {
+    let failure = || {
         let interface = "eth0".to_owned();
         Outcome::Attempted(
             options.clone(),
             Err(DatapathError::NoInterface { interface }),
         )
     };
-    attachments.note(failed());
+    attachments.note(failure());
     assert_eq!(attachments.status(&[]).len(), 1);
     attachments.want(&Topology::default());
     assert_eq!(attachments.status(&[]).len(), 0);
-    attachments.note(failed());
+    attachments.note(failure());
     assert_eq!(
         attachments.status(&[]).len(),
         0,

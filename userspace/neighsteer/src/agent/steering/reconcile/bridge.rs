@@ -1,4 +1,4 @@
-//! The inputs of one pass over one bridge.
+//! Defines [`Bridge`], the context shared by the steps of a reconciliation pass.
 
 use crate::{
     agent::{model::DesiredBridge, state::StateFile},

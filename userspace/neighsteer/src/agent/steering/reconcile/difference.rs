@@ -1,4 +1,5 @@
-//! The changes that bring a bridge to its plan.
+//! Describes the writes needed to make a bridge match its plan, as computed by a reconciliation
+//! pass.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -28,11 +29,11 @@ impl fmt::Display for FdbWrite {
     }
 }
 
-/// The changes that bring a bridge to its plan.
+/// The changes needed to make a bridge match its plan.
 #[derive(Debug, Default)]
 pub struct Difference {
-    /// The flows to add and delete. If another program has a flow with the table, priority and
-    /// match of one of ours, its flow stays and all of ours are deleted.
+    /// The flows to add and delete. If a foreign flow has the same table, priority and match as one
+    /// of ours, it is kept and all our flows are deleted.
     pub flows: FlowChanges,
     /// The no-flood flags to set (`true`) or clear, by port.
     pub no_flood: BTreeMap<OfPort, bool>,
@@ -43,18 +44,19 @@ pub struct Difference {
     pub services: ServiceFlows,
     /// The fallback flows, their overrides and the steering lease to add and delete.
     pub(crate) fallback: FlowChanges,
-    /// All flows that steering needs on the bridge, installed or not, and also if they are withdrawn.
+    /// Every flow that steering needs on this bridge, even if it is not installed or is being
+    /// withdrawn.
     pub(crate) wanted: Vec<Flow>,
-    /// What the bridge's flows show of ovnkube-node.
+    /// The ovnkube-node behaviour inferred from the bridge's flows.
     pub(crate) manager: ManagerSigns,
-    /// How many flows the comparison has read.
+    /// Number of flows read during the comparison.
     pub(crate) flows_read: usize,
     /// How many ports should have no-flood.
     pub(crate) no_flood_ports: usize,
     /// The write that adds the wanted static FDB entry, if it is missing.
     pub(super) fdb_missing: Option<FdbWrite>,
-    /// One write for each of our static FDB entries to remove: an `Add` that restores the entry that ours replaced, or
-    /// else a `Delete`.
+    /// Writes that undo our static FDB entries. Each is an `Add` if there is a previous entry to
+    /// restore, or a `Delete` otherwise.
     pub(super) fdb_undone: Vec<FdbWrite>,
     /// Whether another program steers the bridge.
     pub(super) taken_over: bool,
@@ -67,7 +69,8 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// Whether there is nothing to write. That can also hold while the agent stands down or waits for ovnkube-node.
+    /// Returns `true` if there is nothing to write. This may also be the case while standing down
+    /// or waiting for ovnkube-node.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.flows.is_empty()
@@ -83,8 +86,9 @@ impl Difference {
         deleted.any(|flow| flow.cookie == LEASE_COOKIE)
     }
 
-    /// The changes of `flows` and of the fallback flows together. The steering lease comes with every addition: it may
-    /// have expired since the comparison, and a flow without it would never be deleted.
+    /// Merges the regular and fallback flow changes. Any addition also re-adds the steering lease,
+    /// because it may have expired since the comparison and flows added without it would never be
+    /// deleted.
     pub(crate) fn all_flows(&self) -> FlowChanges {
         let mut all = self.flows.clone();
         all.delete.extend_from_slice(&self.fallback.delete);
@@ -97,7 +101,7 @@ impl Difference {
         all
     }
 
-    /// Whether our flows must leave the bridge, whatever its plan.
+    /// Whether our flows must be removed regardless of the plan.
     pub(crate) fn withdraws(&self) -> bool {
         self.awaits_manager || self.managed.is_some() || self.stands_down()
     }
@@ -107,14 +111,14 @@ impl Difference {
         self.fdb_missing.iter().chain(&self.fdb_undone)
     }
 
-    /// Whether the agent installs nothing yet, because the bridge still lacks ovnkube-node's flows.
+    /// Whether installation is on hold until ovnkube-node has installed its flows.
     #[must_use]
     pub const fn awaits_manager(&self) -> bool {
         self.awaits_manager
     }
 
-    /// Whether the agent stands down: another program steers the bridge, or has a flow with the table, priority and
-    /// match of one of ours.
+    /// Whether the agent should stand down because another program steers the bridge or has a flow
+    /// with the same table, priority and match as ours.
     #[must_use]
     pub fn stands_down(&self) -> bool {
         self.taken_over || !self.flows.foreign.is_empty()

@@ -1,4 +1,4 @@
-//! Reconciles a bridge's static FDB entry, and restores the entry that ours replaced.
+//! Reconciles a bridge's static FDB entry. When ours is removed, any entry it replaced is restored.
 
 use super::{Bridge, Difference, FdbWrite};
 use crate::{
@@ -53,7 +53,8 @@ impl Bridge<'_> {
             let theirs = replaced
                 .iter()
                 .find(|candidate| candidate.is_about(entry) && has_port(&candidate.port));
-            // Up to v1.3, ovnkube-node writes its entry in VLAN 0, also with a gateway VLAN.
+            // Up to v1.3, ovnkube-node puts its entry in VLAN 0 even when a gateway VLAN is
+            // configured.
             let has_other_entry = !difference.manager.uses_no_flood()
                 && present.iter().any(|other| {
                     other.mac == entry.mac && other.vlan == 0 && !ours.contains(other)
@@ -92,10 +93,11 @@ impl Bridge<'_> {
         Ok(())
     }
 
-    /// Whether ovnkube-node needs our static FDB entry too: it has flows on the bridge, which is not the egress-gateway
-    /// bridge.
+    /// Returns `true` if ovnkube-node also relies on our static FDB entry. That applies to any
+    /// bridge it has flows on, except the egress-gateway bridge.
     ///
-    /// ovnkube-node writes the entry only at its start, maybe after we did, and would not restore a deleted one.
+    /// ovnkube-node only writes the entry at startup, possibly after we did, and would not restore
+    /// it if we deleted it.
     async fn manager_writes_entry(&self) -> anyhow::Result<bool> {
         if self.desired.is_egress_gateway() {
             return Ok(false);

@@ -11,19 +11,22 @@ use crate::{
 };
 
 impl Bridge<'_> {
-    /// With `adopts`, flags that cut a router off from ovnkube-node's floods become ours. Agents up to 0.2.0 set such
-    /// flags without a record, and a later ovnkube-node leaves them when it is rolled back.
+    /// Computes the no-flood flag changes for this bridge.
+    ///
+    /// If `adopt_flags` is set, we take ownership of any flag that cuts a router off from
+    /// ovnkube-node's floods. Agents up to 0.2.0 set such flags without recording them, and rolling
+    /// back a newer ovnkube-node also leaves them behind.
     pub(super) async fn compare_flags(
         &self,
         wanted: &BridgePlan,
-        adopts: bool,
+        adopt_flags: bool,
         difference: &mut Difference,
     ) -> anyhow::Result<()> {
         let record = &mut difference.record;
         let manager = &difference.manager;
-        let adopts = adopts && manager.relies_on_floods();
+        let adopt_flags = adopt_flags && manager.relies_on_floods();
         let has_flags = !record.no_flood_set.is_empty() || !record.no_flood_cleared.is_empty();
-        if !adopts && !has_flags && wanted.no_flood.is_empty() && wanted.flood.is_empty() {
+        if !adopt_flags && !has_flags && wanted.no_flood.is_empty() && wanted.flood.is_empty() {
             return Ok(());
         }
 
@@ -31,10 +34,10 @@ impl Bridge<'_> {
         let mut writes = port_changes(wanted, &ports).no_flood;
         let is_shared = manager.uses_no_flood();
         if is_shared {
-            // The manager needs the same flags, so those that we set before it came must never be
-            // undone.
+            // The manager needs the same flags, so we must never undo the ones we set before it
+            // started.
             record.no_flood_set.clear();
-        } else if adopts {
+        } else if adopt_flags {
             let names = self.desired.ports.iter();
             for (name, _) in names.filter(|(_, port)| manager.floods_to(**port)) {
                 record.no_flood_cleared.remove(&**name);
@@ -44,13 +47,13 @@ impl Bridge<'_> {
         record_flag_changes(wanted, &ports, &self.desired.ports, record, &mut writes);
         difference.no_flood = writes;
         if is_shared {
-            // The same holds for the flags that this pass sets.
+            // Likewise for the flags set in this pass.
             record.no_flood_set.clear();
         }
         Ok(())
     }
 
-    /// Sets no-flood to `value` on the ports that `flags` maps to `value`, and skips the other ports.
+    /// Applies only the entries in `flags` that equal `value`.
     pub(super) async fn write_flags(
         &self,
         flags: &BTreeMap<OfPort, bool>,
@@ -65,10 +68,10 @@ impl Bridge<'_> {
     }
 }
 
-/// Updates `record` with the flags that we change, and adds to `writes` the reversal of our changes
-/// on ports that the plan no longer names. `names` has the bridge's port numbers by name.
+/// Records the flags we change in `record`. For ports that are no longer in the plan, adds entries
+/// to `writes` that revert our earlier changes. `names` maps port names to numbers.
 ///
-/// A follower's flag that was already set stays out of the record, because `cleanup` must leave it.
+/// A follower's flag is not recorded if it was already set, because `cleanup` must not clear it.
 fn record_flag_changes(
     plan: &BridgePlan,
     ports: &[PortDescription],

@@ -1,4 +1,4 @@
-//! One pass over one bridge: compare, then write only what differs.
+//! A single reconciliation pass. It compares a bridge with its plan and writes only what differs.
 
 mod bridge;
 mod difference;
@@ -32,12 +32,12 @@ pub use difference::{Difference, FdbWrite};
 pub struct Managed {
     /// The bridge's name.
     pub bridge: String,
-    /// A description of the flows that show that OVN-Kubernetes manages the bridge.
+    /// Describes the OVN-Kubernetes flows found on the bridge.
     pub flows: String,
 }
 
-/// The error while the default network's bridge lacks ovnkube-node's flows. Until they come, the
-/// agent installs nothing there: see [`awaits_manager`].
+/// Returned until ovnkube-node has installed its flows on the default network's bridge. The agent
+/// installs nothing there in the meantime; see [`awaits_manager`].
 #[derive(Debug, thiserror::Error)]
 #[error(
     "waiting for the flows of ovnkube-node, since ours would keep it from installing port security at its start. If they do not \
@@ -53,11 +53,11 @@ pub(crate) enum Purpose {
     Cleanup,
 }
 
-/// Checks at start that `--flows complete` is not used on a bridge that OVN-Kubernetes manages. A
-/// bridge that does not answer is checked later, by steering.
+/// Checks at startup that `--flows complete` is not used on a bridge managed by OVN-Kubernetes.
+/// Unresponsive bridges are checked later by the steering task.
 ///
 /// # Errors
-/// Names the first bridge that is managed.
+/// Returns the first managed bridge found.
 pub(crate) async fn ensure_unmanaged(
     model: &Model,
     config: &Config,
@@ -76,21 +76,21 @@ pub(crate) async fn ensure_unmanaged(
 }
 
 impl Bridge<'_> {
-    /// Brings the bridge to its plan, and returns what was changed. An empty plan removes
-    /// everything of ours. If another program steers the bridge, only our flows are removed.
+    /// Reconciles the bridge with its plan and returns the changes made. An empty plan removes
+    /// everything we installed. If another program steers the bridge, only our flows are removed.
     ///
     /// # Errors
-    /// If the switch or the state file fails; earlier changes stay, and the next pass continues
-    /// from them. [`Managed`] if `--flows complete` is used on a managed bridge. Also an error
-    /// while the bridge [awaits its manager](Difference::awaits_manager).
+    /// Fails if a switch or state file operation fails. Changes already made are kept, and the next
+    /// pass picks up from there. Also fails with [`Managed`] if `--flows complete` is used on a
+    /// managed bridge, and while the bridge [awaits its manager](Difference::awaits_manager).
     pub async fn converge(&self) -> anyhow::Result<Difference> {
         self.write(self.compare().await?).await
     }
 
     /// The second half of [`Self::converge`]: writes the result of a comparison, and returns it.
     pub(crate) async fn write(&self, difference: Difference) -> anyhow::Result<Difference> {
-        let written = self.apply(&difference).await;
-        written.with_context(|| format!("cannot steer on bridge {}", self.name))?;
+        let result = self.apply(&difference).await;
+        result.with_context(|| format!("cannot steer on bridge {}", self.name))?;
         if let Some(flows) = difference.managed {
             let bridge = self.name.to_owned();
             return Err(Managed { bridge, flows }.into());
@@ -109,7 +109,7 @@ impl Bridge<'_> {
         self.compare_for(Purpose::Agent).await
     }
 
-    /// Like [`Self::compare`], for any purpose.
+    /// Like [`Self::compare`], but with an explicit `purpose`.
     pub(crate) async fn compare_for(&self, purpose: Purpose) -> anyhow::Result<Difference> {
         let difference = self.difference(purpose).await;
         difference.with_context(|| format!("cannot read bridge {}", self.name))
@@ -137,7 +137,8 @@ impl Bridge<'_> {
         if self.switch.has_lasting_flows() {
             fallback = plan.flows_for_crash(&manager);
         } else if manager.relies_on_floods() {
-            // ovnkube-node would delete ordinary fallback flows, and flags without them cut the followers off.
+            // ovnkube-node would delete non-lasting fallback flows, and without them the flags
+            // would cut off the followers.
             plan.no_flood.clear();
         }
 
@@ -160,14 +161,15 @@ impl Bridge<'_> {
             ..Difference::default()
         };
         if difference.ends_lease() {
-            // The lease of a former agent takes our flows with it, also those that this agent keeps without a lease.
+            // Deleting a previous agent's lease also deletes our flows, even though this agent does
+            // not use a lease, so add them back.
             let mut remaining = installed.clone();
             remaining.retain(|entry| entry.flow.cookie != COOKIE);
             difference.flows.add = plan::diff(&difference.wanted, &remaining).add;
         }
 
-        // Remove the no-flood flags and the FDB entry with the flows: alone, they would keep
-        // replies from the routers.
+        // Remove the no-flood flags and FDB entry along with the flows. Otherwise they would stop
+        // replies from reaching the routers.
         if difference.withdraws() {
             plan = BridgePlan::empty(&plan.bridge);
             difference.services = ServiceFlows::default();
@@ -181,13 +183,14 @@ impl Bridge<'_> {
             difference.meters = meters.await?;
         }
 
-        // Another program that steers needs the same flags and FDB entry, and may not set them
-        // again: ovnkube-node adds the static entry only at its start.
+        // If another program is steering, it needs the same flags and FDB entry and might not
+        // restore them. For example, ovnkube-node only adds the static entry at startup.
         if !difference.taken_over {
             // An agent that has only ever observed leaves all flags alone.
             let was_steered = has_own_flows || !difference.meters.is_empty() || self.state.paused();
-            let adopts = has_plan || was_steered || purpose == Purpose::Cleanup;
-            self.compare_flags(&plan, adopts, &mut difference).await?;
+            let adopt_flags = has_plan || was_steered || purpose == Purpose::Cleanup;
+            self.compare_flags(&plan, adopt_flags, &mut difference)
+                .await?;
             self.compare_fdb(&plan, &mut difference).await?;
         }
         Ok(difference)
@@ -206,15 +209,15 @@ impl Bridge<'_> {
             .into_iter()
             .flatten()
             .collect();
-        // The integration bridge has the shared lookup's lease, which has the same cookie.
+        // Exclude the shared lookup's lease on the integration bridge, which uses the same cookie.
         let is_steering_lease =
             |entry: &InstalledFlow| entry.flow.table != shared_lookup::LEASE_TABLE;
         flows.extend(lease.into_iter().filter(is_steering_lease));
         Ok(flows)
     }
 
-    /// The flows of other programs that concern us; a flow may be listed twice. A dump of all flows would cost more than
-    /// the rest of the pass.
+    /// Returns the relevant flows from other programs, possibly with duplicates. This avoids a full
+    /// dump, which would cost more than the rest of the pass.
     async fn other_flows(
         &self,
         record: &BridgeState,
@@ -238,13 +241,14 @@ impl Bridge<'_> {
         Ok(flows)
     }
 
-    /// Whether our flows must wait until ovnkube-node has installed its own: ours are an overlay, and
-    /// the default network's router is on the bridge.
+    /// Whether to wait for ovnkube-node to install its flows first. This applies in overlay mode on
+    /// the default network's bridge.
     const fn is_bootstrapped_by_manager(&self) -> bool {
         self.desired.plan.shares_no_flood && !self.desired.alone
     }
 
-    /// Checks [`awaits_manager`]. The flows from the source's port mostly settle that, without a dump of all flows.
+    /// Checks [`awaits_manager`]. Looking at flows from the source's port is usually enough, which
+    /// avoids a full dump.
     async fn awaits_manager(&self) -> anyhow::Result<bool> {
         if !self.is_bootstrapped_by_manager() {
             return Ok(false);
@@ -258,8 +262,8 @@ impl Bridge<'_> {
             && awaits_manager(&self.switch.dump_flows(self.name, None).await?))
     }
 
-    /// The wanted flows whose meter is missing, as after flows were restored without meters. Adding
-    /// such a flow again also adds its meter.
+    /// Returns the wanted flows whose meter is missing, for example because flows were restored
+    /// without their meters. Re-adding such a flow also recreates the meter.
     async fn flows_without_meter(&self, flows: &[Flow]) -> anyhow::Result<Vec<Flow>> {
         if !flows.iter().any(is_steering) {
             return Ok(Vec::new());
@@ -277,12 +281,13 @@ impl Bridge<'_> {
         Ok(flows.cloned().collect())
     }
 
-    /// Writes the difference, in an order that leaves every frame a path at all times: see
+    /// Applies the changes in an order that never leaves a frame without a forwarding path. See
     /// docs/contributing/architecture.md.
     async fn apply(&self, difference: &Difference) -> anyhow::Result<()> {
         let no_flood = &difference.no_flood;
         let record = &difference.record;
-        // Record both the old and the new changes first, so that a crash half-way loses none.
+        // Record both the old and new changes up front so that nothing is lost if we crash partway
+        // through.
         let before = self.state.bridge(self.name);
         self.state
             .record(self.name, merge_records(&before, record))?;

@@ -1,4 +1,5 @@
-//! Keeps one bridge at its plan.
+//! The per-bridge steering task. It reconciles the bridge when the plan changes, when flow or port
+//! events show drift, and on a timer.
 
 mod repair_flows;
 mod schedule;
@@ -34,13 +35,13 @@ use crate::{
     plan::ManagerSigns,
 };
 
-/// How often a bridge is polled while it awaits ovnkube-node's flows, which no flow monitor of ours
-/// covers. A pass is cheap then: the bridge has one flow.
+/// Poll interval while waiting for ovnkube-node's flows, which our flow monitors do not cover.
+/// Polling is cheap at this stage because the bridge has only one flow.
 const MANAGER_POLL: Duration = Duration::from_millis(250);
-/// How often the task checks whether a stalled main loop runs again.
+/// How often to check whether a stalled main loop has recovered.
 const STALL_POLL: Duration = Duration::from_millis(250);
-/// The least time between repairs once [`REPAIR_BURST`] is used up. ovnkube-node replaces the flows up to eight times a
-/// second, and stays below this cap.
+/// Minimum interval between repairs once [`REPAIR_BURST`] is exhausted. ovnkube-node replaces flows
+/// at most eight times per second, which is within this limit.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(50);
 const REPAIR_BURST: u32 = 20;
 
@@ -54,27 +55,29 @@ pub(super) struct BridgeTask {
     wanted: BTreeMap<FlowKey, Flow>,
     watches: Watches,
     record: BridgeSteering,
-    /// What the last comparison found out about ovnkube-node.
+    /// The ovnkube-node behaviour detected by the last comparison.
     manager: ManagerSigns,
     managers: watch::Sender<Managers>,
     /// How long the last comparison took.
     comparison_time: Duration,
-    /// The damage that is not repaired yet.
+    /// Damage awaiting repair.
     damage: Damage,
     repairs: WriteRate,
-    /// When a repair is due that the cap on the rate has delayed.
+    /// When to run a repair that was deferred by the rate limit.
     repair_at: Option<Instant>,
     contended_until: Option<Instant>,
-    /// The flows that were restored since the last comparison began, and that it may have found missing.
+    /// Flows restored since the last comparison started. The comparison may still report them as
+    /// missing.
     restored: HashSet<Flow>,
     /// Whether a pass has installed our flows, and no event was missed since.
     is_installed: bool,
-    /// Until when deleted flows count as ended with an expired steering lease, and not as another program's doing.
+    /// Until this time, flow deletions are attributed to steering lease expiry rather than to
+    /// another program.
     expired_until: Option<Instant>,
-    /// How many passes in a row have failed.
+    /// Number of consecutive failed passes.
     failures: u32,
-    /// Whether the last pass withdrew our flows, so that their deletion events are not counted as
-    /// another program's doing.
+    /// Whether the last pass withdrew our flows. If so, the resulting deletion events are not
+    /// blamed on another program.
     withdrawn: bool,
     /// When the next full comparison is due; `None` if the bridge needs no periodic check.
     due: Option<Instant>,
@@ -112,8 +115,9 @@ impl BridgeTask {
         }
     }
 
-    /// Repairs the bridge and publishes its status: after a new plan, a flow or port event that departs from it, a
-    /// failed pass, and each check interval. Ends when the desired state's sender is dropped.
+    /// Runs until the desired state sender is dropped. Reconciles the bridge and publishes its
+    /// status whenever the plan changes, an event shows drift, a failed pass needs retrying or the
+    /// check interval elapses.
     pub(super) async fn run(mut self) {
         let mut all_desired = self.steering.desired.clone();
         all_desired.mark_changed();
@@ -145,12 +149,13 @@ impl BridgeTask {
     }
 
     fn take_desired(&mut self, all: &Desired) {
-        // Only another bridge's state may have changed, or this bridge is gone and its task is about to be aborted.
+        // Nothing to do if the update was for another bridge, or if this bridge was removed and the
+        // task is about to be aborted.
         let Some(desired) = all.get(&self.bridge).filter(|new| **new != self.desired) else {
             return;
         };
         let plan = &desired.plan;
-        // Flows of a former plan must not be restored, even if no pass succeeds.
+        // Never restore flows from the old plan, even if the following passes fail.
         self.is_installed &= plan.flows == self.desired.plan.flows;
         self.watches
             .want((!plan.flows.is_empty()).then(|| damage::cover(plan)));
@@ -162,7 +167,7 @@ impl BridgeTask {
         self.due = Some(self.due.map_or(time, |due| due.min(time)));
     }
 
-    /// Compares the bridge with its plan. Repairs go on meanwhile.
+    /// Compares the bridge with its plan while continuing to handle repairs.
     async fn compare(&mut self, bridge: &Bridge<'_>) -> anyhow::Result<Difference> {
         self.restored.clear();
         let start = Instant::now();
@@ -207,7 +212,8 @@ impl BridgeTask {
         if has_flows && !self.is_installed {
             self.is_installed = true;
             if !self.desired.alone {
-                // Another agent may have left the flows in another form, or with a timeout.
+                // Rewrite the flows, since a previous agent may have installed them in a different
+                // form or with a timeout.
                 self.write(&difference.wanted).await;
             }
         }
@@ -216,7 +222,8 @@ impl BridgeTask {
 
     async fn pass(&mut self) {
         if watchdog::is_stalled() {
-            // Nothing mirrors, so flows that have ended with the steering lease must not come back yet.
+            // Mirroring is stalled too, so don't restore flows that expired with the steering lease
+            // yet.
             self.due = Some(Instant::now() + STALL_POLL);
             return;
         }
@@ -227,8 +234,8 @@ impl BridgeTask {
         let next = match &result {
             Ok(changes) => {
                 self.failures = 0;
-                // Stop checking a bridge without plan or routers: nothing of ours appears there by
-                // itself, and dumping br-int costs more than all other bridges together.
+                // Stop checking bridges with no plan and no routers. Our flows won't appear there
+                // spontaneously, and dumping br-int costs more than all other bridges combined.
                 let is_done = self.desired.plan.is_empty()
                     && !self.desired.may_be_taken_over()
                     && !changes.stands_down();

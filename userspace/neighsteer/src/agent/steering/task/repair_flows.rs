@@ -11,19 +11,19 @@ use crate::{
     plan::{COOKIE, LEASE_COOKIE, steering_renewal},
 };
 
-/// The least delay of the full comparison after a quick repair or a change of services. Further ones
-/// within it share that comparison.
+/// Minimum delay before the full comparison that follows a quick repair or service change. Further
+/// changes in this window share one comparison.
 const VERIFY_AFTER: Duration = Duration::from_millis(250);
-/// For how long a bridge counts as contended after the cap on the rate has delayed a repair.
+/// How long a bridge is reported as contended after a repair is rate-limited.
 const CONTENDED_FOR: Duration = Duration::from_secs(2);
-/// For how long after an expiry of the steering lease the deletions of its flows may arrive.
+/// How long flow deletion events may keep arriving after the steering lease expires.
 const EXPIRY_EVENTS_FOR: Duration = Duration::from_secs(2);
 /// A long write renews the steering lease after this many bundles, which take about 0.1 s.
 const BUNDLES_PER_RENEWAL: usize = 8;
 /// The maximum number of queued flow and port events that are read before a repair.
 const MAX_EVENTS_AT_ONCE: usize = 16_384;
 
-/// A reason to attend to our flows, which waits for no comparison.
+/// An event that is handled without waiting for a comparison to finish.
 pub(super) enum Wake {
     Event(Box<Event>),
     Repair,
@@ -45,15 +45,16 @@ impl BridgeTask {
         match wake {
             Wake::Event(event) => {
                 self.read_events(*event).await;
-                self.repair_within_cap().await;
+                self.repair_rate_limited().await;
             }
             Wake::Repair => self.repair().await,
             Wake::ContentionEnded => self.contended_until = None,
         }
     }
 
-    /// Whether flows may be written without a comparison first. Without a monitor, the bridge may have restarted, and
-    /// then ovnkube-node goes first. While the main loop is stalled, nothing mirrors.
+    /// Returns `true` if it is safe to write flows without comparing first. If the monitor is down,
+    /// the bridge may have restarted and ovnkube-node must install its flows before us. If the main
+    /// loop is stalled, mirroring is not running.
     pub(super) fn may_write(&self) -> bool {
         self.is_installed && self.watches.is_watching() && !watchdog::is_stalled()
     }
@@ -77,7 +78,8 @@ impl BridgeTask {
                 Event::Flow(FlowEvent::Deleted(flow)) if self.withdrawn && flow.cookie.is_own() => {
                 }
                 Event::Flow(event) => {
-                    // An expired lease is deleted before its flows. A program that deletes all flows begins with table 0.
+                    // On expiry, the lease is deleted before its flows. By contrast, a program
+                    // deleting all flows starts with table 0.
                     if self.damage.lost.is_empty()
                         && matches!(&event, FlowEvent::Deleted(flow) if flow.cookie == LEASE_COOKIE)
                     {
@@ -127,8 +129,8 @@ impl BridgeTask {
         self.expired_until = Some(Instant::now() + EXPIRY_EVENTS_FOR);
     }
 
-    /// Repairs the damage now, or schedules that for when the cap on the rate allows it.
-    async fn repair_within_cap(&mut self) {
+    /// Repairs the damage now, or as soon as the rate limit allows.
+    async fn repair_rate_limited(&mut self) {
         if self.damage.is_empty() || self.repair_at.is_some() {
             return;
         }
@@ -158,19 +160,21 @@ impl BridgeTask {
             self.restored.extend(lost);
             self.verify_soon();
         }
-        // An ovs-vswitchd that exits reports all flows as deleted, and then closes the connection.
+        // On exit, ovs-vswitchd reports every flow as deleted and then disconnects. Don't count
+        // those as losses.
         if self.watches.is_watching() {
             self.record.flows_lost += damage.losses;
         }
     }
 
-    /// Returns whether the flows were written. If not, a pass follows.
+    /// Writes `flows` and returns `true` on success. On failure, schedules a full pass.
     pub(super) async fn write(&mut self, flows: &[Flow]) -> bool {
         let bundles = schedule::bundles(flows, self.wanted.values());
-        let written = async {
+        let result = async {
             for (index, bundle) in bundles.iter().enumerate() {
                 self.watches.write(bundle).await?;
-                // The resolver's task renews the lease, but starts only after the first pass.
+                // Renew the lease here because the resolver task, which normally does so, only
+                // starts after the first pass.
                 let switch = &self.steering.switch;
                 if switch.has_lasting_flows() && index.is_multiple_of(BUNDLES_PER_RENEWAL) {
                     let (table, frame) = steering_renewal();
@@ -179,17 +183,17 @@ impl BridgeTask {
             }
             anyhow::Ok(())
         };
-        let written = written.await;
-        if let Err(error) = &written {
+        let result = result.await;
+        if let Err(error) = &result {
             tracing::debug!(bridge = %self.bridge, error = %chain(&**error), "cannot write flows");
             self.is_installed = false;
             self.verify_soon();
         }
-        written.is_ok()
+        result.is_ok()
     }
 
-    /// Schedules a comparison. With many services and networks, the delay keeps ovs-vswitchd from dumping flows all the
-    /// time.
+    /// Schedules a comparison. The delay prevents back-to-back flow dumps on nodes with many
+    /// services and networks.
     fn verify_soon(&mut self) {
         self.due_at(Instant::now() + VERIFY_AFTER.max(2 * self.comparison_time));
     }

@@ -1,4 +1,5 @@
-//! Limits the load that writes and periodic comparisons put on ovs-vswitchd's main thread. Pure.
+//! Batches flow writes and spaces out periodic comparisons to limit the load on ovs-vswitchd's main
+//! thread. This module does no I/O.
 
 use std::time::Duration;
 
@@ -7,16 +8,17 @@ use crate::{
     plan::{LEASE_COOKIE, is_service_priority},
 };
 
-/// The most service flows in one bundle. ovs-vswitchd needs about 0.15 ms for each, and serves no
-/// packet-in meanwhile.
+/// Maximum service flows per bundle. Each takes ovs-vswitchd about 0.15 ms, during which it cannot
+/// handle packet-ins.
 const BUNDLE_FLOWS: usize = 64;
-/// How many flows the periodic comparisons may read for each check interval.
+/// Number of flows that periodic comparisons may read per check interval.
 const FLOWS_PER_CHECK: usize = 200;
-/// The most check intervals between two comparisons: five minutes by default.
+/// Maximum number of check intervals between comparisons (five minutes by default).
 const MAX_CHECKS: u32 = 20;
 
-/// The bundles that write `flows`. The flows that are not for services depend on each other, so they share the first
-/// bundle. Each bundle ends with the steering lease among `wanted`, so that no flow is ever without the lease.
+/// Splits `flows` into bundles. Non-service flows depend on each other, so they are all placed in
+/// the first bundle. The steering lease from `wanted` is appended to every bundle so that flows are
+/// never installed without it.
 pub(super) fn bundles<'a>(
     flows: &[Flow],
     wanted: impl Iterator<Item = &'a Flow>,
@@ -30,7 +32,7 @@ pub(super) fn bundles<'a>(
     parts.map(|part| [part, &lease].concat()).collect()
 }
 
-/// The time until the next periodic comparison, after one that has read so many flows.
+/// Returns the delay until the next periodic comparison, given how many flows the last one read.
 pub(super) fn comparison_interval(check_interval: Duration, flows_read: usize) -> Duration {
     let checks = u32::try_from(flows_read / FLOWS_PER_CHECK).unwrap_or(MAX_CHECKS);
     check_interval.saturating_mul(checks.clamp(1, MAX_CHECKS))
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn service_flows_are_written_in_small_bundles_that_each_have_the_lease() {
+    fn service_flows_are_split_into_bundles_with_lease() {
         let flow = |priority| format!("priority={priority}, arp, actions=NORMAL").parse::<Flow>();
         let lease = crate::plan::steering_lease_flow();
         let flows = [
@@ -57,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_with_many_flows_is_compared_less_often_but_every_five_minutes() {
+    fn interval_grows_with_flow_count_up_to_five_minutes() {
         let seconds = |flows| comparison_interval(Duration::from_secs(15), flows).as_secs();
         assert_eq!([0, 399, 1_000, 100_000].map(seconds), [15, 15, 75, 300]);
     }

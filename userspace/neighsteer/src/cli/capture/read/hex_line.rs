@@ -1,9 +1,10 @@
-//! Parses one line of hex text: plain bytes, or a row of tcpdump, Wireshark, xxd, hexdump or od.
+//! Parses a single line of hex, either plain bytes or a dump row from tcpdump, Wireshark, xxd,
+//! hexdump or od.
 
-/// A row of a hex dump: an offset, bytes in groups, and maybe the same bytes as characters.
+/// A hex dump row: an offset, groups of bytes and an optional ASCII column.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row<'a> {
-    /// The digits of the offset: hex, or octal if od wrote them.
+    /// The offset digits, in hex or (for od) octal.
     pub(super) offset: &'a str,
     rest: &'a str,
 }
@@ -13,8 +14,8 @@ fn is_hex(text: &str) -> bool {
 }
 
 impl<'a> Row<'a> {
-    /// Reads a line as a dump's row; `None` if it is more likely plain hex, such as VRRP's MAC `0000 5e00 0101`.
-    /// `in_dump` is whether the previous line was a row.
+    /// Parses `line` as a dump row. Returns `None` if it looks more like plain hex, such as the
+    /// VRRP MAC `0000 5e00 0101`. Set `in_dump` if the previous line was a row.
     pub(super) fn of(line: &'a str, in_dump: bool) -> Option<Self> {
         let line = line.trim();
         let (first, rest) = line.split_at(line.find(char::is_whitespace).unwrap_or(line.len()));
@@ -24,20 +25,20 @@ impl<'a> Row<'a> {
             return None;
         }
         let group = rest.split_whitespace().next().unwrap_or_default();
-        let is_set_apart = rest.starts_with("  ") || rest.starts_with('\t');
+        let has_wide_gap = rest.starts_with("  ") || rest.starts_with('\t');
         let is_zero = offset.bytes().all(|digit| digit == b'0');
-        // At most 16 bytes, and their characters.
+        // Allow for the ASCII column, which covers at most 16 bytes.
         let has_single_bytes = rest
             .split_whitespace()
             .all(|group| group.len() <= 18 || !is_hex(group));
         let is_row = match group.len() {
-            // The last row of hexdump and od has only the length.
+            // hexdump and od end with a row that contains only the total length.
             0 => in_dump,
             _ if !is_hex(group) => false,
             _ if first.ends_with(':') || offset.len() == 7 => true,
-            2 => in_dump || is_set_apart || is_zero && has_single_bytes,
+            2 => in_dump || has_wide_gap || is_zero && has_single_bytes,
             8 => offset.len() == 6 && (in_dump || is_zero),
-            4 => is_set_apart && (in_dump || is_zero) || offset.len() == 6 && is_zero,
+            4 => has_wide_gap && (in_dump || is_zero) || offset.len() == 6 && is_zero,
             _ => false,
         };
         if is_row {
@@ -47,21 +48,21 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Whether the row has words of several bytes, as hexdump and od print by default. Their byte order depends on the
-    /// machine that printed them.
+    /// Returns `true` if the row uses multi-byte words, as hexdump and od do by default. Their byte
+    /// order depends on the machine that printed them.
     pub(super) fn has_words(self) -> bool {
         let group = self.rest.split_whitespace().next().unwrap_or_default();
         matches!(self.offset.len(), 6 | 7) && group.len() > 2 && !self.rest.starts_with("  ")
     }
 
-    /// The row's bytes, without the offset and the characters.
+    /// Decodes the row's bytes, ignoring the offset and ASCII column.
     pub(super) fn bytes(self) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::new();
         let mut rest = self.rest.trim_start();
         while !rest.is_empty() {
             let (group, after) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
             if !is_hex(group) || !group.len().is_multiple_of(2) {
-                // A web page or a chat has taken away the gap before the characters.
+                // Pasting through a web page or chat can collapse the gap before the ASCII column.
                 let count = rest.chars().count();
                 if count == bytes.len() || count == bytes.len() + 2 {
                     break;
@@ -70,7 +71,8 @@ impl<'a> Row<'a> {
             }
             bytes.extend(plain(group)?);
             rest = after.trim_start();
-            // hexdump and Wireshark have a wider gap in the middle of a row, too.
+            // A wide gap ends the hex columns, but hexdump and Wireshark also add an extra space
+            // mid-row.
             let is_middle = group.len() == 2 && bytes.len() % 16 == 8;
             if after.len() - rest.len() > 1 + usize::from(is_middle) {
                 break;
@@ -80,11 +82,12 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Parses a line of plain hex. Blanks, `:`, `-`, `.` and `,` may stand between bytes, and `0x` or `\x` before them.
+/// Parses a line of plain hex. Bytes may be separated by whitespace, `:`, `-`, `.` or `,`, and
+/// prefixed with `0x` or `\x`.
 pub(super) fn plain(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut high = None;
-    // The blank at the end finds a last byte of one digit.
+    // Append a space so that a trailing lone digit is detected.
     let mut characters = (1..).zip(text.chars().chain([' '])).peekable();
     while let Some((column, character)) = characters.next() {
         let is_prefix = high.is_none() && matches!(character, '0' | '\\');
@@ -117,15 +120,15 @@ pub(super) fn plain(text: &str) -> Result<Vec<u8>, String> {
 /// The format of a hex dump without offsets, which wraps one frame over several lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wrapped {
-    /// `xxd -p`: 30 bytes without gaps.
+    /// `xxd -p`: 30 bytes per line, without separators.
     Digits,
-    /// `od -An -tx1`: 16 single bytes.
+    /// `od -An -tx1`: 16 space-separated bytes per line.
     Bytes,
 }
 
 impl Wrapped {
-    /// The format of a line that is as wide as a full line of `xxd -p` or `od -An -tx1`; otherwise `None`. No ARP or
-    /// NDP frame is that short, so the frame may continue on the next line.
+    /// Detects a full-width line of `xxd -p` or `od -An -tx1` output. No ARP or NDP frame is that
+    /// short, so the frame may continue on the next line.
     pub(super) fn of_full(line: &str) -> Option<Self> {
         let digits = line.bytes().filter(u8::is_ascii_hexdigit).count();
         let shape = match digits {
@@ -136,7 +139,7 @@ impl Wrapped {
         if shape.fits(line) { Some(shape) } else { None }
     }
 
-    /// Whether a line has this format, at its full width or less.
+    /// Returns `true` if `line` is a full or partial line in this format.
     pub(super) fn fits(self, line: &str) -> bool {
         let mut groups = line.split_whitespace();
         match self {

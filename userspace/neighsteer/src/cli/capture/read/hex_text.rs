@@ -1,4 +1,5 @@
-//! Frames in hex text: one frame a line, or a dump of several lines for each frame. `#` starts a comment.
+//! Reads frames from hex text, written either one per line or as multi-line dumps. `#` starts a
+//! comment.
 
 use std::{collections::VecDeque, io};
 
@@ -9,41 +10,42 @@ use super::{
 };
 use crate::plain_file::text::{Encoding, Line, Lines};
 
-/// The longest line (characters): three for each byte, and room for a comment.
+/// Maximum line length in characters. Allows three per byte, plus room for a comment.
 const MAX_LINE: usize = 4 * MAX_FRAME;
 /// How many lines of prose may precede a dump. `tshark -V` prints hundreds.
 const MAX_DESCRIPTION: usize = 1_000;
 
-/// The length of an ARP frame in bytes: from unpadded to padded with a VLAN tag.
+/// ARP frame lengths, ranging from unpadded to padded and VLAN-tagged.
 const ARP_BYTES: std::ops::RangeInclusive<usize> = 42..=64;
-/// The number of hex digits of an Ethernet header.
+/// Length of an Ethernet header in hex digits.
 const HEADER_DIGITS: usize = 28;
 
 type Parsed = Result<CapturedFrame, CaptureError>;
 
-/// A reader of frames in hex text.
+/// Reads frames from hex text.
 pub(super) struct HexText<'a> {
     lines: Lines<Input<'a>>,
     /// The first bytes of the input in hex, for errors.
     start: String,
     line: u64,
-    /// Whether no line so far was hex, so that the input may be some other text.
+    /// Set until the first hex line is seen, since up to then the input could be unrelated text.
     may_be_other_format: bool,
-    /// An error for each of the latest lines that are not hex. If a dump follows, these lines describe it, and the
-    /// errors are dropped.
+    /// Pending errors for recent non-hex lines. If a dump follows, the lines were just its
+    /// description and the errors are discarded.
     description: Vec<String>,
-    /// Whether the lines before the dump say that the capture truncated the frame.
+    /// Whether the description indicates that the frame was truncated during capture.
     is_cut: bool,
-    /// Whether the previous line was tcpdump's heading of an NDP option.
-    is_about_option: bool,
-    /// The number of the last line that was read as a whole frame, but is too short for ARP or NDP.
+    /// Whether the previous line was a tcpdump heading for an NDP option.
+    after_option_heading: bool,
+    /// The most recent line that was parsed as a whole frame despite being too short for ARP or
+    /// NDP.
     short_line: Option<u64>,
     has_warned: bool,
     open: Option<Dump>,
     ready: VecDeque<Parsed>,
 }
 
-/// A frame of several lines, while these are being read.
+/// A partially read multi-line frame.
 struct Dump {
     layout: Layout,
     first_line: u64,
@@ -51,7 +53,7 @@ struct Dump {
     /// The frame's bytes so far, or the first error in its lines.
     bytes: Result<Vec<u8>, String>,
     last_row: Vec<u8>,
-    /// Whether a `*` says that the last row repeats up to the next offset.
+    /// Set after a `*` line, which means that the previous row repeats up to the next offset.
     repeats: bool,
 }
 
@@ -60,9 +62,9 @@ enum Layout {
     /// Rows that begin with an offset in this radix.
     Rows(u32),
     Wrapped(Wrapped),
-    /// A C array, as `xxd -i` and Wireshark write it.
+    /// A C array, as written by `xxd -i` and Wireshark.
     Array,
-    /// A C array without braces, as `xxd -i` writes it for a pipe.
+    /// A C array without braces, as written by `xxd -i` when reading from a pipe.
     BareArray,
 }
 
@@ -77,7 +79,7 @@ impl<'a> HexText<'a> {
             may_be_other_format: true,
             description: Vec::new(),
             is_cut: false,
-            is_about_option: false,
+            after_option_heading: false,
             short_line: None,
             has_warned: false,
             open: None,
@@ -108,10 +110,10 @@ impl<'a> HexText<'a> {
     fn take(&mut self, line: &str) {
         let text = line.split('#').next().unwrap_or_default();
         let layout = self.open.as_ref().map(|dump| dump.layout);
-        // `tcpdump -vv` shows some options as a dump of their own, indented further than the frame.
+        // `tcpdump -vv` prints some options as separate dumps, indented further than the frame.
         let is_option = line.trim_start().starts_with("0x")
             && (line.starts_with("\t ") || line.starts_with(&" ".repeat(12)));
-        if is_option && self.is_about_option && !self.description.is_empty() {
+        if is_option && self.after_option_heading && !self.description.is_empty() {
             return;
         }
         if let Some(dump) = &mut self.open
@@ -148,7 +150,7 @@ impl<'a> HexText<'a> {
             self.reject_description();
             self.begin(Layout::Wrapped(shape), line, text);
         } else if !is_summary(text.trim()) {
-            self.is_about_option = line.starts_with([' ', '\t']) && line.contains(" option ");
+            self.after_option_heading = line.starts_with([' ', '\t']) && line.contains(" option ");
             // A line with over 80% hex digits is a frame with a typo, not another format.
             let count = |predicate: fn(&u8) -> bool| text.bytes().filter(predicate).count();
             let digits = count(u8::is_ascii_hexdigit);
@@ -308,7 +310,7 @@ impl Dump {
             return Err(problem.to_owned());
         }
         if let Ok(all) = &mut self.bytes {
-            // Old versions of xxd have od's seven digits, but in hex.
+            // Old versions of xxd print seven-digit offsets like od, but in hex.
             let in_hex = usize::from_str_radix(row.offset, 16).ok();
             if std::mem::take(&mut self.repeats) {
                 let missing = offset.unwrap_or(0).min(MAX_FRAME).saturating_sub(all.len());
@@ -347,7 +349,8 @@ impl Dump {
     }
 }
 
-/// Strips a line of terminal colours, which xxd prints, and of a web page's no-break spaces.
+/// Strips terminal colours (printed by xxd) and replaces non-breaking spaces (copied from web
+/// pages).
 fn without_formatting(line: String) -> String {
     let line = if line.contains('\x1b') {
         anstream::adapter::strip_str(&line).to_string()
@@ -361,8 +364,8 @@ fn without_formatting(line: String) -> String {
 /// ignored.
 fn is_summary(line: &str) -> bool {
     let line = line.trim_start_matches("^C");
-    let counted = line.trim_start_matches(|c: char| c.is_ascii_digit());
-    line.is_empty() || counted.starts_with(" packet") || line.starts_with("unsigned int ")
+    let after_count = line.trim_start_matches(|c: char| c.is_ascii_digit());
+    line.is_empty() || after_count.starts_with(" packet") || line.starts_with("unsigned int ")
 }
 
 fn unknown_format(problem: &dyn std::fmt::Display) -> CaptureError {

@@ -1,14 +1,14 @@
-//! What the readers of all capture formats share: the input, its limit, and the error.
+//! The input type, size limit and error type shared by all capture readers.
 
 use std::io::BufRead;
 
-/// The longest frame that is read (bytes): the largest snapshot length of tcpdump and Wireshark.
+/// Maximum frame size in bytes. Matches the largest snapshot length in tcpdump and Wireshark.
 pub const MAX_FRAME: usize = 262_144;
 
 /// The bytes of a capture, after decompression.
 pub(super) type Input<'a> = Box<dyn BufRead + 'a>;
 
-/// Why a capture, or one frame of it, cannot be read.
+/// An error reading a capture or one of its frames.
 #[derive(Debug, thiserror::Error)]
 pub enum CaptureError {
     /// One frame cannot be read. Reading may continue with the next frame.

@@ -1,30 +1,32 @@
-//! Link-layer headers: Ethernet, and the "cooked" ones (SLL, SLL2) of a capture on Linux's `any` interface.
+//! Converts captured packets to Ethernet frames. Supports Ethernet and the "cooked" headers (SLL
+//! and SLL2) that Linux uses when capturing on the `any` interface.
 
 use jiff::Timestamp;
 use pcap_parser::Linktype;
 
 use crate::ids::Mac;
 
-/// One frame of a capture.
+/// A frame read from a capture.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CapturedFrame {
-    /// The frame from the destination MAC on, as far as it was captured. MACs that the capture lacks are zero.
+    /// The captured bytes, starting at the destination MAC. MACs missing from the capture are
+    /// zeroed.
     pub bytes: Vec<u8>,
-    /// The frame's length on the wire in bytes, as far as the capture records it.
+    /// The on-wire length in bytes, or the captured length if that was not recorded.
     pub length: usize,
     /// Whether the capture truncated the frame.
     pub is_cut: bool,
-    /// The time of capture; `None` if the input records none.
+    /// The capture timestamp, if recorded.
     pub time: Option<Timestamp>,
-    /// The source MAC. A tunnel's cooked header has none.
+    /// The source MAC. Not available in cooked captures from tunnels.
     pub source: Option<Mac>,
-    /// The destination MAC. A cooked header has none.
+    /// The destination MAC. Not available in cooked captures.
     pub destination: Option<Mac>,
     /// Whether the frame was captured with Linux's cooked header (SLL or SLL2), as on the interface `any`.
     pub is_cooked: bool,
 }
 
-/// The link-layer header of the frames of an interface.
+/// A supported link-layer header type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Link {
     Ethernet,
@@ -33,7 +35,8 @@ pub(super) enum Link {
 }
 
 impl Link {
-    /// The header for a pcap link type. The error, for an unsupported type, is text that completes "the record …".
+    /// Converts a pcap link type. For unsupported types, the error message is phrased to follow
+    /// "the record …".
     pub(super) fn of(link_type: Linktype) -> Result<Self, String> {
         // The upper bits describe a frame check sequence.
         match link_type.0 & 0xffff {
@@ -47,21 +50,25 @@ impl Link {
         }
     }
 
-    /// Guesses the link-layer header of a hex dump from its first bytes; `None` if the dump begins with the ARP or IP
-    /// header. No real MAC address looks like one of these beginnings.
+    /// Guesses a hex dump's link type from its first bytes. Returns `None` if it starts directly
+    /// with an ARP or IP header. None of these patterns resembles a real MAC address.
     pub(super) fn detect(bytes: &[u8], is_cut: bool) -> Option<Self> {
-        let is_length = |high, low, header: usize| {
+        let length_matches = |high, low, header: usize| {
             let length = header + usize::from(u16::from_be_bytes([high, low]));
             length == bytes.len() || is_cut && length > bytes.len()
         };
-        let has_type = matches!(
+        let has_ethertype = matches!(
             bytes.get(12..14),
             Some([0x08, 0x00 | 0x06] | [0x86, 0xdd] | [0x81, 0x00] | [0x88, 0xa8])
         );
         match *bytes {
             [0, 1, 8, 0, 6, 4, 0, ..] => None,
-            [0x45, _, _, _, _, _, 0 | 0x40, 0, ..] if !has_type => None,
-            [0x60..=0x6f, _, _, _, high, low, ..] if !has_type && is_length(high, low, 40) => None,
+            [0x45, _, _, _, _, _, 0 | 0x40, 0, ..] if !has_ethertype => None,
+            [0x60..=0x6f, _, _, _, high, low, ..]
+                if !has_ethertype && length_matches(high, low, 40) =>
+            {
+                None
+            }
             // Packet type, hardware type (Ethernet, loopback, none) and the length of the address.
             [0, 0..=4, 0, 1, 0, 6, ..]
             | [0, 0..=4, 3, 4, 0, 6, ..]
@@ -86,12 +93,13 @@ impl Link {
         }
     }
 
-    /// Converts captured bytes to an Ethernet frame. `length` is the length on the wire in bytes. The error, for a
-    /// truncated SLL or SLL2 header, is text that completes "the record …".
+    /// Converts captured bytes to an Ethernet frame. `length` is the on-wire length. Fails on a
+    /// truncated SLL or SLL2 header, with a message phrased to follow "the record …".
     pub(super) fn frame(self, captured: &[u8], length: usize) -> Result<CapturedFrame, String> {
         let mac = |at: usize| captured.get(at..)?.first_chunk().copied().map(Mac);
         let missing = length.saturating_sub(captured.len());
-        // The offsets of the protocol and of the length of the address, which the address follows.
+        // Offsets of the protocol field, the address length field (followed by the address) and the
+        // payload.
         let (protocol, address_length, header) = match self {
             Self::Ethernet => {
                 return Ok(CapturedFrame {

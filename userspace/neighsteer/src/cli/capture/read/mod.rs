@@ -1,5 +1,5 @@
-//! Reads frames out of a pcap, a pcapng or hex text, plain or compressed with gzip. The file is never in
-//! memory as a whole.
+//! Streams frames from pcap, pcapng or hex text input, optionally gzipped, without loading the
+//! whole file into memory.
 
 mod hex_line;
 mod hex_text;
@@ -24,10 +24,10 @@ pub use input::{CaptureError, MAX_FRAME};
 pub use link::CapturedFrame;
 use pcap::{Pcap, Pcapng};
 
-/// How much is read at once (bytes).
+/// Read buffer size in bytes.
 const CHUNK: usize = 64 << 10;
 
-/// A reader of frames from a pcap, a pcapng or hex text.
+/// Reads frames from pcap, pcapng or hex text input.
 pub struct Capture<'a>(Format<'a>);
 
 enum Format<'a> {
@@ -36,7 +36,7 @@ enum Format<'a> {
     Hex(HexText<'a>),
 }
 
-/// Opens a capture's file. `-` and `None` are the standard input.
+/// Opens a capture file, or standard input if `path` is `-` or `None`.
 pub(crate) fn open(path: Option<&Path>) -> anyhow::Result<Box<dyn Read>> {
     let Some(path) = path.filter(|path| path.as_os_str() != "-") else {
         return Ok(Box::new(io::stdin().lock()));
@@ -47,13 +47,13 @@ pub(crate) fn open(path: Option<&Path>) -> anyhow::Result<Box<dyn Read>> {
 }
 
 impl<'a> Capture<'a> {
-    /// Detects the format by the first bytes. An empty input is an empty capture.
+    /// Detects the format from the first bytes. Empty input is treated as an empty capture.
     ///
     /// # Errors
     /// If the input cannot be read, or has a format or link type that is not supported.
     pub fn new(reader: impl Read + 'a) -> Result<Self, CaptureError> {
         let (mut start, mut input) = peek(reader)?;
-        // One layer only, since each one takes memory.
+        // Only unwrap one layer of gzip, since each decoder uses memory.
         if start.starts_with(&[0x1f, 0x8b]) {
             (start, input) = peek(MultiGzDecoder::new(input))?;
         }
@@ -64,7 +64,7 @@ impl<'a> Capture<'a> {
         }))
     }
 
-    /// The next frame, `None` at the end.
+    /// Returns the next frame, or `None` at the end of the input.
     ///
     /// # Errors
     /// If the frame cannot be read. Reading may continue only after [`CaptureError::Frame`].

@@ -1,4 +1,5 @@
-//! pcap and pcapng files. `pcap-parser` parses each record; this module reads them within limits.
+//! Reads pcap and pcapng files one record at a time. This module enforces size limits and leaves
+//! record parsing to `pcap-parser`.
 
 use std::io::Read as _;
 
@@ -14,13 +15,13 @@ use super::{
     link::{CapturedFrame, Link},
 };
 
-/// The longest pcapng block that is read (bytes). Decryption secrets are blocks, too.
+/// Maximum pcapng block size in bytes. This must also accommodate decryption secrets blocks.
 const MAX_BLOCK: usize = 16 << 20;
-/// The longest block that is parsed (bytes). Parsed options take up to eight times their size.
+/// Maximum size of a block that we parse, in bytes. Options can expand up to eightfold when parsed.
 const MAX_PARSED_BLOCK: usize = 4 * MAX_FRAME;
-/// How many interfaces a pcapng section may describe. This bounds the memory for them.
+/// Maximum number of interfaces per pcapng section, to bound memory use.
 const MAX_INTERFACES: usize = 65_536;
-/// The shortest pcapng block in bytes: its type, its length, and its length again.
+/// Minimum pcapng block size in bytes: the type plus the leading and trailing length fields.
 const MIN_BLOCK: usize = 12;
 /// The type of pcapng's obsolete Packet Block.
 const OBSOLETE_PACKET: u32 = 2;
@@ -53,8 +54,8 @@ impl<'a> Records<'a> {
         self.fill(length)
     }
 
-    /// Reads until the current record has `needed` bytes. `false` if the file ends before the record's first byte; an
-    /// error if it ends inside the record.
+    /// Reads until the current record has `needed` bytes. Returns `false` on EOF at a record
+    /// boundary, and an error on EOF mid-record.
     fn fill(&mut self, needed: usize) -> Result<bool, CaptureError> {
         let missing = needed.saturating_sub(self.record.len()) as u64;
         let read = (&mut self.input)
@@ -108,14 +109,14 @@ impl<'a> Records<'a> {
     }
 }
 
-/// The time that is `ticks` after `seconds` since the epoch.
+/// Builds a timestamp from `seconds` since the epoch plus `ticks`.
 fn time(seconds: i64, ticks: u64, ticks_per_second: u64) -> Option<Timestamp> {
     let fraction = (i128::from(ticks) * 1_000_000_000).checked_div(ticks_per_second.into())?;
     let seconds = seconds.checked_add((fraction / 1_000_000_000).try_into().ok()?)?;
     Timestamp::new(seconds, (fraction % 1_000_000_000).try_into().ok()?).ok()
 }
 
-/// A reader of a pcap file.
+/// A pcap file reader.
 pub(super) struct Pcap<'a> {
     file: Records<'a>,
     header: PcapHeader,
@@ -158,17 +159,17 @@ impl<'a> Pcap<'a> {
     }
 }
 
-/// A reader of a pcapng file.
+/// A pcapng file reader.
 pub(super) struct Pcapng<'a> {
     file: Records<'a>,
     big_endian: bool,
-    /// The interfaces that the current section has described.
+    /// Interfaces declared in the current section.
     interfaces: Vec<Interface>,
 }
 
 struct Interface {
     link_type: Linktype,
-    /// The maximum number of bytes captured of a frame; 0 for no limit.
+    /// Maximum bytes captured per frame, or 0 for no limit.
     snapshot_length: u32,
     /// The resolution of timestamps; 0 if unknown.
     ticks_per_second: u64,
@@ -198,7 +199,7 @@ impl<'a> Pcapng<'a> {
                     let problem = "is an obsolete packet block: convert the file with editcap";
                     return Err(CaptureError::Frame(self.file.describe(problem)));
                 }
-                // Statistics, names and the like hold no frame.
+                // Skip blocks without frames, such as statistics and name resolution.
                 _ => {}
             }
         }
@@ -231,7 +232,8 @@ impl<'a> Pcapng<'a> {
         Ok(Some(kind))
     }
 
-    /// Parses the current block. Returns a packet block's frame; an interface description is only stored.
+    /// Parses the current block. Packet blocks yield a frame, while interface descriptions are
+    /// stored for later.
     fn parse_block(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
         let file = &self.file;
         file.check_length(file.record.len(), MAX_PARSED_BLOCK)?;
@@ -268,7 +270,8 @@ impl<'a> Pcapng<'a> {
                 Err(file.malformed("its section describes more than 65536 interfaces"))
             }
             Block::InterfaceDescription(block) => {
-                // The parser takes the offset as little-endian in any section.
+                // `pcap-parser` always reads the time offset as little-endian, so it cannot be
+                // trusted in a big-endian section.
                 let is_swapped = self.big_endian && block.ts_offset() != 0;
                 self.interfaces.push(Interface {
                     link_type: block.linktype,

@@ -1,8 +1,10 @@
+//! Tests the pcap, pcapng and hex text readers, and provides helpers for building capture files.
+
 use proptest::prelude::*;
 
 use super::*;
 
-/// A byte order, as functions that encode 32-bit and 16-bit numbers.
+/// A byte order, represented by its `u32` encoder (`.0`) and `u16` encoder (`.1`).
 #[derive(Clone, Copy)]
 pub(crate) struct Order(pub(crate) fn(u32) -> [u8; 4], pub(crate) fn(u16) -> [u8; 2]);
 
@@ -92,7 +94,7 @@ fn read_good(file: &[u8]) -> Vec<Vec<u8>> {
     frames
 }
 
-/// A reader that gives one byte at a time, as a slow pipe may.
+/// A reader that yields one byte at a time, like a slow pipe.
 struct Trickle<'a>(&'a [u8]);
 
 impl Read for Trickle<'_> {
@@ -112,7 +114,7 @@ const ONE: &[u8] = b"frame one";
 const TWO: &[u8] = b"and two";
 
 #[test]
-fn a_pcap_is_read_in_either_byte_order_and_precision() {
+fn reads_pcap_in_either_byte_order_and_precision() {
     for order in [LITTLE, BIG] {
         for magic in [0xa1b2_c3d4, 0xa1b2_3c4d] {
             let file = pcap(order, magic, 1, &[ONE, TWO, b""]);
@@ -122,7 +124,7 @@ fn a_pcap_is_read_in_either_byte_order_and_precision() {
 }
 
 #[test]
-fn a_pcapng_is_read_in_either_byte_order_across_sections() {
+fn reads_pcapng_with_mixed_byte_order_sections() {
     let file = [
         section(LITTLE),
         interface(LITTLE, 1, 0),
@@ -137,7 +139,7 @@ fn a_pcapng_is_read_in_either_byte_order_across_sections() {
 }
 
 #[test]
-fn a_simple_packet_block_ends_where_its_frame_or_the_snapshot_does() {
+fn simple_packet_block_respects_snapshot_length() {
     let simple = |length: u32| {
         let body = [LITTLE.0(length).as_slice(), ONE].concat();
         block(LITTLE, 3, &body)
@@ -149,7 +151,7 @@ fn a_simple_packet_block_ends_where_its_frame_or_the_snapshot_does() {
 }
 
 #[test]
-fn the_length_on_the_wire_is_kept_beside_the_captured_bytes() {
+fn wire_length_is_preserved() {
     let mut file = pcap(LITTLE, 0xa1b2_c3d4, 1, &[]);
     record(LITTLE, ONE, 1500, &mut file);
     let mut capture = Capture::new(file.as_slice()).unwrap();
@@ -163,14 +165,14 @@ fn hex_lines_may_have_separators_comments_and_a_prefix() {
     assert_eq!(read_good(text.as_bytes()), vec![[10, 11, 12]; 4]);
 }
 
-/// A frame of 20 bytes as Wireshark dumps it.
+/// A 20-byte frame in Wireshark's dump format.
 const ROWS: [&str; 2] = [
     "0000   00 01 02 03 04 05 06 07 08 09 0a 0b 08 06 0e 0f",
     "0010   10 11 12 13",
 ];
 
 #[test]
-fn a_dump_is_one_frame_also_with_blank_lines_or_as_xxd_i_writes_it_for_a_pipe() {
+fn reads_dumps_with_blank_lines_and_bare_c_arrays() {
     let frame = read_good(ROWS.join("\n").as_bytes());
     assert_eq!(frame[0].len(), 20);
     assert_eq!(read_good(ROWS.join("\n\n").as_bytes()), frame);
@@ -183,7 +185,7 @@ fn a_dump_is_one_frame_also_with_blank_lines_or_as_xxd_i_writes_it_for_a_pipe() 
 }
 
 #[test]
-fn a_typo_in_a_frame_before_a_dump_is_named() {
+fn typo_in_frame_before_dump_is_reported() {
     let text = format!("{}zz\n{}", "0a".repeat(41), ROWS.join("\n"));
     let (frames, errors) = read_all(text.as_bytes());
     assert_eq!((frames.len(), errors.len()), (1, 1), "{errors:?}");
@@ -191,7 +193,7 @@ fn a_typo_in_a_frame_before_a_dump_is_named() {
 }
 
 #[test]
-fn words_of_32_bits_are_refused_and_a_mac_that_begins_with_zeros_is_no_offset() {
+fn rejects_32_bit_words_but_accepts_mac_with_leading_zeros() {
     let (frames, errors) = read_all(b"000000 ffffffff 4202ffff\n000008 030012ac\n00000c\n");
     assert_eq!((frames.len(), errors.len()), (0, 1), "{errors:?}");
     let line = format!("0000 5e 00 01 01 {}", "02".repeat(36));
@@ -199,7 +201,7 @@ fn words_of_32_bits_are_refused_and_a_mac_that_begins_with_zeros_is_no_offset() 
 }
 
 #[test]
-fn a_bad_hex_line_is_named_and_the_lines_around_it_are_read() {
+fn invalid_hex_lines_are_reported_and_skipped() {
     let (frames, errors) = read_all(b"0a\n0a0\n\nxyz\n0b 0 c\n0c");
     assert_eq!(frames, [[10], [12]]);
     assert_eq!(
@@ -213,7 +215,7 @@ fn a_bad_hex_line_is_named_and_the_lines_around_it_are_read() {
 }
 
 #[test]
-fn an_endless_line_is_refused_and_does_not_fill_the_memory() {
+fn oversized_line_is_rejected() {
     let mut text = b"0a\n".to_vec();
     text.resize(8 * MAX_FRAME, b'0');
     text.extend(b"\n0b\n");
@@ -226,12 +228,12 @@ fn an_endless_line_is_refused_and_does_not_fill_the_memory() {
 }
 
 #[test]
-fn an_empty_input_is_an_empty_capture() {
+fn empty_input_yields_no_frames() {
     assert_eq!(read_good(b""), Vec::<Vec<u8>>::new());
 }
 
 #[test]
-fn another_file_is_recognized_as_none_of_the_formats() {
+fn unknown_format_is_rejected() {
     let (_, errors) = read_all(b"\x7fELF\x02\x01\x01\0");
     assert_eq!(
         errors,
@@ -240,7 +242,7 @@ fn another_file_is_recognized_as_none_of_the_formats() {
 }
 
 #[test]
-fn a_pcap_of_another_link_layer_is_refused() {
+fn pcap_with_unsupported_link_type_is_rejected() {
     let (_, errors) = read_all(&pcap(LITTLE, 0xa1b2_c3d4, 101, &[ONE]));
     assert_eq!(
         errors,
@@ -252,7 +254,7 @@ fn a_pcap_of_another_link_layer_is_refused() {
 }
 
 #[test]
-fn frames_of_other_link_layers_in_a_pcapng_are_named_and_skipped() {
+fn unsupported_pcapng_frames_are_reported_and_skipped() {
     let file = [
         section(LITTLE),
         interface(LITTLE, 1, 0),
@@ -270,7 +272,7 @@ fn frames_of_other_link_layers_in_a_pcapng_are_named_and_skipped() {
 }
 
 #[test]
-fn a_cut_file_gives_its_whole_frames_and_says_where_it_ends() {
+fn truncated_file_yields_complete_frames_then_error() {
     let file = pcap(LITTLE, 0xa1b2_c3d4, 1, &[ONE, TWO]);
     let (frames, errors) = read_all(&file[..file.len() - 1]);
     assert_eq!(frames, [ONE]);
@@ -306,7 +308,7 @@ fn a_cut_file_gives_its_whole_frames_and_says_where_it_ends() {
 }
 
 #[test]
-fn a_damaged_length_is_refused_before_anything_is_read_for_it() {
+fn corrupt_length_is_rejected_before_reading_body() {
     let mut file = pcap(LITTLE, 0xa1b2_c3d4, 1, &[ONE]);
     file[24 + 11] = 0x7f;
     let (_, errors) = read_all(&file);
@@ -319,7 +321,7 @@ fn a_damaged_length_is_refused_before_anything_is_read_for_it() {
 }
 
 #[test]
-fn a_frame_of_an_interface_that_nobody_described_is_an_error() {
+fn frame_on_undeclared_interface_is_rejected() {
     let file = [section(LITTLE), enhanced(LITTLE, 0, ONE, 9)].concat();
     let (_, errors) = read_all(&file);
     assert!(
@@ -329,7 +331,7 @@ fn a_frame_of_an_interface_that_nobody_described_is_an_error() {
 }
 
 #[test]
-fn a_capture_that_trickles_in_reads_the_same() {
+fn single_byte_reads_yield_same_frames() {
     for file in [
         pcap(BIG, 0xa1b2_c3d4, 1, &[ONE, TWO]),
         [
@@ -350,9 +352,9 @@ fn a_capture_that_trickles_in_reads_the_same() {
 }
 
 proptest! {
-    /// Random bytes follow a valid header, so that they reach the parsers of blocks.
+    /// Prefixes the random bytes with a valid header so that they reach the block parsers.
     #[test]
-    fn no_bytes_make_the_reader_panic(
+    fn reader_never_panics_on_arbitrary_input(
         start in prop::sample::select(vec![
             Vec::new(),
             pcap(LITTLE, 0xa1b2_c3d4, 1, &[]),
@@ -373,7 +375,7 @@ proptest! {
 }
 
 #[test]
-fn a_section_with_more_interfaces_than_any_machine_has_is_refused() {
+fn section_with_too_many_interfaces_is_rejected() {
     let mut file = section(LITTLE);
     let interface = interface(LITTLE, 1, 0);
     let frame = enhanced(LITTLE, 65_535, ONE, ONE.len() as u32);
