@@ -1,4 +1,5 @@
-//! A southbound database without OVN: datapaths to refer to, and bindings.
+//! Helpers for populating a standalone southbound database with datapaths and MAC bindings, without
+//! running OVN.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,7 +13,7 @@ use neighsteer::{
 };
 use tokio::time::timeout;
 
-/// The MAC of [`insert`]'s rows.
+/// The MAC used in rows created by [`insert`].
 pub const NEIGHBOUR_MAC: &str = "02:00:00:00:00:01";
 
 /// Returns client options that monitor only the bindings matching `condition`.
@@ -29,22 +30,22 @@ pub fn options(remote: Remote, condition: MonitorCondition) -> Options {
     }
 }
 
-/// How long the first snapshot may take, whichever server gives it.
+/// Timeout for the first snapshot, across all servers.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits for the first snapshot, and returns its number of rows.
 ///
 /// # Errors
-/// If no server gives one.
+/// If no server sends a snapshot.
 pub async fn synced(monitor: &mut Monitor) -> anyhow::Result<usize> {
     let mut last_error = None;
     let snapshot = timeout(TIMEOUT, async {
         loop {
-            match monitor.next().await.context("the client has ended")? {
+            match monitor.next().await.context("the client shut down")? {
                 Event::Synced(batch) => return anyhow::Ok(batch.changes.len()),
                 // Keep waiting: the client tries the next cluster member, which may be the leader.
                 Event::Disconnected { error } => last_error = Some(error),
-                other => bail!("instead of a snapshot: {other:?}"),
+                other => bail!("expected a snapshot, got {other:?}"),
             }
         }
     });
@@ -84,12 +85,12 @@ pub async fn datapaths(client: &Client, count: usize) -> anyhow::Result<Vec<Uuid
         .into_iter()
         .map(|result| match result {
             OperationResult::Inserted(uuid) => Ok(uuid),
-            other => bail!("an insert gave {other:?}"),
+            other => bail!("unexpected insert result: {other:?}"),
         })
         .collect()
 }
 
-/// Builds the insert of a binding. `timestamp` is in milliseconds since the epoch.
+/// Builds an operation that inserts a MAC binding. `timestamp` is in milliseconds since the epoch.
 #[must_use]
 pub fn insert(port: &str, datapath: Uuid, ip: &str, timestamp: i64) -> Operation {
     Operation::insert(MAC_BINDING)

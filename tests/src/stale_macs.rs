@@ -1,4 +1,5 @@
-//! Real TCP and UDP traffic to hosts that silently get another MAC, and how long it is cut off.
+//! Measures how long real TCP and UDP traffic is interrupted when a host changes its MAC without
+//! announcing it.
 
 use std::{
     io::{self, Read as _, Write as _},
@@ -22,15 +23,15 @@ use crate::{
     rig::TIMEOUT,
 };
 
-/// The time between two packets or connections of a stream.
+/// Interval between packets or connections in a stream.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// How long a client waits for a new connection: the SYN is repeated once.
+/// Connect timeout, long enough for one SYN retransmission.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A kind of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// One TCP connection after the other.
+    /// A series of short-lived TCP connections.
     NewConnections,
     /// Data on one TCP connection.
     OpenConnection,
@@ -41,11 +42,11 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kinds that get answers.
+    /// The kinds of traffic in which the server responds.
     pub const TWO_WAY: [Self; 3] = [Self::NewConnections, Self::OpenConnection, Self::Queries];
 }
 
-/// A client that sends to a server until this is dropped.
+/// Background traffic from a client to a server. Stops on drop.
 #[derive(Debug)]
 pub struct Stream {
     shared: Arc<Shared>,
@@ -55,15 +56,15 @@ pub struct Stream {
 #[derive(Debug, Default)]
 struct Shared {
     stop: AtomicBool,
-    /// The start and the end of each exchange that has succeeded.
+    /// Start and end times of each successful exchange.
     exchanges: Mutex<Vec<(Instant, Instant)>>,
 }
 
 impl Stream {
-    /// Starts a stream to an address of the namespace `server`.
+    /// Starts a stream to `address` in the `server` namespace.
     ///
     /// # Errors
-    /// If the server lacks the address.
+    /// If the address is not configured on the server.
     pub fn start(
         client: &Namespace,
         server: &Namespace,
@@ -86,7 +87,7 @@ impl Stream {
                         .unwrap_or_else(PoisonError::into_inner);
                     exchanges.push((start, Instant::now()));
                 }
-                // The stream's rate.
+                // Pace the stream.
                 thread::sleep(INTERVAL.saturating_sub(start.elapsed()));
             }
             Ok(())
@@ -105,10 +106,10 @@ impl Stream {
             .clone()
     }
 
-    /// Waits until this many further exchanges have succeeded.
+    /// Waits for `count` more successful exchanges.
     ///
     /// # Errors
-    /// If that takes too long.
+    /// On timeout.
     pub fn wait_for_exchanges(&self, count: usize) -> Result<()> {
         let wanted = self.exchanges().len() + count;
         wait_until(TIMEOUT, "a stream's exchanges", || {
@@ -119,7 +120,8 @@ impl Stream {
         })
     }
 
-    /// The time from `fault` to the end of the first exchange that began later; `None` if that exceeds `limit`.
+    /// Returns how long after `fault` a newly started exchange first succeeded, or `None` if that
+    /// took longer than `limit`.
     #[must_use]
     pub fn outage(&self, fault: Instant, limit: Duration) -> Option<Duration> {
         let end = wait_until(
@@ -144,7 +146,8 @@ impl Drop for Stream {
     }
 }
 
-/// Both ends of a stream. One thread serves them, because a socket stays in the namespace in which it was made.
+/// Both ends of a stream. A single thread can drive both, because a socket stays in the namespace
+/// where it was created.
 struct Sockets {
     listener: TcpListener,
     server: UdpSocket,
@@ -156,7 +159,7 @@ impl Sockets {
         let server = UdpSocket::bind((address, 0))?;
         server.set_read_timeout(Some(INTERVAL))?;
         let listener = TcpListener::bind((address, 0))?;
-        // The timeout of `accept`, which the accepted sockets inherit.
+        // Set a timeout for `accept`. Accepted sockets inherit it.
         setsockopt(
             &listener,
             ReceiveTimeout,
@@ -214,7 +217,8 @@ fn udp_socket_for(address: SocketAddr) -> io::Result<UdpSocket> {
     })
 }
 
-/// A host with an address for each family and kind of traffic, and a stream to each.
+/// A host whose MAC can be changed under load. It has one address and one incoming stream per
+/// address family and traffic kind.
 #[derive(Debug)]
 pub struct MovingHost {
     /// The streams with their destinations, IPv4 first.
@@ -223,7 +227,7 @@ pub struct MovingHost {
 }
 
 impl MovingHost {
-    /// Adds the host with this number, and returns once all streams of `client` are steady.
+    /// Adds host `number` and waits until all streams from `client` are running.
     ///
     /// # Errors
     /// If the lab fails, or a stream does not work.
@@ -253,7 +257,8 @@ impl MovingHost {
         Ok(Self { streams, peer })
     }
 
-    /// Silently gives the host another MAC, and returns each stream's [outage](Stream::outage).
+    /// Changes the host's MAC without announcing it, and returns each stream's
+    /// [outage](Stream::outage).
     ///
     /// # Errors
     /// If the lab fails.
@@ -269,11 +274,11 @@ impl MovingHost {
     }
 }
 
-/// How long the new IPv4 connections of `client` fail after the host with this number has silently got another MAC; `None`
-/// if that exceeds `limit`.
+/// Silently changes the MAC of host `number` and measures how long new IPv4 connections from
+/// `client` fail. Returns `None` if the outage exceeds `limit`.
 ///
 /// # Errors
-/// If the lab fails, or no connection works before.
+/// If the lab fails, or connections already fail before the change.
 pub fn new_connection_outage(
     lab: &Lab,
     number: u8,

@@ -1,4 +1,5 @@
-//! The agent's static bindings on a private database: no OVN, no switch, no agent process.
+//! Runs the agent's static binding writer in-process against a private database, without OVN or a
+//! switch.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -12,18 +13,20 @@ use tokio::task::JoinHandle;
 
 use crate::{mirroring::due, northbound, southbound::synced};
 
-/// The static bindings, their database connection, and an event loop like that of the agent's driver.
+/// Wraps [`StaticRows`] with a database connection and an event loop that mimics the agent's.
 #[derive(Debug)]
 pub struct StaticWriter {
-    /// The rows.
+    /// The component under test.
     pub rows: StaticRows,
     monitor: Monitor,
     driver: JoinHandle<()>,
 }
 
 impl StaticWriter {
-    /// Connects, and has no targets yet. Writes while it holds `lock`, and keeps its ports in
-    /// `state_directory`. A connection that is silent for two seconds is probed.
+    /// Connects to the database with an empty set of targets.
+    ///
+    /// The writer only writes while it holds `lock`, and persists its ports in `state_directory`.
+    /// Idle connections are probed after two seconds.
     ///
     /// # Errors
     /// If the server does not answer, the lock's name is invalid, or the state cannot be read.
@@ -58,16 +61,17 @@ impl StaticWriter {
         })
     }
 
-    /// Runs one turn of the agent's loop, and returns the error if the connection was lost. Cancel-safe.
+    /// Runs one iteration of the event loop. Returns the session error if the connection was lost.
+    /// Cancel-safe.
     ///
     /// # Errors
-    /// If the client has ended.
+    /// If the client has shut down.
     pub async fn turn(&mut self) -> anyhow::Result<Option<Arc<SessionError>>> {
         let deadline = self.rows.next_deadline();
         let mut lost = None;
         tokio::select! {
             biased;
-            event = self.monitor.next() => match event.context("the client has ended")? {
+            event = self.monitor.next() => match event.context("the client shut down")? {
                 Event::Changes(batch) => self.rows.apply(&batch.changes, batch.conditions),
                 Event::Synced(batch) => {
                     self.rows.apply(&batch.changes, batch.conditions);

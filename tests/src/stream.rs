@@ -10,15 +10,17 @@ use neighsteer::datapath::packet::PacketSocket;
 
 use crate::lab::{EXTERNAL_INTERFACE, Lab, wait_until};
 
-/// The time between two frames of a stream: 1,000 a second, less if sleeping takes longer.
+/// Interval between frames, for a rate of at most 1,000 per second.
 const PACE: Duration = Duration::from_millis(1);
 /// The minimum number of frames before and after the action.
 const MARGIN_FRAMES: u64 = 500;
-/// How long they may take on a busy machine.
+/// Timeout for sending those frames, with headroom for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs `stream` until `action` has ended, also if that panics: the test then fails, and does not hang.
-/// `stream` has to return once its flag is set.
+/// Runs `stream` in the background until `action` finishes. `stream` must return once its flag is
+/// set.
+///
+/// The flag is set even if `action` panics, so that the test fails instead of hanging.
 ///
 /// # Panics
 /// If either closure panics.
@@ -64,7 +66,7 @@ pub fn during_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> 
             while !stop.load(Ordering::Relaxed) {
                 socket.send(frame).unwrap();
                 sent.fetch_add(1, Ordering::Relaxed);
-                // The stream's rate.
+                // Pace the stream.
                 thread::sleep(PACE);
             }
         })

@@ -2,18 +2,18 @@
 
 use std::process::Command;
 
-/// Runs a program that must succeed; returns what it printed.
+/// Runs a program and returns its stdout.
 ///
 /// # Panics
-/// When it cannot be run, or fails.
+/// If the program cannot be started or exits with an error.
 pub fn run(program: &str, arguments: &[&str]) -> String {
     stdout(Command::new(program).args(arguments))
 }
 
-/// Runs a command that must succeed; returns what it printed.
+/// Runs a command and returns its stdout.
 ///
 /// # Panics
-/// When it cannot be run, or fails.
+/// If the command cannot be started or exits with an error.
 #[track_caller]
 pub fn stdout(command: &mut Command) -> String {
     match command.output() {
@@ -25,10 +25,10 @@ pub fn stdout(command: &mut Command) -> String {
     }
 }
 
-/// Runs `ip`, which must succeed.
+/// Runs `ip` with the given arguments.
 ///
 /// # Panics
-/// When it fails.
+/// If `ip` fails.
 pub fn ip(arguments: &[&str]) {
     run("ip", arguments);
 }

@@ -1,41 +1,41 @@
-//! Helpers for tests that run in the virtual machines of `cargo xtask vm run`.
+//! Helpers for tests that run inside a VM started by `cargo xtask vm run`.
 
 use std::{env, time::Duration};
 
 pub use crate::kernel_switch::KernelSwitch;
 
-/// The variable that holds a VM's kernel version, in the form that `--kernel` takes.
-const VARIABLE: &str = "NEIGHSTEER_VM";
-/// Factor for deadlines in a virtual machine, whose processors share one instruction per nanosecond.
-const SLOWER: u32 = 6;
+/// Environment variable holding the VM's kernel version, in the format used by `--kernel`.
+const KERNEL_ENV: &str = "NEIGHSTEER_VM";
+/// Timeout multiplier for VMs, whose CPUs execute a combined one instruction per nanosecond.
+const SLOWDOWN: u32 = 6;
 
 /// Returns the VM's kernel version, or `None` outside a VM.
 #[must_use]
 pub fn kernel() -> Option<String> {
-    env::var(VARIABLE).ok()
+    env::var(KERNEL_ENV).ok()
 }
 
-/// Returns `true` outside a VM, and then reports the calling test as skipped.
+/// Reports the calling test as skipped and returns `true` unless it is running in a VM.
 #[must_use]
 pub fn skip_outside_vm() -> bool {
-    let elsewhere = kernel().is_none();
-    if elsewhere {
+    let outside_vm = kernel().is_none();
+    if outside_vm {
         crate::skip("it takes a kernel with Open vSwitch: cargo xtask vm run");
     }
-    elsewhere
+    outside_vm
 }
 
-/// The deadline, multiplied by `SLOWER` in a virtual machine.
+/// Multiplies `deadline` by `SLOWDOWN` when running in a VM.
 #[must_use]
 pub fn scaled(deadline: Duration) -> Duration {
     match kernel() {
-        Some(_) => deadline * SLOWER,
+        Some(_) => deadline * SLOWDOWN,
         None => deadline,
     }
 }
 
-/// Scales down a test's number of cases in a VM. The full number checks the program outside the VM,
-/// and a few are enough to check the kernel.
+/// Reduces the number of test cases in a VM. The full set already runs on the host, and a few cases
+/// are enough to check kernel compatibility.
 #[must_use]
 pub fn cases(default: u32) -> u32 {
     match kernel() {

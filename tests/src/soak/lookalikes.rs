@@ -1,4 +1,5 @@
-//! Healthy behaviour that resembles a fault: a firewall, a service, shared load, a pair of switches and a drained node.
+//! Healthy setups that the agent could mistake for faults during a soak run: a firewall, an
+//! unannounced service, load-balancing routers, a redundant switch pair and a drained node.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -27,12 +28,12 @@ pub(super) const SERVICE: [IpAddr; 2] = [
 const BALANCED: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 3);
 /// An address for which two switches reply to each request, both with the same MAC.
 const PAIRED: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 4);
-/// Long enough for four SYNs.
+/// Long enough to send four SYNs.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The hosts of these behaviours.
+/// The external hosts that simulate these setups.
 pub(super) struct Lookalikes {
     routers: [PeerNode; 2],
     drained: PeerNode,
@@ -43,7 +44,7 @@ impl Lookalikes {
     pub(super) fn new(lab: &Lab) -> Result<Self> {
         let outside = lab.external_netns();
         for family in ["-4", "-6"] {
-            // Without its reset, the closed port looks filtered.
+            // Drop the TCP reset so that the closed port looks filtered.
             let rule = [
                 family,
                 "rule",
@@ -59,7 +60,8 @@ impl Lookalikes {
 
         let routers = [lab.add_peer_node(1)?, lab.add_peer_node(2)?];
         for router in &routers {
-            // The kernel takes packets for these addresses, and leaves ARP to `reply`.
+            // Make the kernel accept packets for these addresses without answering ARP, which
+            // `reply` handles.
             let namespace = router.namespace();
             namespace.sysctl("net/ipv4/conf/all/arp_ignore", "1")?;
             namespace.sysctl("net/ipv4/conf/all/arp_announce", "2")?;
@@ -96,7 +98,7 @@ impl Lookalikes {
             let Some((destination, sender, target)) = parse_request(&buffer[..length]) else {
                 continue;
             };
-            // Each reply's source, and the MAC in it.
+            // Pairs of (Ethernet source, advertised MAC).
             let replies = if target == PAIRED {
                 macs.map(|source| (source, virtual_mac)).to_vec()
             } else if target != BALANCED {
@@ -116,10 +118,11 @@ impl Lookalikes {
         Ok(())
     }
 
-    /// Sends traffic from a pod to each of these hosts. Rounds differ in the address family, and in whether the other node is up.
+    /// Sends traffic from a pod to each host. `round` selects the address family and whether the
+    /// drained node is up.
     pub(super) fn visit(&self, lab: &Lab, network: Network, round: u32) -> Result<()> {
         let reach = |address: IpAddr| {
-            wait_until(TIMEOUT, format!("a reply of {address}"), || {
+            wait_until(TIMEOUT, format!("a reply from {address}"), || {
                 ensure!(
                     lab.ping(network, address, PING_TIMEOUT)?.is_some(),
                     "no reply"
@@ -133,7 +136,7 @@ impl Lookalikes {
         for address in [BALANCED.into(), PAIRED.into(), firewall] {
             reach(address)?;
         }
-        // The node is down for longer than its rows last.
+        // Keep the node down long enough for its rows to expire.
         match round % 5 {
             0 => {
                 self.drained.namespace().ip("link set eth0 up\n")?;
@@ -146,13 +149,13 @@ impl Lookalikes {
         }
         for address in [firewall, SERVICE[family]] {
             let answers = lab.connect_together(&[network], 1, address, CONNECT_TIMEOUT)?;
-            ensure!(answers == [None], "{address} has answered");
+            ensure!(answers == [None], "unexpected response from {address}");
         }
         Ok(())
     }
 }
 
-/// Returns the destination, sender and target of an ARP request of the node.
+/// Parses an ARP request sent by the node into (destination MAC, sender IP, target IP).
 fn parse_request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
     let packet = SlicedPacket::from_ethernet(frame).ok()?;
     let (Some(LinkSlice::Ethernet2(link)), Some(NetSlice::Arp(body))) = (&packet.link, &packet.net)

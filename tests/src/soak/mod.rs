@@ -1,4 +1,5 @@
-//! `cargo xtask lab soak`: a healthy, busy node must raise no alarm, whether its agent observes or steers.
+//! Implements `cargo xtask lab soak`, which keeps a healthy node busy and checks that the agent
+//! raises no false alarms while observing or steering.
 
 mod lookalikes;
 
@@ -30,16 +31,16 @@ const GATES: [&str; 2] = [
 /// The commands that must exit with 0.
 const COMMANDS: [&str; 5] = ["status", "incidents", "audit", "bindings", "doctor"];
 const HTTP: &str = "127.0.0.1:9477";
-/// Few enough for the fan-out of an observed node to stay within OVN's meter.
+/// Kept low so that the fan-out stays within OVN's meter when the agent is not steering.
 const OBSERVED_UDNS: u16 = 5;
 const STEERED_UDNS: u16 = 20;
-/// External hosts of each family.
+/// Number of external hosts per address family.
 const HOSTS: u8 = 40;
-/// A fifth of ovnkube's, so that rows are probed and age many times in a run.
+/// One fifth of ovnkube's threshold, so that rows are probed and expire many times per run.
 const AGE_THRESHOLD: u32 = 60;
-/// The time between two events on the network.
+/// Interval between network events.
 const PACE: Duration = Duration::from_millis(500);
-/// The time between two rounds of commands.
+/// Interval between rounds of commands.
 const ROUND: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// An address that fails over between two hosts.
@@ -48,15 +49,15 @@ const VIRTUAL: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 1);
 /// The counters and alarms of a soak run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Rounds of all commands.
+    /// How many times the full set of commands was run.
     pub rounds: usize,
     /// Pings that were answered.
     pub pings: usize,
-    /// Each command that did not exit with 0, with its output, and each alert.
+    /// Failed commands with their output, and alerts that fired.
     pub alarms: Vec<String>,
 }
 
-/// Runs one lab for some time. `alarm` gets each alarm at once.
+/// Runs a soak test for `time`, calling `alarm` as soon as each alarm is raised.
 ///
 /// # Errors
 /// If the lab, the agent or Prometheus fails.
@@ -96,16 +97,12 @@ pub fn run(
         .into_iter()
         .collect::<Result<Vec<_>>>()?;
     let prometheus = Prometheus::start(&lab, HTTP)?;
-    wait_until(
-        TIMEOUT,
-        "an agent that has settled, and a first scrape",
-        || {
-            let status = lab.status()?;
-            ensure!(status["settled"] == true, "{status}");
-            ensure!(!prometheus.query("neighsteer_build_info")?.is_empty());
-            Ok(())
-        },
-    )?;
+    wait_until(TIMEOUT, "the agent to settle and be scraped", || {
+        let status = lab.status()?;
+        ensure!(status["settled"] == true, "{status}");
+        ensure!(!prometheus.query("neighsteer_build_info")?.is_empty());
+        Ok(())
+    })?;
 
     let start = Instant::now();
     let is_running = || start.elapsed() < time && check_interrupted().is_ok();
@@ -145,8 +142,14 @@ pub fn run(
             report.rounds += 1;
             thread::sleep(ROUND);
         }
-        replies.join().ok().context("the routers have panicked")??;
-        report.pings = traffic.join().ok().context("the traffic has panicked")??;
+        replies
+            .join()
+            .ok()
+            .context("the router thread panicked")??;
+        report.pings = traffic
+            .join()
+            .ok()
+            .context("the traffic thread panicked")??;
         Ok(report)
     })
 }
@@ -197,7 +200,7 @@ fn keep_busy(
             _ => {}
         }
         if [20, 140].contains(&(event % 240)) {
-            // As ovnkube-node does for each network.
+            // ovnkube-node rewrites the flows whenever a network is added or removed.
             lab.set_flows_with_service(&SERVICE)?;
         }
         thread::sleep(PACE);

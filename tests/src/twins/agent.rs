@@ -1,4 +1,5 @@
-//! Starts, stops and disturbs the agent of a twin lab.
+//! Executes the history steps that act on the agent: starting it, stopping it and injecting
+//! failures.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -20,9 +21,10 @@ const PEER: &str = "ovn-worker2.lab";
 const STEERING_COOKIE: &str = "cookie=0x6e65696768737472";
 /// The maximum time until a dead agent's steering flows expire.
 const MAX_EXPIRY: Duration = Duration::from_secs(30);
-/// How long that usually takes. Every lab waits this long, so that the rows of both twins have the same age.
+/// Typical time for those flows to expire. Every lab waits this long so that rows age equally in
+/// both twins.
 const USUAL_EXPIRY: Duration = Duration::from_secs(4);
-/// The time that an agent needs after SIGCONT to renew its leases and its status.
+/// Time the agent needs after SIGCONT to renew its leases and refresh its status.
 const STATUS_AGE: Duration = Duration::from_secs(1);
 
 impl Node {
@@ -49,7 +51,7 @@ impl Node {
             (Agent::Dead | Agent::Expired, AgentStep::Start) if self.has_agent() => {
                 self.restore_southbound()?;
                 self.signal(Signal::SIGCONT)?;
-                // The status may still be that from before SIGSTOP.
+                // The status may still date from before the SIGSTOP.
                 thread::sleep(STATUS_AGE);
                 self.wait_for_agent(steers, |_, _| Ok(()))?;
             }
@@ -79,14 +81,15 @@ impl Node {
         Ok(())
     }
 
-    /// Runs a command of neighsteer, which must succeed.
+    /// Runs a neighsteer subcommand and checks that it succeeds.
     pub(super) fn run(&self, subcommand: &str) -> Result<()> {
         let mut command = self.lab.neighsteer(&[subcommand])?;
         lab::run(command.envs(self.lab.shell_environment()))?;
         Ok(())
     }
 
-    /// Gives the agent its southbound socket and its lock back, and returns that socket's remote.
+    /// Restores the agent's southbound socket and releases the stolen lock. Returns the socket's
+    /// remote address.
     fn restore_southbound(&mut self) -> Result<String> {
         self.lock_holder = None;
         Ok(self.lab.set_second_socket(Daemon::Southbound, true)?)
@@ -121,7 +124,7 @@ impl Node {
         )?)
     }
 
-    /// Starts an agent in place of the running one, and waits until it is ready.
+    /// Starts or restarts the agent and waits until it is ready.
     fn start_agent(&mut self, steers: bool, has_peer: bool) -> Result<()> {
         self.stop_agent()?;
         let mut command = self.lab.neighsteer(&["agent"])?;
@@ -145,9 +148,10 @@ impl Node {
         bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
         let has_fabric = self.wire.state().hosts.has_fabric();
         let is_first_start = !mem::replace(&mut self.needs_cleanup, true);
-        // Static bindings wait for a confirmed MAC, which the tunnels of a real node give at once.
-        let gets_rows = steers && has_peer && is_first_start && !has_fabric;
-        let confirmed_mac = if gets_rows {
+        // Static bindings are only written once the MAC is confirmed. On a real node, tunnel
+        // traffic confirms it immediately.
+        let expects_rows = steers && has_peer && is_first_start && !has_fabric;
+        let confirmed_mac = if expects_rows {
             Address::Peer4.first_owner().map(Host::mac)
         } else {
             None
@@ -160,7 +164,8 @@ impl Node {
         self.agent = Some(self.lab.start_agent(command)?);
         self.wait_for_agent(steers, |lab, status| {
             if steers && has_peer && has_fabric {
-                // The Node's MAC is of no use there, so the agent need not write a row.
+                // The MAC in the Node object is unreachable behind a fabric, so don't require a
+                // row.
                 ensure!(status["nodes"]["static_rows"]["synced"] == true, "{status}");
             } else if let Some(mac) = confirmed_mac {
                 let rows = lab.static_bindings()?;
@@ -175,7 +180,7 @@ impl Node {
         })?;
 
         if confirmed_mac.is_some() {
-            // A permanent entry would not follow the node's moves.
+            // Remove the permanent entries, which would go stale if the peer's MAC changed.
             let delete = |ip: IpAddr| format!("neigh del {ip} dev {BRIDGE}\n");
             self.lab
                 .node_netns()
@@ -184,7 +189,7 @@ impl Node {
         Ok(())
     }
 
-    /// Ends a pause, and waits until the agent is ready and `check` passes.
+    /// Resumes the agent if it is paused, then waits until it is ready and `check` passes.
     fn wait_for_agent(
         &mut self,
         steers: bool,
@@ -213,8 +218,8 @@ impl Node {
 
     pub(super) fn check_agent(&mut self) -> Result<()> {
         if let Some(agent) = &mut self.agent {
-            let ended = agent.try_wait()?;
-            ensure!(ended.is_none(), "the agent has ended:\n{}", agent.log());
+            let exit_status = agent.try_wait()?;
+            ensure!(exit_status.is_none(), "the agent exited:\n{}", agent.log());
         }
         Ok(())
     }
@@ -223,7 +228,7 @@ impl Node {
 fn is_ready(status: &Value, udns: u8) -> bool {
     let mut bridges = status["steering"].as_array().into_iter().flatten();
     let mirror = &status["mirror"][BRIDGE];
-    // A released agent in `NEIGHSTEER_BIN` may have no shared lookup.
+    // `NEIGHSTEER_BIN` may point to a release that predates the shared lookup.
     let lookup = status["shared_lookup"][BRIDGE]["state"].as_str();
     bridges.any(|bridge| bridge["bridge"] == BRIDGE && bridge["converged"] == true)
         && status["settled"] == true

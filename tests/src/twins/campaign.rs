@@ -1,4 +1,5 @@
-//! Many histories on several sets of labs at once.
+//! Runs a batch of histories in parallel on several sets of labs. Any difference between the twins
+//! is rerun to rule out noise, then shrunk to a short reproducer.
 
 use std::fmt::Write as _;
 use std::iter;
@@ -19,22 +20,23 @@ use super::shrink::shrink;
 use super::summary::{Finding, Outcome, Summary};
 use crate::lab::{OvnVersion, Release};
 
-/// The number of reruns that must repeat a difference to confirm it.
+/// How many reruns must reproduce a difference to confirm it.
 const CONFIRMATIONS: usize = 2;
-/// The maximum number of reruns. A race in the agent repeats often, but noise rarely hits one step twice.
+/// Maximum number of reruns. A race in the agent tends to reproduce, whereas noise rarely hits the
+/// same step twice.
 const RERUNS: usize = 3;
 
-/// A history and what it is called in reports.
+/// A history with a name for use in reports.
 #[derive(Debug, Clone)]
 pub struct Case {
     /// The name, such as `seed 7`.
     pub name: String,
-    /// What is played.
+    /// The history to play.
     pub history: History,
 }
 
 impl Case {
-    /// The history of a seed.
+    /// Generates a case from a seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         Self {
@@ -53,26 +55,27 @@ impl Case {
     }
 }
 
-/// How histories are played.
+/// Configuration for running a batch of histories.
 #[derive(Debug, Clone)]
 pub struct Campaign {
-    /// The OVN of all labs.
+    /// The OVN version used by all labs.
     pub version: OvnVersion,
-    /// The external bridge of all labs.
+    /// The OVN-Kubernetes release whose external bridge setup the labs use.
     pub ovnkube: Release,
-    /// The modes to test. Each has a lab of its own, and all are compared with one lab without the agent.
+    /// The modes to test. Each runs in its own lab and is compared against a shared baseline lab
+    /// without the agent.
     pub modes: Vec<Mode>,
-    /// How many histories are played at once.
+    /// Number of histories to play concurrently.
     pub jobs: usize,
-    /// How long a difference is shrunk at most.
+    /// Time limit for shrinking each difference.
     pub shrink: Duration,
 }
 
 impl Campaign {
-    /// Plays and judges the cases. `report` gets each outcome as soon as it is known.
+    /// Plays and judges the cases, calling `report` as each outcome becomes available.
     ///
     /// # Errors
-    /// When a lab fails, or an agent does not start or ends by itself.
+    /// If a lab fails, or an agent fails to start or exits unexpectedly.
     pub fn run(&self, cases: &[Case], report: impl Fn(&Outcome) + Sync) -> Result<Summary> {
         let next = AtomicUsize::new(0);
         let failed = AtomicBool::new(false);
@@ -87,8 +90,10 @@ impl Campaign {
                 && let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed))
             {
                 self.ensure_labs(&mut nodes, &modes, case)?;
-                let judged = self.examine(&mut nodes, case);
-                for outcome in judged.with_context(|| format!("{}: {}", case.name, case.history))? {
+                let case_outcomes = self.examine(&mut nodes, case);
+                for outcome in
+                    case_outcomes.with_context(|| format!("{}: {}", case.name, case.history))?
+                {
                     report(&outcome);
                     let mut all = outcomes.lock().unwrap_or_else(PoisonError::into_inner);
                     all.push(outcome);
@@ -105,10 +110,11 @@ impl Campaign {
         })
     }
 
-    /// Checks the diagnoses of one mode in each case. A false diagnosis counts if a rerun repeats it at the same step.
+    /// Checks the agent's diagnoses for each case in the given mode. A false diagnosis is only
+    /// confirmed if a rerun reproduces it at the same step.
     ///
     /// # Errors
-    /// As [`Campaign::run`].
+    /// See [`Campaign::run`].
     pub fn diagnose(
         &self,
         mode: Mode,
@@ -129,9 +135,9 @@ impl Campaign {
                 };
                 let mut found = play()?;
                 if !found.false_diagnoses.is_empty() {
-                    let again = play()?.false_diagnoses;
+                    let rerun_diagnoses = play()?.false_diagnoses;
                     let unconfirmed = found.false_diagnoses.extract_if(.., |(step, _)| {
-                        again.iter().all(|(repeated, _)| repeated != step)
+                        rerun_diagnoses.iter().all(|(repeated, _)| repeated != step)
                     });
                     found.unconfirmed = unconfirmed.collect();
                 }
@@ -147,7 +153,7 @@ impl Campaign {
         Ok(all)
     }
 
-    /// Starts a lab for each mode, unless those that are up have the case's size.
+    /// Starts one lab per mode, reusing the running labs if they are the right size for `case`.
     fn ensure_labs(&self, nodes: &mut Vec<Node>, modes: &[Mode], case: &Case) -> Result<()> {
         let size = case.history.size();
         if nodes.first().is_none_or(|node| node.size() != size) {
@@ -204,7 +210,7 @@ struct Play {
     without: Record,
     with: Record,
     verdict: Verdict,
-    /// Each step with what was seen.
+    /// A printable table of the steps and their observations.
     table: String,
 }
 
@@ -232,7 +238,7 @@ impl Play {
     }
 
     /// Returns this play's difference that matches `suspect`, if it also appears against all `baselines`.
-    fn shows(&self, suspect: &Difference, baselines: &[Record]) -> Option<Difference> {
+    fn reproduces(&self, suspect: &Difference, baselines: &[Record]) -> Option<Difference> {
         let against = |without| {
             let mut differences = judge(&self.history, without, &self.with)
                 .differences
@@ -249,13 +255,14 @@ impl Play {
 
 /// Whether reruns have confirmed a difference.
 enum Reruns {
-    /// The first difference that repeated often enough, and the last play that showed it.
+    /// The first difference that was reproduced often enough, and the last run that showed it.
     Confirmed(Difference, Box<Play>),
-    /// No difference was confirmed. Holds the number of plays, including the first, that were worse than every play without the agent.
+    /// No difference was confirmed. Holds the number of runs, including the first, that did worse
+    /// than every baseline run.
     Unconfirmed(usize),
 }
 
-/// The lab without the agent, and one with it.
+/// The baseline lab (no agent), followed by the lab under test.
 struct Twins<'a>([&'a mut Node; 2]);
 
 impl Twins<'_> {
@@ -264,20 +271,21 @@ impl Twins<'_> {
         self.compare(history, &records[0], &records[1])
     }
 
-    /// Judges two records, after playing a control if the source needs one.
+    /// Compares two records, first doing a control run if one is needed to judge the source.
     fn compare(&mut self, history: &History, without: &Record, with: &Record) -> Result<Play> {
         let mut without = without.clone();
         if let Some(control) = judge(history, &without, with).control {
-            let played = self.0[0].play(&control.history(history))?;
-            control.add_to(&mut without, history, &played);
+            let [baseline, _] = &mut self.0;
+            let control_record = baseline.play(&control.history(history))?;
+            control.add_to(&mut without, history, &control_record);
         }
         Ok(Play::new(history, &without, with))
     }
 
-    /// Plays a history with differences again.
+    /// Reruns a history to check whether its differences are reproducible.
     ///
-    /// Which packets OVN's meters drop is chance without the agent too. So a rerun with the agent must be worse than every
-    /// play without it.
+    /// OVN's meters drop packets unpredictably even without the agent, so a rerun only confirms a
+    /// difference if it does worse than every baseline run.
     fn confirm(&mut self, first: &Play) -> Result<Reruns> {
         let mut suspects: Vec<_> = first.verdict.differences.iter().collect();
         let mut baselines = vec![first.without.clone()];
@@ -289,25 +297,25 @@ impl Twins<'_> {
             let play = self.play(&first.history.keeping(|index, _| index <= last))?;
             baselines.push(play.without.clone());
             reruns.push(play);
-            let shown = |suspect| {
+            let reproductions = |suspect| {
                 reruns
                     .iter()
-                    .filter_map(|rerun| rerun.shows(suspect, &baselines))
+                    .filter_map(|rerun| rerun.reproduces(suspect, &baselines))
                     .count()
             };
             for suspect in &suspects {
-                if shown(suspect) >= CONFIRMATIONS
+                if reproductions(suspect) >= CONFIRMATIONS
                     && let Some(play) = reruns.last()
-                    && let Some(difference) = play.shows(suspect, &baselines)
+                    && let Some(difference) = play.reproduces(suspect, &baselines)
                 {
                     return Ok(Reruns::Confirmed(difference, Box::new(play.clone())));
                 }
             }
-            suspects.retain(|suspect| shown(suspect) + reruns_left >= CONFIRMATIONS);
+            suspects.retain(|suspect| reproductions(suspect) + reruns_left >= CONFIRMATIONS);
         }
         let plays = iter::once(first).chain(&reruns).filter(|play| {
             let mut suspects = first.verdict.differences.iter();
-            suspects.any(|suspect| play.shows(suspect, &baselines).is_some())
+            suspects.any(|suspect| play.reproduces(suspect, &baselines).is_some())
         });
         Ok(Reruns::Unconfirmed(plays.count()))
     }
@@ -356,7 +364,7 @@ fn by_size(cases: &[Case]) -> Vec<&Case> {
     cases
 }
 
-/// Runs a closure for each item in a thread of its own.
+/// Runs `work` on each item in a separate thread.
 fn in_parallel<I: Send, T: Send>(
     items: impl IntoIterator<Item = I>,
     work: impl Fn(I) -> Result<T> + Sync,

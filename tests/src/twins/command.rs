@@ -1,4 +1,5 @@
-//! `cargo xtask twins`.
+//! Command-line interface for `cargo xtask twins`. Selects the histories, runs them and prints the
+//! results.
 
 use std::ops::Range;
 use std::process::ExitCode;
@@ -12,7 +13,7 @@ use super::node::Mode;
 use super::summary::{Summary, command};
 use crate::lab::{OvnVersion, Release};
 
-/// Which histories are played, and on what.
+/// Selects the histories to play and the lab configuration.
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Seeds and ranges of seeds, such as 7 or 0..200
@@ -21,10 +22,10 @@ pub struct Options {
     /// Play this history instead, and print what each step did. Repeatable
     #[arg(long, value_name = "HISTORY", conflicts_with = "seeds")]
     replay: Vec<History>,
-    /// Print the histories, and play none
+    /// List the histories without playing them
     #[arg(long)]
     list: bool,
-    /// Releases of OVN
+    /// OVN releases to test
     #[arg(
         long,
         value_name = "RELEASE",
@@ -32,23 +33,23 @@ pub struct Options {
         default_value = "25.03"
     )]
     ovn: Vec<OvnVersion>,
-    /// The release of OVN-Kubernetes whose external bridge the labs have
+    /// OVN-Kubernetes release whose external bridge setup the labs use
     #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
     ovnkube: Release,
-    /// Values of the agent's --mirror, or an agent that observes, or none
+    /// Modes to test: a value for the agent's --mirror, an observing agent, or no agent
     #[arg(long, value_enum, value_delimiter = ',', default_value = "auto")]
     mirror: Vec<Mode>,
-    /// Histories at once; each takes a lab without the agent, and one for each value of --mirror
+    /// Number of concurrent histories; each needs a baseline lab plus one lab per --mirror value
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
     jobs: u8,
-    /// How long each difference is shrunk at most [default: 120, and 0 with --replay]
+    /// Time limit for shrinking each difference [default: 120, or 0 with --replay]
     #[arg(long, value_name = "SECONDS")]
     shrink: Option<u64>,
-    /// Compare no labs: hold `why` and the incidents against the pods' pings, in each history and in its variant without
-    /// faults
+    /// Instead of comparing labs, check `why` and the incidents against actual ping results,
+    /// running each history with and without its faults
     #[arg(long)]
     diagnoses: bool,
-    /// Print every history with what each step did
+    /// Print the per-step results for every history
     #[arg(long)]
     verbose: bool,
 }
@@ -63,7 +64,8 @@ fn seeds(text: &str) -> Result<Range<u64>> {
 }
 
 impl Options {
-    /// Plays the histories, and prints each difference and a summary. A difference is in the exit code.
+    /// Plays the histories, then prints the differences and a summary. The exit code is non-zero if
+    /// a difference was found.
     #[must_use]
     pub fn run(&self) -> ExitCode {
         let cases = self.cases();
@@ -74,7 +76,7 @@ impl Options {
             return ExitCode::SUCCESS;
         }
         let start = Instant::now();
-        let has_found = if self.diagnoses {
+        let failed = if self.diagnoses {
             self.diagnose(cases)
         } else {
             self.play(&cases).map(|summary| {
@@ -82,10 +84,10 @@ impl Options {
                 !summary.passes()
             })
         };
-        match has_found {
-            Ok(has_found) => {
+        match failed {
+            Ok(failed) => {
                 println!("{} s", start.elapsed().as_secs());
-                ExitCode::from(u8::from(has_found))
+                ExitCode::from(u8::from(failed))
             }
             Err(error) => {
                 eprintln!("neighsteer-lab: {error:#}");
@@ -106,7 +108,7 @@ impl Options {
         (1..).zip(&self.replay).map(case).collect()
     }
 
-    /// Returns whether a diagnosis was false.
+    /// Checks the agent's diagnoses and returns `true` if any were wrong.
     fn diagnose(&self, mut cases: Vec<Case>) -> Result<bool> {
         if self.replay.is_empty() {
             cases = cases
@@ -115,10 +117,10 @@ impl Options {
                 .collect();
         }
         for case in &mut cases {
-            // The lost broadcasts are a fault of the node, which no step has injected.
+            // A crowded bridge drops broadcasts, which would be a real fault that no step injected.
             case.history.crowd = false;
         }
-        let mut has_found = false;
+        let mut failed = false;
         let setups = self
             .ovn
             .iter()
@@ -149,9 +151,9 @@ impl Options {
                 }
             })?;
             println!("OVN {version}, {mode}, {} histories: {sum}", cases.len());
-            has_found |= !sum.false_diagnoses.is_empty();
+            failed |= !sum.false_diagnoses.is_empty();
         }
-        Ok(has_found)
+        Ok(failed)
     }
 
     fn play(&self, cases: &[Case]) -> Result<Summary> {
@@ -166,14 +168,14 @@ impl Options {
                 jobs: self.jobs.into(),
                 shrink: Duration::from_secs(shrink),
             };
-            let played = campaign.run(cases, |outcome| {
+            let results = campaign.run(cases, |outcome| {
                 if outcome.finding.is_none() && (replays || self.verbose) {
                     print!("{outcome}\n{}", outcome.table);
                 } else {
                     println!("{outcome}");
                 }
             })?;
-            summary.outcomes.extend(played.outcomes);
+            summary.outcomes.extend(results.outcomes);
         }
         Ok(summary)
     }

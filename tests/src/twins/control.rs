@@ -1,25 +1,27 @@
-//! The source's baseline in a history in which the agent has changed the followers' requests.
+//! Control runs, which provide a fair baseline for the source when the agent changes which ARP/NDP
+//! requests the followers send.
 //!
-//! The replies to a follower's request also reach the source. They correct its stale row, or give
-//! it a proxy's MAC. No limit excuses the source, so the lab without the agent plays the history
-//! again with the requests that the followers sent with the agent.
+//! Replies to a follower's request also reach the source, where they can fix a stale row or install
+//! a proxy's MAC. Known limits never apply to the source, so the baseline lab instead replays the
+//! history with the followers sending the same requests as they did with the agent.
 
 use std::collections::BTreeMap;
 
 use super::history::{History, Networks, SOURCE, Step};
 use super::record::Record;
 
-/// How the control differs from the history: followers, by the index of a step.
+/// The followers that behave differently in the control run, keyed by step index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Control {
-    /// Followers that needed no request while the source's row was wrong. Their pods send nothing.
+    /// Followers that did not need to send a request while the source's row was wrong. Their pods
+    /// stay silent in the control run.
     pub(super) silent: BTreeMap<usize, Networks>,
     /// Followers that had no row and sent a request that a proxy answered. Their rows are deleted first.
     pub(super) resolving: BTreeMap<usize, Networks>,
 }
 
 impl Control {
-    /// Whether the control differs from the history up to this step, for the step's address.
+    /// Whether the control run modifies this step, or an earlier step for the same address.
     pub(super) fn affects(&self, history: &History, step: usize) -> bool {
         let mut changed = self.silent.keys().chain(self.resolving.keys());
         let address = |index: usize| history.steps[index].address();
@@ -42,12 +44,17 @@ impl Control {
         History { steps, ..*history }
     }
 
-    /// Adds the source's echoes in the affected steps of the `played` control to a record.
-    pub(super) fn add_to(&self, without: &mut Record, history: &History, played: &Record) {
+    /// Attaches the control run's results to each affected step of `without` in which the source
+    /// pinged.
+    pub(super) fn add_to(&self, without: &mut Record, history: &History, control_record: &Record) {
         for (index, seen) in without.steps.iter_mut().enumerate() {
             if self.affects(history, index) && seen.echoes.contains_key(&SOURCE) {
                 let inserted = self.resolving.range(..=index).count();
-                seen.control = played.steps.get(index + inserted).cloned().map(Box::new);
+                seen.control = control_record
+                    .steps
+                    .get(index + inserted)
+                    .cloned()
+                    .map(Box::new);
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Checks `why` and the incidents against what pods really reach, and against the faults of a history.
+//! Checks that the agent's diagnoses are accurate. Plays a history and compares the output of `why`
+//! and `incidents` with actual pod connectivity and the injected faults.
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -13,14 +14,14 @@ use super::history::{Address, AgentStep, History, Networks, Step, USUAL_THRESHOL
 use super::node::Node;
 use crate::lab::Network;
 
-/// How soon a lasting loss must be an incident.
+/// Persistent packet loss must be reported as an incident within this time.
 const INCIDENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an incident may take to appear after the last step.
 const FINAL_WAIT_SECONDS: u8 = 5;
-/// Replacements of the flows a second, throughout each history.
+/// Flow replacements per second, applied throughout each history.
 const CHURN: u8 = 8;
-/// How often a control is played at most. Which of two replies a router keeps is a race, so a loss may show in only half of
-/// the plays.
+/// Maximum number of control runs. When two replies race, the router may keep either, so a loss may
+/// only appear in half of the runs.
 const MAX_CONTROLS: usize = 6;
 const ALL_FAULTS: [Fault; 4] = [
     Fault::NoOwner,
@@ -29,18 +30,18 @@ const ALL_FAULTS: [Fault; 4] = [
     Fault::UselessReplies,
 ];
 
-/// What was checked, and what was false.
+/// Results of checking the agent's diagnoses.
 #[derive(Debug, Clone, Default)]
 pub struct Diagnoses {
-    /// How often `why` ended with 0, 1 and 2.
+    /// Number of `why` invocations, indexed by exit code.
     pub answers: [usize; 3],
-    /// Losses that an incident named in time.
+    /// Losses that were reported as an incident in time.
     pub named_losses: usize,
-    /// Losses after `why` that a control without `why` had too.
+    /// Losses that followed `why` but also occurred in a control run without it.
     pub losses_without_why: usize,
-    /// Each statement that was false or missing, with its step's index.
+    /// Wrong or missing diagnoses, as (step index, description).
     pub false_diagnoses: Vec<(usize, String)>,
-    /// False statements that a rerun did not show.
+    /// Wrong diagnoses that a rerun did not reproduce.
     pub unconfirmed: Vec<(usize, String)>,
 }
 
@@ -71,7 +72,8 @@ impl fmt::Display for Diagnoses {
     }
 }
 
-/// Networks that got a reply before `why`, and none afterwards.
+/// A loss of connectivity that `why` may have caused: pings succeeded before it ran and failed
+/// afterwards.
 struct Harm {
     /// The step's index.
     index: usize,
@@ -81,16 +83,17 @@ struct Harm {
     time: Duration,
 }
 
-/// Plays a history on one lab.
+/// Plays a history on a single lab and checks the agent's diagnoses.
 ///
 /// # Errors
-/// If the lab fails, or the agent does not start or ends by itself.
+/// If the lab fails, or the agent fails to start or exits unexpectedly.
 pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
-    // `why` and an incident are about one address.
+    // Skip address blocks, since `why` and incidents each cover a single address.
     let history = &history.keeping(|_, step| !step.address().is_some_and(Address::is_block));
     let (mut result, harms) = play(node, history, None)?;
     for mut harm in harms {
-        // Routers refresh their rows by broadcast, and so learn a proxy's MAC without `why` too.
+        // Routers refresh their rows by broadcast, so they can learn a proxy's MAC even if `why`
+        // never runs.
         for _ in 0..MAX_CONTROLS {
             let (_, losses) = play(node, history, Some(&harm))?;
             for loss in losses.iter().filter(|loss| loss.index == harm.index) {
@@ -112,7 +115,8 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
     Ok(result)
 }
 
-/// Plays a history once. With `control`, that harm's step waits instead of running `why`.
+/// Plays a history once. If `control` is set, the step it refers to sleeps instead of running
+/// `why`.
 fn play(
     node: &mut Node,
     history: &History,
@@ -139,7 +143,8 @@ fn play(
         match step {
             Step::Ping(address, networks, _) => play.ping(*address, networks)?,
             Step::Churn(_) => {}
-            // A frozen agent answers no query, and one that cannot mirror is a fault of its own.
+            // Kill the agent instead. A frozen agent cannot be queried, and being unable to mirror
+            // is itself a fault.
             Step::Agent(AgentStep::Freeze | AgentStep::LoseDatabase | AgentStep::LoseLock) => {
                 play.check_incidents()?;
                 play.step(&Step::Agent(AgentStep::Kill))?;
@@ -163,7 +168,8 @@ struct Play<'a> {
     has_timers: bool,
     addresses: Vec<Address>,
     faults: Faults,
-    /// The addresses whose answers the eBPF program has seen. `cleanup` removes its maps.
+    /// Addresses from which the eBPF program has seen a response. Reset by `cleanup`, which removes
+    /// the maps.
     answered: Vec<Address>,
     drops_before: u64,
     index: usize,
@@ -191,8 +197,11 @@ impl Play<'_> {
         Ok(lost)
     }
 
-    /// Whether the fan-out has exceeded OVN's meter: a fault that no step injects. With few networks, that takes two
-    /// replies to each refresh of the routers: 4 requests, 8 replies and 32 copies at once.
+    /// Whether the fan-out has exceeded OVN's meter, which is a real fault even though no step
+    /// injects it.
+    ///
+    /// With few networks, this only happens if every refresh draws two replies: 4 requests produce
+    /// 8 replies and a burst of 32 copies.
     fn is_rate_limited(&self) -> Result<bool> {
         let mut addresses = self.addresses.iter();
         let has_two_replies = self.has_timers
@@ -205,19 +214,23 @@ impl Play<'_> {
         self.result.false_diagnoses.push((self.index, text));
     }
 
-    /// The probe of `why` may heal a loss, and a ping makes the rows that `why` reads: they take turns at going first.
+    /// Runs `why` and checks its verdict against a ping.
+    ///
+    /// The order alternates because each affects the other: the probe sent by `why` may heal a
+    /// loss, and a ping creates the rows that `why` reads.
     fn ping(&mut self, address: Address, networks: &Networks) -> Result<()> {
         let mut lost = Networks::new();
         let pings_first = self.index.is_multiple_of(2);
         if pings_first {
-            lost = self.ping_until_named(address, networks)?;
+            lost = self.ping_until_reported(address, networks)?;
         }
         let network = *lost.first().or(networks.last()).context("no network")?;
         let destination = self.node.numbering().destination(address).to_string();
         let start = Instant::now();
         let (answer, code) = match self.control.filter(|harm| harm.index == self.index) {
             Some(harm) => {
-                // The wait is the control's input: OVN's timers run as long as during `why`.
+                // Sleep for as long as `why` took, so that OVN's timers advance equally in the
+                // control run.
                 thread::sleep(harm.time);
                 (Value::Null, 2)
             }
@@ -226,7 +239,7 @@ impl Play<'_> {
                 .json(&["why", &Network(network.into()).name(), &destination])?,
         };
         let time = start.elapsed();
-        let lost_after = self.ping_until_named(address, networks)?;
+        let lost_after = self.ping_until_reported(address, networks)?;
         if pings_first {
             self.check_unharmed(address, &lost_after - &lost, time)?;
         }
@@ -240,13 +253,13 @@ impl Play<'_> {
         let is_correct = match code {
             0 => !is_lost,
             1 => {
-                let is_repaired = names_two_replies(&answer) && self.faults.owners(address) < 2;
-                let names_real_fault =
-                    self.faults.has(address, named_faults(&answer)) && !is_repaired;
+                let is_repaired = reports_two_replies(&answer) && self.faults.owners(address) < 2;
+                let reports_real_fault =
+                    self.faults.has(address, reported_faults(&answer)) && !is_repaired;
                 is_lost
                     || lost.contains(&network)
-                    || names_real_fault
-                    || (names_rate_limit(&answer) && self.is_rate_limited()?)
+                    || reports_real_fault
+                    || (reports_rate_limit(&answer) && self.is_rate_limited()?)
             }
             _ => true,
         };
@@ -258,9 +271,9 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// Pings, and goes on with the networks that get no reply until an incident names the address. Returns those that
-    /// got none at first.
-    fn ping_until_named(&mut self, address: Address, networks: &Networks) -> Result<Networks> {
+    /// Pings `address`, then keeps retrying from the failing networks until an incident is reported
+    /// for it. Returns the networks whose first ping failed.
+    fn ping_until_reported(&mut self, address: Address, networks: &Networks) -> Result<Networks> {
         let start = Instant::now();
         let first = self.step(&Step::Ping(address, networks.clone(), 1))?;
         let ip = self.node.numbering().ip(address).to_string();
@@ -275,7 +288,8 @@ impl Play<'_> {
             }
             if start.elapsed() > INCIDENT_TIMEOUT {
                 let has_owner = !self.faults.is_vacant(address);
-                // Without an earlier answer, a dead next hop whose rows remain looks like blocked egress.
+                // If a dead next hop still has rows and was never seen responding, it is
+                // indistinguishable from blocked egress.
                 let has_rows = !self
                     .node
                     .step(&Step::Talk(address, lost.clone(), 1), false)?
@@ -299,7 +313,8 @@ impl Play<'_> {
         Ok(first)
     }
 
-    /// Pings again from networks that lost their replies right after `why`, and records a lasting loss.
+    /// Retries from the networks whose pings failed right after `why`, and records the loss if it
+    /// persists.
     fn check_unharmed(
         &mut self,
         address: Address,
@@ -321,7 +336,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// While an incident names a loss, `why` must fail without a probe too.
+    /// Checks that `why --passive` also fails while an incident is open for the loss.
     fn check_passive(&mut self, address: Address, lost: &Networks) -> Result<()> {
         let network = *lost.first().context("no network")?;
         let destination = self.node.numbering().destination(address).to_string();
@@ -340,7 +355,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// Each incident so far must be about an address with a fault.
+    /// Checks that every incident so far refers to an address with an injected fault.
     fn check_incidents(&mut self) -> Result<()> {
         if !self.node.has_agent() {
             return Ok(());
@@ -371,25 +386,26 @@ impl Play<'_> {
     }
 }
 
-fn wrong_step(answer: &Value) -> Option<&Value> {
+fn first_failing_step(answer: &Value) -> Option<&Value> {
     let mut steps = answer["steps"].as_array().into_iter().flatten();
     steps.find(|step| step["is_right"] == false)
 }
 
-fn names_rate_limit(answer: &Value) -> bool {
-    let found = wrong_step(answer).and_then(|step| step["found"].as_str());
+fn reports_rate_limit(answer: &Value) -> bool {
+    let found = first_failing_step(answer).and_then(|step| step["found"].as_str());
     found.is_some_and(|found| found.starts_with("rate-limit is open"))
 }
 
-/// Whether `why` fails for an incident of two replies. That outlasts its fault, and the probe must show the repair.
-fn names_two_replies(answer: &Value) -> bool {
-    let found = wrong_step(answer).and_then(|step| step["found"].as_str());
+/// Whether `why` failed because of a duplicate-reply incident. Such an incident stays open after
+/// the fault is fixed, so the probe has to detect the fix.
+fn reports_two_replies(answer: &Value) -> bool {
+    let found = first_failing_step(answer).and_then(|step| step["found"].as_str());
     found.is_some_and(|found| found.contains("each replies to the same request"))
 }
 
-/// The faults that the first wrong step of an answer can mean.
-fn named_faults(answer: &Value) -> &'static [Fault] {
-    match wrong_step(answer).and_then(|step| step["part"].as_str()) {
+/// Returns the faults that could explain the first failing step in the output of `why`.
+fn reported_faults(answer: &Value) -> &'static [Fault] {
+    match first_failing_step(answer).and_then(|step| step["part"].as_str()) {
         Some("wire") => &[Fault::NoOwner, Fault::TwoOwners, Fault::UselessReplies],
         Some("binding") => &[Fault::OldMac],
         Some("incident") => &ALL_FAULTS,

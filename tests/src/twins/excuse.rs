@@ -1,4 +1,5 @@
-//! The names of the known limits, and the loss that a limit excuses in one step.
+//! Lists the agent's known limitations, and the types that describe how much packet loss each one
+//! may account for in a step.
 //!
 //! The conditions under which each limit applies are in `limits.rs`.
 
@@ -10,35 +11,40 @@ use super::history::Address;
 use super::record::Seen;
 use crate::frames::Mac;
 
-/// A difference that is known, and its reason.
+/// A known reason for the node to behave differently with the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Limit {
-    /// The agent is dead or cannot mirror, and its flows are still there. Until they are gone, followers
-    /// resolve nothing and get no announcements. A redirect keeps its MAC until it times out.
+    /// The agent is dead or cannot mirror, but its flows are still installed. Until they are
+    /// removed, followers cannot resolve neighbours or receive announcements. A redirect keeps its
+    /// MAC until it times out.
     AgentDead,
-    /// As [`Self::OnDemand`], because the shared lookup has ended with the agent.
+    /// Like [`Self::OnDemand`], but caused by the shared lookup going away with the agent.
     AgentLeft,
-    /// An address has moved without a frame that corrects the rows. A follower that would have
-    /// sent a request uses the source's old MAC, by the shared lookup or in a copy, until that is healed.
+    /// An address moved without any frame that would update the rows. A follower that would
+    /// otherwise have sent a request uses the source's stale MAC, through the shared lookup or a
+    /// mirrored row, until it is healed.
     SilentMove,
     /// An address has silently returned to a MAC that healing had replaced. Without the agent, the stale row works again.
     MovedBack,
     /// A node has moved, and no running agent has seen an announcement. Static bindings keep the
     /// old MAC until a running agent heals it.
     StaticBinding,
-    /// With `--mirror asked`, a follower resolves a neighbour whose reply the fan-out would have brought it. That takes
-    /// a request, which a proxy may answer, and connections beyond OVN's buffer need a retry.
+    /// With `--mirror asked`, a follower has to resolve a neighbour that it would otherwise have
+    /// learnt from the fan-out. A proxy may answer the extra request, and connections that overflow
+    /// OVN's buffer have to retry.
     OnDemand,
-    /// Another MAC has claimed a node's address. Static bindings follow only after probes which the old MAC leaves
-    /// unanswered: these are requests, and they take time.
+    /// Another MAC claimed a node's address. Static bindings are only updated after probes to the
+    /// old MAC go unanswered, which costs extra requests and time.
     NodeProbes,
-    /// A request, or the reply to a follower that resolves on demand, has named another MAC than the rows have. The
-    /// agent probes the old MAC. This explains no loss and no delay.
+    /// The agent probes the old MAC because a request, or a reply to an on-demand lookup, carried a
+    /// MAC that differs from the rows. This never excuses loss or delay.
     OldMacProbes,
-    /// Nothing has come back from the MAC in use, so the agent has probed that MAC. This explains no loss and no delay.
+    /// The agent probes the current MAC because no traffic has come back from it. This never
+    /// excuses loss or delay.
     HealingProbes,
-    /// The agent has left rows of different ages for a virtual MAC, whose replies refresh no row. By the fan-out, one
-    /// router's probe then brings back another's expired row, as it does without the agent once ages differ.
+    /// The agent left behind rows of different ages for a virtual MAC, whose replies don't refresh
+    /// rows. One router's probe then recreates another router's expired row through the fan-out.
+    /// The same happens without the agent once the ages differ.
     StaggeredRows,
 }
 
@@ -46,7 +52,7 @@ pub enum Limit {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Excuse {
     pub(super) limit: Limit,
-    /// Echo requests count again from this time after the step's start.
+    /// How long loss is tolerated, measured from the start of the step.
     pub(super) outage: Duration,
 }
 
@@ -59,7 +65,7 @@ impl Limit {
     }
 }
 
-/// One network's echoes in one step, on both labs.
+/// The ping results for one network and one step, from both labs.
 pub(super) struct Moment<'a> {
     pub(super) address: Address,
     pub(super) network: u8,

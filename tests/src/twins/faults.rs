@@ -1,11 +1,13 @@
-//! Which faults a history has injected so far. Pure.
+//! Tracks the faults that a history has injected so far, and derives fault-free variants of
+//! histories. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{Address, Agent, AgentStep, Form, History, MacKind, Owner, Reply, Step};
 use super::hosts::Hosts;
 
-/// Failovers of one address that are still ordinary in the few seconds of a history.
+/// How many times an address can fail over within one short history before it is considered to be
+/// flapping.
 const ORDINARY_MOVES: u8 = 2;
 
 /// What can be wrong with an address.
@@ -15,18 +17,19 @@ pub(super) enum Fault {
     NoOwner,
     /// Two hosts own or claim the address, or it keeps moving.
     TwoOwners,
-    /// The address's MAC differs from the last one that the routers got, or from its Node object.
+    /// The current MAC differs from the one the routers last learnt, or from the one in the Node
+    /// object.
     OldMac,
-    /// Its owner's replies lack the MAC.
+    /// The owner replies without including its MAC.
     UselessReplies,
 }
 
-/// The faults of each address.
+/// The faults injected so far, per address.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     hosts: Hosts,
     injected: BTreeSet<(Address, Fault)>,
-    /// Addresses that have had an owner, and how often they got another.
+    /// Number of ownership changes for each address that has ever had an owner.
     moves: BTreeMap<Address, u8>,
     /// Addresses whose new owner has not announced itself yet.
     silent: BTreeSet<Address>,
@@ -98,12 +101,12 @@ impl Faults {
         self.injected.insert((address, fault));
     }
 
-    /// How many hosts have an address now.
+    /// Returns the number of hosts that currently own `address`.
     pub(super) fn owners(&self, address: Address) -> usize {
         self.hosts.owners(address).len()
     }
 
-    /// Whether no host has an address now.
+    /// Whether `address` is currently unowned.
     pub(super) fn is_vacant(&self, address: Address) -> bool {
         self.hosts.owners(address).is_empty()
     }
@@ -116,7 +119,8 @@ impl Faults {
     }
 }
 
-/// Whether one more owner has the virtual MAC that all others have, as the second switch of a pair does.
+/// Whether `new` shares a virtual MAC with all existing owners, like the second switch in a
+/// redundant pair.
 fn is_pair(hosts: &Hosts, address: Address, new: Owner) -> bool {
     let owners = hosts.owners(address);
     let is_switch = |owner: &Owner| *owner == Owner::switch(owner.host);
@@ -124,8 +128,11 @@ fn is_pair(hosts: &Hosts, address: Address, new: Owner) -> bool {
 }
 
 impl History {
-    /// Returns this history on a healthy network: hosts appear, pods send, rows age, the agent restarts, and an address fails
-    /// over to a new host that announces it. Firewalls, shared load, pairs of switches, services and drained nodes stay.
+    /// Returns a fault-free variant of this history.
+    ///
+    /// Hosts still appear, pods send traffic, rows expire and the agent restarts, but every
+    /// failover is announced and targets a new host. Firewalls, load balancing, switch pairs,
+    /// services and drained nodes are preserved.
     #[must_use]
     pub fn without_faults(&self) -> Self {
         let mut steps = Vec::new();
@@ -202,15 +209,21 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_is_a_fault_only_if_it_is_not_announced_at_once() {
-        let moved =
+    fn only_unannounced_failover_is_a_fault() {
+        let faults_after_move =
             |end: &str| injected_faults(&format!("move a4 h1; move a4 h2; {end}").parse().unwrap());
-        assert_eq!(moved("send a4 h2 announcement; ping a4 1"), [].into());
-        assert_eq!(moved("ping a4 1"), [(Address::A4, Fault::OldMac)].into());
+        assert_eq!(
+            faults_after_move("send a4 h2 announcement; ping a4 1"),
+            [].into()
+        );
+        assert_eq!(
+            faults_after_move("ping a4 1"),
+            [(Address::A4, Fault::OldMac)].into()
+        );
     }
 
     #[test]
-    fn most_histories_have_a_fault_and_none_has_one_once_they_are_taken_out() {
+    fn without_faults_removes_all_generated_faults() {
         let histories = || (0..200).map(generate);
         assert!(
             histories()

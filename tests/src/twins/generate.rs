@@ -1,4 +1,5 @@
-//! Generates a random history from a seed.
+//! Generates reproducible random histories for the twin labs. A history is built from episodes:
+//! short scenarios such as a failover, row expiry or an agent crash.
 
 use clap::ValueEnum as _;
 use fastrand::Rng;
@@ -9,21 +10,24 @@ use super::history::{
 };
 use super::hosts::Hosts;
 
-/// The age threshold of the histories in which OVN's own timers run.
+/// Age threshold for histories that exercise OVN's own timers.
 const SHORT_THRESHOLD: u8 = 5;
-/// The most connections that start together: OVN's meter lets 25 packets a second cause a request.
-const MAX_TOGETHER: usize = 24;
-/// Long enough for three SYNs and two readings of the agent.
+/// Maximum number of simultaneous new connections. OVN's meter only allows 25 packets per second to
+/// trigger a request.
+const MAX_SIMULTANEOUS: usize = 24;
+/// Long enough to send three SYNs and for the agent to take two samples.
 const CONNECT_SECONDS: u8 = 5;
-/// Long enough for a follower to get a copy of the row that it uses.
+/// Long enough for a row to be mirrored to a follower that is using it.
 const TALK_SECONDS: u8 = 8;
-/// Broadcast requests a second on a noisy wire: fewer than the agent's meter for packet-ins lets pass, and more.
+/// Background broadcast requests per second: one rate below the agent's packet-in meter and one
+/// above it.
 const NOISE: [u16; 2] = [200, 800];
 
-/// Replacements of the flows a second while services change.
+/// Flow replacements per second while services are changing.
 const CHURN: u8 = 10;
-/// The ways in which the agent stops steering. A pause counts twice, because only it leads to a resume.
-const LEAVING: [AgentStep; 9] = [
+/// Steps that make the agent stop steering. `Pause` is listed twice because it is the only way to
+/// exercise `Resume`.
+const STOP_STEPS: [AgentStep; 9] = [
     AgentStep::Pause,
     AgentStep::Freeze,
     AgentStep::LoseDatabase,
@@ -35,11 +39,11 @@ const LEAVING: [AgentStep; 9] = [
     AgentStep::Cleanup,
 ];
 
-/// Generates the history of a seed: some episodes on one or two addresses, so that they build on each other.
+/// Generates a history from `seed`. Its episodes share one or two addresses so that they interact.
 #[must_use]
 pub fn generate(seed: u64) -> History {
     let mut rng = Rng::with_seed(seed);
-    // Each of these takes several times as long as another history, so none has two of them.
+    // Each of these features makes a history several times slower, so enable at most one.
     let kind = rng.u8(..16);
     let timers = kind < 2;
     let is_large = (2..4).contains(&kind);
@@ -89,10 +93,10 @@ pub fn generate(seed: u64) -> History {
         generator.ping_from(address, (0..=udns).collect());
     }
     if generator.chance(50) {
-        generator.leave_for_good();
+        generator.stop_permanently();
     }
 
-    // A block is announced repeatedly on purpose.
+    // Drop repeated steps, except for blocks, which are deliberately announced more than once.
     generator
         .steps
         .dedup_by(|step, last| step == last && !step.address().is_some_and(Address::is_block));
@@ -155,7 +159,7 @@ impl Generator {
             .collect()
     }
 
-    /// A host that does not own the address, if there is one.
+    /// Picks a host that does not own the address, if possible.
     fn other_host(&mut self, address: Address) -> Host {
         let hosts = (1..=HOSTS).map(Host);
         let free: Vec<_> = hosts
@@ -206,13 +210,13 @@ impl Generator {
 
     fn ping_from(&mut self, address: Address, networks: Networks) {
         let max_each = (1..=BUFFERED)
-            .rfind(|each| usize::from(*each) * networks.len() <= MAX_TOGETHER)
+            .rfind(|each| usize::from(*each) * networks.len() <= MAX_SIMULTANEOUS)
             .unwrap_or(1);
         let each = self.one_of(&[1, 1, max_each.min(2), max_each]);
         self.push(Step::Ping(address, networks, each));
     }
 
-    /// Hundreds of addresses that some routers use move to another host.
+    /// Moves a block of several hundred in-use addresses to another host.
     fn move_block(&mut self) {
         let block = self.one_of(&[Address::Block4, Address::Block6]);
         let mut networks = self.networks();
@@ -229,7 +233,8 @@ impl Generator {
         self.push(Step::Ping(block, networks, 1));
     }
 
-    /// Healthy behaviour that resembles a fault. It avoids the `used` addresses, whose faults would excuse an incident.
+    /// Adds healthy behaviour that resembles a fault. Avoids the `used` addresses, where real
+    /// faults would mask a false incident.
     fn add_fault_lookalike(&mut self, used: &[Address]) {
         use Address::{A4, A6, B4, B6, Gateway4, Gateway6, Peer4, Peer6, Service4, Service6};
         let unused = |addresses: &[Address]| {
@@ -275,7 +280,7 @@ impl Generator {
         }
     }
 
-    /// Gives an address to `owner`, and pings it.
+    /// Assigns an address to `owner` and pings it.
     fn assign_and_ping(&mut self, address: Address, owner: Owner) {
         if self.hosts.owners(address) != [owner] {
             self.push(Step::Move(address, owner));
@@ -299,7 +304,7 @@ impl Generator {
         }
     }
 
-    /// The gateways resolve the node.
+    /// Makes the gateways resolve the node's address.
     fn resolve_node(&mut self) {
         for address in [Address::Gateway4, Address::Gateway6] {
             if let Some(owner) = self.hosts.owners(address).first().copied() {
@@ -308,7 +313,7 @@ impl Generator {
         }
     }
 
-    /// Routers resolve an address and follow its failover while services change.
+    /// Resolves an address and fails it over while the flows are being replaced repeatedly.
     fn churn(&mut self, address: Address) {
         self.push(Step::Churn(CHURN));
         self.push(Step::Age(address, (0..=self.udns).collect()));
@@ -317,15 +322,16 @@ impl Generator {
         self.push(Step::Churn(0));
     }
 
-    /// The agent leaves. Then, in each family, a UDN resolves a neighbour and all networks follow its failover.
-    fn leave_for_good(&mut self) {
+    /// Stops steering permanently. Then, for each address family, resolves a neighbour from a UDN,
+    /// fails it over and pings it from all networks.
+    fn stop_permanently(&mut self) {
         use Address::{A4, A6, B4, B6, Gateway4, Gateway6};
-        let step = self.one_of(&LEAVING);
+        let step = self.one_of(&STOP_STEPS);
         if self.agent.after(step) == Agent::Dead {
             self.fail_over_soon_after(step);
             self.push(Step::Agent(AgentStep::Expire));
         } else {
-            self.end_agent_by(step);
+            self.stop_agent_with(step);
         }
         let all: Networks = (0..=self.udns).collect();
         for family in [[A6, B6, Gateway6], [A4, B4, Gateway4]] {
@@ -342,7 +348,8 @@ impl Generator {
         }
     }
 
-    /// In each family, all networks follow a failover as soon as an agent that is dead or cannot mirror has stopped steering.
+    /// Disables the agent with `step`. As soon as steering should have stopped, fails over one
+    /// address per family and pings it from all networks.
     fn fail_over_soon_after(&mut self, step: AgentStep) {
         use Address::{A4, A6, Gateway4, Gateway6};
         let all: Networks = (0..=self.udns).collect();
@@ -354,7 +361,7 @@ impl Generator {
             // Without rows of their own, the followers would just use the source's.
             self.push(Step::Learn(address, all.clone()));
         }
-        self.end_agent_by(step);
+        self.stop_agent_with(step);
         self.push(Step::Wait(match step {
             AgentStep::Stop => 1,
             AgentStep::LoseDatabase | AgentStep::LoseLock => 15,
@@ -378,7 +385,7 @@ impl Generator {
         match self.rng.u8(..124) {
             0..13 => self.ping(address),
             13..20 => self.churn(address),
-            // Hundreds of floods a second through the crowd would take a whole processor.
+            // Flooding hundreds of frames per second on a crowded bridge would saturate a CPU.
             20..24 if self.crowd => self.fail_over(address),
             20..24 => {
                 let rate = self.one_of(&NOISE);
@@ -408,14 +415,14 @@ impl Generator {
                 self.push(Step::Send(address, host, Form::Probe));
             }
             90..93 => self.push(Step::ReplaceFlows),
-            93..100 => self.end_agent(),
+            93..100 => self.stop_agent(),
             100..112 => self.pool(address),
             112..119 => self.stray(address, owner),
             _ => self.proxy(address, owner),
         }
     }
 
-    /// One network uses a neighbour, and then a pod opens a pool of connections to it.
+    /// Pings a neighbour from one network, then opens a connection pool to it from a pod.
     fn pool(&mut self, address: Address) {
         let first = self.rng.u8(..=self.udns);
         let second = self.rng.u8(1..=self.udns);
@@ -423,7 +430,7 @@ impl Generator {
         self.push(Step::Ping(address, [second].into(), MAX_CONNECTIONS));
     }
 
-    /// Another host sends the node a request with this address as the sender.
+    /// Makes a host that does not own `address` use it as the sender of a request to the node.
     fn stray(&mut self, address: Address, owner: Owner) {
         self.ping(address);
         let host = self.other_host(address);
@@ -433,7 +440,8 @@ impl Generator {
         self.push(Step::Send(address, owner.host, Form::Announcement));
     }
 
-    /// A firewall begins to reply for an address that one network uses, and another network sends its first packet.
+    /// Makes a firewall start proxying an address that one network already uses, just before
+    /// another network first sends to it.
     fn proxy(&mut self, address: Address, owner: Owner) {
         let first = self.rng.u8(..=self.udns);
         let second = self.rng.u8(1..=self.udns);
@@ -447,7 +455,7 @@ impl Generator {
     }
 
     fn arrive(&mut self, address: Address) {
-        // A packet that OVN buffers for a host that is not there yet.
+        // Occasionally ping before the host exists, so that OVN buffers the packet.
         if self.chance(8) {
             self.ping(address);
         }
@@ -476,11 +484,11 @@ impl Generator {
         // Expire the rows of all networks, except those that keep sending.
         let mut networks: Networks = (0..=self.udns).collect();
         if self.chance(70) {
-            let talking = self.networks();
-            networks.retain(|network| !talking.contains(network));
-            // Only traffic lets a follower's row outlive the source's, and the agent must see it.
+            let active = self.networks();
+            networks.retain(|network| !active.contains(network));
+            // A follower's row only outlives the source's if the agent sees traffic using it.
             if networks.contains(&SOURCE) {
-                self.push(Step::Talk(address, talking, TALK_SECONDS));
+                self.push(Step::Talk(address, active, TALK_SECONDS));
             }
         }
         if !networks.is_empty() {
@@ -506,14 +514,14 @@ impl Generator {
         self.ping(address);
     }
 
-    fn end_agent(&mut self) {
+    fn stop_agent(&mut self) {
         if self.agent == Agent::Running {
-            let step = self.one_of(&LEAVING);
-            self.end_agent_by(step);
+            let step = self.one_of(&STOP_STEPS);
+            self.stop_agent_with(step);
         }
     }
 
-    fn end_agent_by(&mut self, step: AgentStep) {
+    fn stop_agent_with(&mut self, step: AgentStep) {
         self.push(Step::Agent(step));
         if self.chance(25) {
             self.push(Step::ReplaceFlows);
@@ -540,13 +548,13 @@ mod tests {
     use crate::twins::text::word;
 
     #[test]
-    fn the_seed_determines_the_history() {
+    fn generation_is_deterministic() {
         assert_eq!(generate(7), generate(7));
         assert_ne!(generate(7), generate(8));
     }
 
     #[test]
-    fn two_hundred_histories_have_every_step_form_and_kind_of_owner() {
+    fn histories_cover_all_steps_forms_and_owner_kinds() {
         let text: String = (0..200)
             .map(|seed| format!("{}\n", generate(seed)))
             .collect();
@@ -563,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn every_history_ends_with_a_ping_from_all_networks_that_no_dead_agent_excuses() {
+    fn histories_end_with_unexcused_ping_from_all_networks() {
         for history in (0..200).map(generate) {
             let agent = history
                 .steps

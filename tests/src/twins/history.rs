@@ -1,31 +1,33 @@
-//! What can happen on the external network and on the node, step by step.
+//! Defines a history: a scripted sequence of events on the node and its external network, which is
+//! played on both twin labs.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use clap::ValueEnum;
 
-/// The UDNs of most histories. Few enough that OVN's meter lets several fanned-out frames a second pass.
+/// Default number of UDNs. Low enough for OVN's meter to pass several fanned-out frames per second.
 pub(super) const USUAL_UDNS: u8 = 3;
-/// The maximum number of UDNs of a history: the meter still lets one fanned-out frame pass.
+/// Maximum number of UDNs. At this size the meter still passes one fanned-out frame.
 pub(super) const MAX_UDNS: u8 = 20;
-/// The packets that OVN buffers for a neighbour.
+/// Number of packets that OVN buffers per unresolved neighbour.
 pub(super) const BUFFERED: u8 = 4;
-/// The maximum number of connections of a pod to one address, as in a database client's pool.
+/// Maximum number of connections from a pod to one address, modelling a database connection pool.
 pub(super) const MAX_CONNECTIONS: u8 = 20;
-/// The addresses of a block.
+/// Number of addresses in a block.
 pub(super) const BLOCK: u16 = 256;
-/// The distance between the addresses of a block that pods send to.
+/// Pods only send to every nth address in a block.
 const BLOCK_STRIDE: usize = 17;
 /// Hosts on the external network, numbered from 1.
 pub(super) const HOSTS: u8 = 4;
-/// ovnkube's `mac_binding_age_threshold`. No history lasts until OVN's first probe, at 3/16 of it.
+/// ovnkube's `mac_binding_age_threshold`. OVN first probes after 3/16 of this time, which is longer
+/// than any history runs.
 pub(super) const USUAL_THRESHOLD: u32 = 300;
 
 /// The default network, whose router is the source.
 pub(super) const SOURCE: u8 = 0;
 
-/// Networks by their number.
+/// A set of network numbers.
 pub(super) type Networks = BTreeSet<u8>;
 
 /// A sequence of steps. It begins with no rows and no agent.
@@ -33,10 +35,10 @@ pub(super) type Networks = BTreeSet<u8>;
 pub struct History {
     /// `mac_binding_age_threshold` in seconds.
     pub(super) threshold: u32,
-    /// The networks besides the default one.
+    /// Number of networks, excluding the default network.
     pub(super) udns: u8,
-    /// Whether a fabric is between the node and the hosts. It replies to every request with its own MAC, and
-    /// carries only what is sent to that.
+    /// Whether a fabric sits between the node and the hosts. The fabric answers every request with
+    /// its own MAC and only forwards frames sent to that MAC.
     pub(super) fabric: bool,
     /// Whether the bridge has so many localnet ports that a broadcast exceeds the resubmit limit.
     pub(super) crowd: bool,
@@ -56,17 +58,17 @@ impl Default for History {
 }
 
 impl History {
-    /// Whether OVN's own timers age and probe rows while it is played.
+    /// Whether the threshold is short enough for OVN to expire and probe rows during the run.
     pub(super) fn has_timers(&self) -> bool {
         self.threshold < USUAL_THRESHOLD
     }
 
-    /// Histories can share a lab if this is equal.
+    /// Returns the UDN count and the `crowd` flag. Histories of the same size can share a lab.
     pub(super) fn size(&self) -> (u8, bool) {
         (self.udns, self.crowd)
     }
 
-    /// The addresses that its steps name.
+    /// Returns all addresses used by the steps.
     pub(super) fn addresses(&self) -> BTreeSet<Address> {
         self.steps.iter().filter_map(Step::address).collect()
     }
@@ -82,46 +84,53 @@ impl History {
     }
 }
 
-/// One event. Every step is valid after any other, so that the shrinker may leave any out.
+/// A single event. Steps are valid in any order, so the shrinker is free to remove any of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Happens on the lab with the agent only.
+    /// Acts on the agent. Does not apply to the baseline lab.
     Agent(AgentStep),
-    /// ovnkube replaces all flows of the bridge.
+    /// ovnkube replaces all flows on the bridge.
     ReplaceFlows,
     /// From now on, ovnkube replaces the flows at this rate per second.
     Churn(u8),
-    /// A host becomes the only owner of an address, and sends nothing.
+    /// A host silently becomes the sole owner of an address.
     Move(Address, Owner),
-    /// A host becomes one more owner of an address, and sends nothing.
+    /// A host silently becomes an additional owner of an address.
     Share(Address, Owner),
-    /// A host becomes one more owner of an address, and the owners reply to broadcast requests in turn, as with GLBP.
+    /// A host becomes an additional owner of an address, and the owners take turns answering
+    /// broadcast requests, as in GLBP.
     Balance(Address, Host),
-    /// A host replies to broadcast requests for an address after the owner, and drops its packets, as a firewall with proxy ARP may.
+    /// A host answers broadcast requests for an address after the owner does, but drops the
+    /// traffic, like a firewall with proxy ARP.
     Proxy(Address, Host),
-    /// A host gives up an address, as its owner or its proxy.
+    /// A host stops owning or proxying an address.
     Leave(Address, Host),
-    /// A host sends one frame. Only probes come from a host that does not own the address.
+    /// A host sends one frame. Unless it owns the address, it can only send probes.
     Send(Address, Host, Form),
-    /// A host sends one frame with an address that it does not own as the sender.
+    /// A host sends one frame with a sender address that it does not own.
     Stray(Address, Host, Form),
-    /// Another host and the owner announce the address in turn for some seconds, the owner last.
+    /// Another host and the owner take turns announcing the address for the given number of
+    /// seconds. The owner announces last.
     Dispute(Address, Host, u8),
-    /// Pods send an echo request on this number of connections each at the same moment, and retry each second as ping(8) does.
+    /// Each pod pings on the given number of connections simultaneously, retrying every second like
+    /// ping(8).
     Ping(Address, Networks, u8),
-    /// Pods send five echo requests a second for some seconds.
+    /// Pods send five echo requests per second for the given number of seconds.
     Talk(Address, Networks, u8),
-    /// Pods try a TCP connection for some seconds. Every host filters its port.
+    /// Pods attempt a TCP connection for the given number of seconds. The port is filtered on every
+    /// host.
     Connect(Address, Networks, u8),
-    /// Routers get a route to another node's pods, as with BGP and no overlay. Then that node shuts down.
+    /// A route to another node's pods is added to the routers, as in a BGP setup without an
+    /// overlay. That node then shuts down.
     Drain(Address),
-    /// The routers' rows are deleted, as northd deletes rows that have aged.
+    /// The routers' rows are deleted, simulating expiry by northd.
     Age(Address, Networks),
-    /// The routers that have no row get one with the owner's MAC. By requests, OVN's meter would need minutes for a block.
+    /// A row with the owner's MAC is inserted for each router that lacks one. Resolving a whole
+    /// block with real requests would take minutes because of OVN's meter.
     Learn(Address, Networks),
-    /// From now on other hosts send each other this number of broadcast requests a second.
+    /// Sets the rate of background broadcast requests between other hosts, per second.
     Noise(u16),
-    /// Nothing happens for some seconds.
+    /// Waits for the given number of seconds.
     Wait(u8),
 }
 
@@ -153,29 +162,31 @@ impl Step {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum AgentStep {
-    /// Afterwards an agent steers, whatever came before.
+    /// Ensures that an agent is running and steering, regardless of its previous state.
     Start,
-    /// SIGKILL.
+    /// Sends SIGKILL.
     Kill,
-    /// SIGSTOP, until the next step that starts or ends the agent.
+    /// Sends SIGSTOP. Lasts until the next step that starts or stops the agent.
     Freeze,
-    /// The agent alone loses its southbound connection, until the next step that starts or ends the agent.
+    /// Cuts the southbound connection for the agent only. Lasts until the next step that starts or
+    /// stops the agent.
     LoseDatabase,
-    /// Another client takes the agent's southbound lock, for as long.
+    /// Steals the agent's southbound lock. Lasts until the next step that starts or stops the
+    /// agent.
     LoseLock,
-    /// SIGTERM.
+    /// Sends SIGTERM.
     Stop,
     Pause,
     Resume,
-    /// A restart with `--steer=false`.
+    /// Restarts the agent with `--steer=false`.
     SteerOff,
-    /// SIGTERM, and `neighsteer cleanup`.
+    /// Sends SIGTERM, then runs `neighsteer cleanup`.
     Cleanup,
     /// Waits until the steering flows of a dead agent are gone.
     Expire,
 }
 
-/// The agent after some steps.
+/// The agent's state at a given point in a history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Agent {
     /// The agent has not started, or has removed its flows and static bindings.
@@ -210,7 +221,7 @@ impl Agent {
     }
 }
 
-/// An address on the external network, by its role and family.
+/// An address on the external network, identified by role and family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Address {
     A4,
@@ -223,10 +234,10 @@ pub(super) enum Address {
     /// Another node, whose Node object keeps the MAC of the first owner.
     Peer4,
     Peer6,
-    /// [`BLOCK`] addresses that move together, as those of a load balancer do.
+    /// [`BLOCK`] addresses that move together, like a load balancer's address pool.
     Block4,
     Block6,
-    /// The load-balancer address of a service of the default network.
+    /// The load-balancer address for a service on the default network.
     Service4,
     Service6,
 }
@@ -260,12 +271,13 @@ impl Address {
         0..if self.is_block() { BLOCK } else { 1 }
     }
 
-    /// Returns the members that pods send to: 16 of a block, including the first and the last.
+    /// Returns the indexes that pods send to. For a block there are 16, including the first and
+    /// last.
     pub(super) fn used_members(self) -> impl Iterator<Item = u16> {
         self.members().step_by(BLOCK_STRIDE)
     }
 
-    /// The host that owns it before the first step.
+    /// Returns the host that owns this address at the start of a history.
     pub(super) fn first_owner(self) -> Option<Host> {
         match self {
             Self::Gateway4 | Self::Gateway6 => Some(Host(1)),
@@ -282,11 +294,11 @@ impl Address {
     }
 }
 
-/// A host on the external network, with a MAC of its own.
+/// A host on the external network. Each has a unique MAC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Host(pub(super) u8);
 
-/// A host as the owner of one address.
+/// A host that owns an address, and how it answers requests for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Owner {
     pub(super) host: Host,
@@ -295,7 +307,7 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// Returns an owner with a virtual MAC and ordinary replies, as each switch of a pair has.
+    /// Returns an owner with a virtual MAC and ordinary replies, like a switch in a redundant pair.
     pub(super) fn switch(host: Host) -> Self {
         Self {
             mac: MacKind::VirtualMac,
@@ -313,14 +325,15 @@ impl Owner {
     }
 }
 
-/// The MAC that an owner puts into ARP and NDP. The frame's source is always the host's own.
+/// The kind of MAC that an owner advertises in ARP and NDP. The Ethernet source is always the
+/// host's own MAC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 #[expect(clippy::enum_variant_names, reason = "they are words of the text form")]
 pub(super) enum MacKind {
     OwnMac,
-    /// VRRP's, which moves with the address.
+    /// A VRRP MAC, which moves with the address.
     VirtualMac,
-    /// A load-balancing cluster's.
+    /// A multicast MAC, as used by load-balancing clusters.
     MulticastMac,
 }
 
@@ -329,32 +342,32 @@ pub(super) enum MacKind {
 #[expect(clippy::enum_variant_names, reason = "they are words of the text form")]
 pub(super) enum Reply {
     UnicastReplies,
-    /// To the broadcast address, or to all nodes.
+    /// Replies to the broadcast or all-nodes address.
     BroadcastReplies,
-    /// An NA without a link-layer option; ARP replies are ordinary.
+    /// Omits the link-layer option from NAs. ARP replies are unaffected.
     BareReplies,
 }
 
-/// A frame that a host sends unasked, as ARP or NDP by the family of the address.
+/// A kind of unsolicited frame, sent as ARP or NDP depending on the address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Form {
-    /// A gratuitous ARP request; an unsolicited NA with the override flag.
+    /// A gratuitous ARP request, or an unsolicited NA with the override flag.
     Announcement,
-    /// A gratuitous ARP reply; an unsolicited NA from the host's link-local address.
+    /// A gratuitous ARP reply, or an unsolicited NA from the host's link-local address.
     GratuitousReply,
     /// A reply for the node's address, to the broadcast address or all nodes.
     BroadcastReply,
-    /// A reply to the node's MAC that nobody has requested.
+    /// An unsolicited reply sent to the node's MAC.
     UnicastReply,
-    /// An unsolicited NA without the override flag; for IPv4 an announcement.
+    /// An unsolicited NA without the override flag. Same as `Announcement` for IPv4.
     NoOverride,
-    /// An unsolicited NA without a link-layer option; for IPv4 an announcement.
+    /// An unsolicited NA without a link-layer option. Same as `Announcement` for IPv4.
     NoLinkLayer,
-    /// An ARP probe (RFC 5227); the NS of duplicate address detection.
+    /// An ARP probe (RFC 5227), or an NS for duplicate address detection.
     Probe,
     /// A broadcast request or multicast NS for the node's address.
     RequestForNode,
-    /// The same to the node's MAC.
+    /// Like `RequestForNode`, but sent to the node's MAC.
     UnicastRequest,
     /// A request for a third host.
     RequestForOther,

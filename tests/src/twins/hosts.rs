@@ -1,4 +1,5 @@
-//! Which hosts own which addresses, and with which MAC.
+//! Models the external hosts during a history: who owns each address, who answers requests for it,
+//! and which MACs accept its traffic.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use clap::ValueEnum as _;
 use super::history::{Address, History, Host, MacKind, Owner, Step};
 use crate::frames::Mac;
 
-/// The fabric of a history that has one. It stands in for every host.
+/// The pseudo-host that answers on behalf of all others when the history uses a fabric.
 const FABRIC: Host = Host(9);
 
 impl Host {
@@ -17,7 +18,7 @@ impl Host {
 }
 
 impl Owner {
-    /// The MAC that this owner puts into ARP and NDP for the address.
+    /// Returns the MAC that this owner advertises for `address`.
     pub(super) fn mac_for(self, address: Address) -> Mac {
         let number = address as u8 + 1;
         match self.mac {
@@ -27,18 +28,19 @@ impl Owner {
         }
     }
 
-    /// Whether this owner accepts a frame for the address that goes to this MAC.
+    /// Whether this owner accepts traffic for `address` sent to the `destination` MAC.
     pub(super) fn accepts(self, address: Address, destination: Mac) -> bool {
         destination == self.host.mac() || destination == self.mac_for(address)
     }
 }
 
-/// The hosts of the external network.
+/// The current state of the external hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hosts {
-    /// The owners of each address, the earliest first.
+    /// The owners of each address, oldest first.
     owners: BTreeMap<Address, Vec<Owner>>,
-    /// The addresses whose owners reply in turn, and how many broadcast requests they have got.
+    /// Number of broadcast requests received for each load-balanced address. Determines which owner
+    /// replies next.
     turns: BTreeMap<Address, usize>,
     proxies: BTreeMap<Address, Host>,
     fabric: bool,
@@ -68,7 +70,7 @@ impl Hosts {
         self.fabric
     }
 
-    /// An owner as the node sees it.
+    /// Returns `owner` as seen from the node. A fabric hides the real host.
     pub(super) fn visible(&self, owner: Owner) -> Owner {
         if self.fabric {
             Owner::plain(FABRIC)
@@ -77,7 +79,8 @@ impl Hosts {
         }
     }
 
-    /// Returns the owners that reply to a request for an address. A fabric does so for a vacant one too.
+    /// Returns the owners that answer requests for `address`. A fabric answers even if the address
+    /// is unowned.
     pub(super) fn responders(&self, address: Address) -> Vec<Owner> {
         if self.fabric {
             vec![Owner::plain(FABRIC)]
@@ -86,7 +89,7 @@ impl Hosts {
         }
     }
 
-    /// Returns the owners that reply to a request that is sent to this MAC.
+    /// Handles a request sent to `destination` and returns the owners that answer it.
     pub(super) fn take_request(&mut self, address: Address, destination: Mac) -> Vec<Owner> {
         let mut owners = self.responders(address);
         if !destination.is_multicast() {
@@ -99,7 +102,8 @@ impl Hosts {
         owners
     }
 
-    /// The host that also replies to requests for an address, and takes none of its packets. A fabric hides it.
+    /// Returns the proxy that answers requests for `address` but drops its traffic, unless a fabric
+    /// hides it.
     pub(super) fn proxy(&self, address: Address) -> Option<Host> {
         if self.fabric {
             return None;
@@ -107,7 +111,7 @@ impl Hosts {
         self.proxies.get(&address).copied()
     }
 
-    /// The visible owner that takes a packet for the address which is sent to this MAC.
+    /// Returns the visible owner that receives traffic for `address` sent to `destination`.
     pub(super) fn receiver(&self, address: Address, destination: Mac) -> Option<Owner> {
         let mut owners = self
             .owners(address)
@@ -156,7 +160,7 @@ impl Hosts {
         owners.find(|owner| owner.host == host)
     }
 
-    /// Whether a packet for the address arrives if it is sent to this MAC.
+    /// Whether traffic for `address` is delivered when sent to `destination`.
     pub(super) fn accepts(&self, address: Address, destination: Mac) -> bool {
         self.receiver(address, destination).is_some()
     }

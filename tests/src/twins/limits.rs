@@ -1,7 +1,8 @@
-//! The known ways in which a node does worse with the agent, each as narrow as the records allow.
+//! Decides whether a known limitation explains a difference between the twin labs. Each condition
+//! is as narrow as the recorded data allows.
 //!
-//! Each excuses a loss only while its cause lasts, and only [`Limit::MovedBack`] excuses a loss on the source.
-//! docs/contributing/twins.md lists them.
+//! A limit only excuses loss for as long as its cause persists, and only [`Limit::MovedBack`]
+//! applies to the source. See docs/contributing/twins.md for the full list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,18 +17,18 @@ use super::pods::RETRY;
 use super::record::Seen;
 use crate::frames::Mac;
 
-/// The requests by which the agent checks one claim to a node's address at most: three to each of three MACs, and five
-/// retries if none answers.
+/// Maximum number of probes sent to verify one claim to a node's address: three to each of three
+/// MACs, retried five times if there is no answer.
 const MAX_NODE_PROBES: usize = 6 * 9;
-/// The requests of one attempt to heal a silent MAC: three to that MAC, and two to all hosts.
+/// Probes per attempt to heal an unresponsive MAC: three unicast and two broadcast.
 const MAX_HEALING_PROBES: usize = 5;
 /// The maximum time that a running agent needs to heal a stale MAC that a pod keeps sending to.
-const HEALING: Duration = Duration::from_secs(3);
-/// A MAC that answers is probed at most once in this time.
+const MAX_HEALING_TIME: Duration = Duration::from_secs(3);
+/// Minimum interval between probes to a responsive MAC.
 const REACHABLE_TIME: Duration = Duration::from_secs(60);
-/// The requests by which the agent checks whether an old MAC still answers.
+/// Number of probes sent to check whether an old MAC still responds.
 const MAX_OLD_MAC_PROBES: usize = 3;
-/// The time until the leases of a killed or frozen agent expire.
+/// Time for the leases to expire after the agent is killed or frozen.
 const LEASE: Duration = Duration::from_secs(4);
 /// The time until a dead agent's redirects expire.
 const REDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -35,45 +36,46 @@ const REDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(40);
 /// The time until an agent stops steering after it has lost its southbound connection or lock.
 const GRACE: Duration = Duration::from_secs(8);
-/// The agent probes a node's address at most once in this time.
+/// Minimum interval between probes for a node's address.
 const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The state after the steps so far, which decides whether a limit applies.
+/// State accumulated from earlier steps, used to decide whether a limit applies.
 #[derive(Debug, Default)]
 pub(super) struct Past {
     hosts: Hosts,
     agent: Agent,
-    /// How long a row outlasts its MAC: OVN may refresh it for one age threshold after the last
-    /// packet, and it expires after another.
+    /// How long a stale row can survive. OVN may refresh it for one age threshold after the last
+    /// packet, and it expires one threshold later.
     row_lifetime: Duration,
-    /// When the agent last began or ceased to run.
-    agent_changed: Duration,
-    /// When the lease of the last agent that died ends.
+    /// When the agent last started or stopped running.
+    agent_changed_at: Duration,
+    /// When the lease left behind by the last agent expires.
     lease_end: Duration,
     /// When each address last lost an owner.
-    moved: BTreeMap<Address, Duration>,
+    moved_at: BTreeMap<Address, Duration>,
     /// When a host last sent a frame from each address.
     last_claim: BTreeMap<Address, Duration>,
-    /// Addresses for which a host has sent ARP or NDP that the followers missed, since the agent last ran.
+    /// Addresses whose ARP or NDP frames the followers have missed since the agent last ran.
     unsteered: BTreeSet<Address>,
-    /// Addresses that followers have used while a dead agent could make no copies.
+    /// Addresses that followers used while the agent was dead and could not mirror rows.
     uncopied: BTreeSet<Address>,
-    /// Addresses whose owner has sent nothing that a running agent could have seen.
+    /// Addresses whose current owner has not announced itself while the agent was running.
     unannounced: BTreeSet<Address>,
-    /// The stale MAC that has kept a follower from a request, whose reply would have corrected all.
-    copied: BTreeMap<Address, Mac>,
+    /// Stale MACs that a follower used instead of sending a request. The reply to that request
+    /// would have corrected every router.
+    stale_copies: BTreeMap<Address, Mac>,
     /// The dead MAC that pods last sent to while the agent ran, and the owners' MACs at that time.
     healed: BTreeMap<Address, (Mac, Vec<Mac>)>,
-    /// The MAC of the last stray frame or proxy since an address has moved.
+    /// The MAC most recently advertised by a stray frame or proxy. Cleared when the address moves.
     false_macs: BTreeMap<Address, Mac>,
-    /// Followers that have sent a request only because of a limit, and so got a proxy's reply.
+    /// Followers that received a proxy's reply because a limit forced them to send a request.
     proxied: BTreeMap<(Address, u8), Limit>,
-    /// Nodes' addresses that have had another owner or claimant.
+    /// Node addresses that another host has owned or claimed.
     contested: BTreeSet<Address>,
-    /// Addresses of the steps during which the bridge was steered.
+    /// Addresses used while steering was active.
     steered: BTreeSet<Address>,
-    /// When pods last began to send to a MAC of each address that works, but from which nothing comes back.
-    probed: BTreeMap<Address, Duration>,
+    /// When pods last started sending to a MAC that is valid but returns no traffic, per address.
+    probed_at: BTreeMap<Address, Duration>,
 }
 
 impl Past {
@@ -85,7 +87,7 @@ impl Past {
         }
     }
 
-    /// Records a step, before its echoes are judged.
+    /// Records a step. Must be called before judging its pings.
     pub(super) fn note(&mut self, step: &Step, without: &Seen, with: &Seen) {
         self.hosts.apply(step);
         if matches!(self.agent, Agent::Running | Agent::Dead) {
@@ -94,7 +96,7 @@ impl Past {
         if let (Agent::Dead | Agent::Expired, Step::Talk(address, ..)) = (self.agent, step) {
             self.uncopied.insert(*address);
         }
-        // Behind a fabric an address keeps its MAC, whichever host has it.
+        // Behind a fabric, a change of owner does not change the visible MAC.
         let changes_owner = matches!(
             step,
             Step::Move(..)
@@ -131,11 +133,11 @@ impl Past {
             }
             Step::Move(address, _) => {
                 self.false_macs.remove(&address);
-                self.moved.insert(address, with.at);
+                self.moved_at.insert(address, with.at);
                 self.unannounced.insert(address);
             }
             Step::Leave(address, _) => {
-                self.moved.insert(address, with.at);
+                self.moved_at.insert(address, with.at);
                 self.unannounced.insert(address);
             }
             Step::Send(address, host, form)
@@ -157,7 +159,7 @@ impl Past {
                     .filter(|mac| self.false_macs.get(&address) != Some(mac))
                     .filter(|mac| source.is_none_or(|source| source == mac));
                 if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, *mac)) {
-                    self.copied.insert(address, mac);
+                    self.stale_copies.insert(address, mac);
                 }
             }
             _ => {}
@@ -177,7 +179,7 @@ impl Past {
         let was_running = self.agent == Agent::Running;
         self.agent = self.agent.after(step);
         if was_running != (self.agent == Agent::Running) {
-            self.agent_changed = at;
+            self.agent_changed_at = at;
             self.lease_end = match step {
                 AgentStep::Kill | AgentStep::Freeze => at + LEASE,
                 AgentStep::LoseDatabase | AgentStep::LoseLock => at + GRACE,
@@ -216,18 +218,18 @@ impl Past {
             };
             if let Some(limit) = self.explains_request_to_proxy(&moment) {
                 // The fan-out delivers the proxy's reply to every router.
-                let reached = match self.agent {
+                let recipients = match self.agent {
                     Agent::Running => network..=network,
                     _ => 1..=MAX_UDNS,
                 };
                 self.proxied
-                    .extend(reached.map(|network| ((address, network), limit)));
+                    .extend(recipients.map(|network| ((address, network), limit)));
             }
         }
     }
 
     fn note_claim(&mut self, address: Address, form: Form, at: Duration) {
-        // The fan-out brings neither NS nor requests for the node to the UDNs' routers.
+        // The fan-out does not deliver NS, or requests for the node's address, to UDN routers.
         let reaches_all_routers = match form {
             Form::RequestForNode | Form::UnicastRequest | Form::Probe => false,
             Form::RequestForOther => !address.is_ipv6(),
@@ -238,14 +240,14 @@ impl Past {
             self.unsteered.insert(address);
         } else if reaches_all_routers {
             self.unsteered.remove(&address);
-            self.copied.remove(&address);
+            self.stale_copies.remove(&address);
             if self.agent == Agent::Running {
                 self.unannounced.remove(&address);
             }
         }
     }
 
-    /// The MAC that a router sends to on the lab with the agent, static bindings aside.
+    /// Returns the MAC that a router uses in the lab with the agent, ignoring static bindings.
     fn mac_in_use(&self, with: &Seen, network: u8) -> Option<Mac> {
         if let Some(mac) = with.rows.get(&network) {
             return Some(*mac);
@@ -256,7 +258,7 @@ impl Past {
         with.rows.get(&SOURCE).copied()
     }
 
-    /// The limit that excuses most of a network's loss.
+    /// Returns the applicable limit that excuses the longest outage.
     pub(super) fn excuse(&self, moment: &Moment<'_>) -> Option<Excuse> {
         if moment.network == SOURCE {
             return self.moved_back(moment);
@@ -276,18 +278,18 @@ impl Past {
             .max_by_key(|excuse| excuse.outage)
     }
 
-    /// The time until a row with a former owner's MAC has expired.
+    /// Returns the time left until a row pointing at the previous owner expires.
     fn until_expiry(&self, moment: &Moment<'_>) -> Duration {
-        let moved = self.moved.get(&moment.address);
-        moved.map_or(Duration::ZERO, |moved| {
-            moment.until(*moved + self.row_lifetime)
+        let moved_at = self.moved_at.get(&moment.address);
+        moved_at.map_or(Duration::ZERO, |moved_at| {
+            moment.until(*moved_at + self.row_lifetime)
         })
     }
 
     fn silent_move(&self, moment: &Moment<'_>) -> Option<Excuse> {
         let works = |mac: &Mac| self.hosts.accepts(moment.address, *mac);
         let mac = self.mac_in_use(moment.with, moment.network)?;
-        let is_stale_copy = !works(&mac) && self.copied.get(&moment.address) == Some(&mac);
+        let is_stale_copy = !works(&mac) && self.stale_copies.get(&moment.address) == Some(&mac);
         let can_be_corrected =
             self.agent == Agent::Running && moment.with.rows.get(&SOURCE).is_some_and(works);
         let outage = self
@@ -309,20 +311,22 @@ impl Past {
         is_back.then(|| Limit::MovedBack.lasting(outage))
     }
 
-    /// The time until the agent has healed a stale MAC. It cannot if that MAC still answers probes.
+    /// Returns the time the agent needs to heal a stale MAC. A MAC that still answers probes is
+    /// never healed.
     fn until_healed(&self, moment: &Moment<'_>, mac: Mac) -> Duration {
         let is_proxy = self.hosts.proxy(moment.address).map(Host::mac) == Some(mac);
         if self.agent != Agent::Running || is_proxy {
             return Duration::MAX;
         }
-        let probed = self
-            .probed
+        let probed_at = self
+            .probed_at
             .get(&moment.address)
             .filter(|at| **at < moment.with.at);
-        HEALING + probed.map_or(Duration::ZERO, |at| moment.until(*at + REACHABLE_TIME))
+        MAX_HEALING_TIME + probed_at.map_or(Duration::ZERO, |at| moment.until(*at + REACHABLE_TIME))
     }
 
-    /// How many requests healing may send because of a step's packets. Answers from the MAC in use allow none.
+    /// Returns how many healing probes this step's traffic may trigger. None are allowed if the MAC
+    /// in use responds.
     pub(super) fn healing_probes(&mut self, step: &Step, address: Address, with: &Seen) -> usize {
         if matches!(self.agent, Agent::Absent | Agent::Paused) {
             return 0;
@@ -344,7 +348,7 @@ impl Past {
         let is_filtered =
             matches!(step, Step::Connect(..)) || self.hosts.has_fabric() && last_lost.is_some();
         if is_asymmetric || is_filtered {
-            self.probed.insert(address, with.at);
+            self.probed_at.insert(address, with.at);
         }
         match last_lost {
             Some(sent) => MAX_HEALING_PROBES * (1 + (sent.as_secs() / 2) as usize),
@@ -363,13 +367,13 @@ impl Past {
         if is_stale && (self.agent != Agent::Running || self.unannounced.contains(&address)) {
             return Some(Limit::StaticBinding.lasting(self.until_healed(moment, mac)));
         }
-        // A starting agent probes too.
+        // The agent also probes on startup.
         let claim = self.last_claim.get(&address).copied().unwrap_or_default();
-        let end = claim.max(self.agent_changed) + NODE_PROBE_INTERVAL;
+        let end = claim.max(self.agent_changed_at) + NODE_PROBE_INTERVAL;
         Some(Limit::NodeProbes.lasting(moment.until(end)))
     }
 
-    /// Excuses a follower that has had to resolve a neighbour for which it has a row without the agent.
+    /// Excuses a follower that had to resolve a neighbour for which the baseline already had a row.
     fn own_request(&self, moment: &Moment<'_>) -> Option<Excuse> {
         let proxy = self.hosts.proxy(moment.address).map(Host::mac);
         if let Some(limit) = self.proxied.get(&(moment.address, moment.network))
@@ -383,7 +387,8 @@ impl Past {
         is_pool.then(|| limit.lasting(RETRY))
     }
 
-    /// Excuses a follower's row or a redirect that has kept its MAC through a frame that a dead agent missed.
+    /// Excuses a follower row or redirect that is stale because the update arrived while the agent
+    /// was dead.
     fn missed_frame(&self, moment: &Moment<'_>) -> Option<Excuse> {
         if !self.unsteered.contains(&moment.address) {
             return None;
@@ -394,21 +399,22 @@ impl Past {
         {
             return Some(Limit::AgentDead.lasting(self.until_expiry(moment)));
         }
-        let outage = moment.until(self.agent_changed + REDIRECT_TIMEOUT);
+        let outage = moment.until(self.agent_changed_at + REDIRECT_TIMEOUT);
         moment
             .with
             .redirected
             .then(|| Limit::AgentDead.lasting(outage))
     }
 
-    /// A dead agent's shared lookup gives a follower the MAC that the source has from a stray frame.
+    /// Excuses a follower that picks up a stray frame's MAC from the source through a dead agent's
+    /// shared lookup.
     fn unchecked_stray(&self, moment: &Moment<'_>) -> Option<Excuse> {
         let stray = *self.false_macs.get(&moment.address)?;
         let is_shared = moment.row_with().is_none()
             && self.mac_in_use(moment.with, moment.network) == Some(stray);
         let is_unchecked = self.agent != Agent::Running
-            && *self.last_claim.get(&moment.address)? >= self.agent_changed;
-        let outage = moment.until(self.agent_changed + LOOKUP_TIMEOUT);
+            && *self.last_claim.get(&moment.address)? >= self.agent_changed_at;
+        let outage = moment.until(self.agent_changed_at + LOOKUP_TIMEOUT);
         (is_shared && is_unchecked).then(|| Limit::AgentDead.lasting(outage))
     }
 
@@ -424,7 +430,8 @@ impl Past {
         Some(Limit::AgentDead.lasting(moment.until(self.lease_end)))
     }
 
-    /// Whether the source's row is wrong, and a follower needs no request that would correct it.
+    /// Whether the source's row stays wrong because this follower has no need to send the request
+    /// that would correct it.
     pub(super) fn leaves_source_stale(&self, moment: &Moment<'_>) -> bool {
         let with = moment.with;
         let source = with.rows.get(&SOURCE);
@@ -433,13 +440,13 @@ impl Past {
             && (with.static_mac.is_some() || self.mac_in_use(with, moment.network).is_some())
     }
 
-    /// The limit by which a follower sent a request that a proxy answers.
+    /// Returns the limit, if any, that made a follower send a request for a proxied address.
     pub(super) fn explains_request_to_proxy(&self, moment: &Moment<'_>) -> Option<Limit> {
         self.hosts.proxy(moment.address)?;
         self.explains_requests(moment)
     }
 
-    /// How many of a step's requests may be the agent's probes of nodes, by address.
+    /// Returns how many requests in this step can be attributed to node probes, per address.
     pub(super) fn node_probes(&self, step: &Step, with: &Seen) -> Vec<(Address, usize)> {
         let claims = match step {
             Step::Dispute(.., seconds) => 1 + usize::from(*seconds),
@@ -455,7 +462,8 @@ impl Past {
             .collect()
     }
 
-    /// The addresses with a virtual MAC whose rows an agent has written before it left.
+    /// Returns the virtual-MAC addresses whose rows were written by an agent that is no longer
+    /// running.
     pub(super) fn staggered(&self) -> impl Iterator<Item = Address> {
         self.steered.iter().copied().filter(|address| {
             let mut owners = self.hosts.responders(*address).into_iter();
@@ -502,7 +510,8 @@ impl Past {
         }
     }
 
-    /// The limit by which a network sent requests that it did not send without the agent.
+    /// Returns the limit, if any, that explains why a network sent more requests than in the
+    /// baseline.
     pub(super) fn explains_requests(&self, moment: &Moment<'_>) -> Option<Limit> {
         let lacks_row = moment.row_with().is_none() && moment.row_without().is_some();
         if !lacks_row || !self.steered.contains(&moment.address) || moment.network == SOURCE {

@@ -1,19 +1,21 @@
-//! Scheduler statistics of a lab's processes, to distinguish a busy machine from a timer's delay.
+//! Reads scheduler statistics for a lab's threads, so that delays caused by CPU contention can be
+//! distinguished from delays caused by timers.
 
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The threads of a lab's daemons and agent, and of what plays its hosts and pods.
+/// The `/proc` directories for a lab's threads: the daemons, the agent, and the host and pod
+/// simulators.
 #[derive(Debug, Default)]
 pub(super) struct Threads(Vec<PathBuf>);
 
 impl Threads {
     pub(super) fn new(processes: impl IntoIterator<Item = u32>, own_threads: [i32; 2]) -> Self {
-        let folders = processes
+        let task_dirs = processes
             .into_iter()
             .filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
-        let threads = folders.flatten().flatten().map(|entry| entry.path());
+        let threads = task_dirs.flatten().flatten().map(|entry| entry.path());
         let own_threads =
             own_threads.map(|thread| PathBuf::from(format!("/proc/self/task/{thread}")));
         Self(threads.chain(own_threads).collect())
@@ -24,7 +26,8 @@ impl Threads {
         threads.filter_map(move |thread| fs::read_to_string(thread.join(file)).ok())
     }
 
-    /// How long the threads have waited for a processor, in sum; zero on a kernel without scheduler statistics.
+    /// Returns the total time the threads have spent waiting for a CPU, or zero if the kernel lacks
+    /// scheduler statistics.
     pub(super) fn stall(&self) -> Duration {
         let statistics = self.read("schedstat");
         let waits = statistics.filter_map(|text| text.split(' ').nth(1)?.parse::<u64>().ok());

@@ -1,14 +1,15 @@
-//! Estimates when OVN's meters are full again, so that no step depends on how soon it follows the last one.
+//! Models OVN's meters as token buckets. Waiting for them to refill between steps keeps the results
+//! independent of timing.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::control_plane::RATE;
 
-/// A bucket holds the packets of this time.
+/// Time for an empty bucket to refill.
 const DEPTH: Duration = Duration::from_secs(1);
 
-/// The bucket of a meter that all routers share.
+/// The token bucket for a meter shared by all routers.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Bucket {
     full_at: Option<Instant>,
@@ -17,18 +18,18 @@ pub(super) struct Bucket {
 impl Bucket {
     /// Records packet-ins that may have passed the meter.
     pub(super) fn take(&mut self, packets: u32, now: Instant) {
-        let refill = self.refill(now) + DEPTH * packets / RATE;
-        self.full_at = Some(now + refill.min(DEPTH));
+        let refill_time = self.refill_time(now) + DEPTH * packets / RATE;
+        self.full_at = Some(now + refill_time.min(DEPTH));
     }
 
-    fn refill(self, now: Instant) -> Duration {
+    fn refill_time(self, now: Instant) -> Duration {
         let full_at = self.full_at.unwrap_or(now);
         full_at.saturating_duration_since(now)
     }
 
-    /// Open vSwitch does not show a bucket's level, so this waits for the time.
+    /// Sleeps for the estimated refill time, since Open vSwitch does not expose the actual level.
     pub(super) fn wait_until_full(self) {
-        thread::sleep(self.refill(Instant::now()));
+        thread::sleep(self.refill_time(Instant::now()));
     }
 }
 
@@ -37,13 +38,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_is_full_a_second_after_any_number_of_packets() {
+    fn bucket_refills_within_one_second() {
         let mut bucket = Bucket::default();
         let now = Instant::now();
         bucket.take(4, now);
         bucket.take(1, now);
-        assert_eq!(bucket.refill(now), Duration::from_millis(200));
+        assert_eq!(bucket.refill_time(now), Duration::from_millis(200));
         bucket.take(1000, now);
-        assert_eq!(bucket.refill(now), DEPTH);
+        assert_eq!(bucket.refill_time(now), DEPTH);
     }
 }

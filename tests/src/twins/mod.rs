@@ -1,7 +1,9 @@
-//! Twin labs: one history of the external network, played on a lab without the agent and on one with it.
+//! Differential testing with twin labs. The same sequence of network events (a [`History`]) is
+//! played on one lab without the agent and one with it.
 //!
-//! With the agent, no pod may reach less or noticeably later, and the node may send no more ARP requests and NS.
-//! [`generate()`], [`judge()`] and [`shrink()`] are pure; [`Node`] plays a history on real OVN.
+//! The agent must not cost pods any connectivity, add noticeable delay, or make the node send more
+//! ARP requests or NS. [`generate()`], [`judge()`] and [`shrink()`] are pure, while [`Node`] plays
+//! a history on real OVN.
 
 mod agent;
 mod campaign;

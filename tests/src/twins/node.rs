@@ -1,4 +1,5 @@
-//! One lab, on which histories are played one after another.
+//! Plays histories on a real OVN lab and records the result of each step. The lab is reset and
+//! reused between histories.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -30,30 +31,30 @@ use crate::rig::LockHolder;
 use crate::southbound::now;
 use crate::{redirects, vm};
 
-/// How long the agent may take to start or to end on a busy machine.
+/// Timeout for the agent to start or exit, with headroom for a busy machine.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a lab must be at rest before the next step. ovn-controller delays a row that it learns from a broadcast by
-/// up to 50 ms, and the agent holds rows back for 100 ms after a request.
+/// How long the lab must be idle before the next step. ovn-controller delays rows learnt from a
+/// broadcast by up to 50 ms, and the agent delays rows for 100 ms after a request.
 const QUIET: Duration = Duration::from_millis(130);
-/// The quiet time for a lab whose threads wait for a processor.
+/// Used instead of [`QUIET`] while the lab's threads are waiting for a CPU.
 const BUSY_QUIET: Duration = Duration::from_millis(750);
-/// The time between two announcements of a dispute, which OVN's meter lets pass with three UDNs.
+/// Interval between announcements in a dispute. Stays within OVN's meter with three UDNs.
 const DISPUTE_INTERVAL: Duration = Duration::from_millis(250);
-/// The ports of a crowded localnet.
-const CROWD: u16 = 300;
+/// Number of ports on a crowded localnet.
+const CROWD_PORTS: u16 = 300;
 
-/// What runs on a lab: the agent with a value of `--mirror`, or nothing.
+/// Whether a lab runs the agent, and in which mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Mode {
-    /// The default: followers use the source's bindings, and get the rows that they keep using
+    /// The default: followers share the source's bindings, and rows in sustained use are mirrored
     Auto,
-    /// Every follower gets every row
+    /// Mirror every row to every follower
     All,
-    /// Followers get the rows that they use
+    /// Mirror only the rows that a follower uses
     Asked,
-    /// The agent has no gates on
+    /// Run the agent with all feature gates off
     Observe,
-    /// No agent: any difference is the harness's own
+    /// Run without the agent, so any difference is caused by the harness
     NoAgent,
 }
 
@@ -71,7 +72,7 @@ pub struct Node {
     crowd: bool,
     /// The agent's state after the steps so far. It is also tracked on a lab without an agent.
     pub(super) phase: Agent,
-    /// Whether an agent of this history has run beside the fan-out.
+    /// Whether the agent has run with the fan-out still in place during this history.
     pub(super) has_observed: bool,
     churn: Option<Manager>,
     threshold: u32,
@@ -81,24 +82,24 @@ pub struct Node {
     started: Instant,
     /// Whether an agent has run since the last `cleanup`.
     pub(super) needs_cleanup: bool,
-    /// Whether an agent of this history has steered.
+    /// Whether the agent has steered during this history.
     pub(super) has_steered: bool,
-    /// The addresses of the history's service.
+    /// The service addresses used by this history.
     service: Vec<IpAddr>,
     /// OVN's meter for the packets that make a router send an ARP request.
-    resolving: Bucket,
+    resolve_meter: Bucket,
     pub(super) manifests: Manifests,
     pods: Pods,
     pub(super) wire: Wire,
-    // The last field, so that it is dropped after the fields that use it.
+    // Must be declared last so that it is dropped after the fields that use it.
     pub(super) lab: Lab,
 }
 
 impl Node {
-    /// Brings a lab with three UDNs up. In a virtual machine its bridges are the kernel's.
+    /// Starts a lab with three UDNs. Uses the kernel datapath when running in a VM.
     ///
     /// # Errors
-    /// When it does not come up, or its pods do not reach the gateway.
+    /// If the lab fails to start or its pods cannot reach the gateway.
     pub fn start(version: OvnVersion, mode: Mode) -> Result<Self> {
         Self::with_size(version, Release::LATEST, mode, (USUAL_UDNS, false))
     }
@@ -118,7 +119,8 @@ impl Node {
         }
         let lab = builder.pods(0..=udns.into()).start()?;
         for family in ["ipv4", "ipv6"] {
-            // The host probes a neighbour 5 s after it has replied to it, which may be after the last step or not.
+            // The kernel probes a neighbour 5 s after replying to it. Postpone that probe, since it
+            // would race with the end of the history.
             let key = format!("net/{family}/neigh/{BRIDGE}/delay_first_probe_time");
             lab.node_netns().sysctl(&key, "86400")?;
         }
@@ -137,14 +139,15 @@ impl Node {
             needs_cleanup: false,
             has_steered: false,
             service: Vec::new(),
-            resolving: Bucket::default(),
+            resolve_meter: Bucket::default(),
             manifests: lab.manifests()?,
             pods: Pods::open(&lab)?,
             wire: Wire::attach(&lab)?,
             lab,
         };
 
-        // Two labs in which nothing works would agree. This also lets the pods resolve their routers.
+        // Check connectivity first, since two broken labs would trivially agree. This also lets the
+        // pods resolve their routers.
         for address in [Address::Gateway4, Address::Gateway6] {
             let step = Step::Ping(address, (0..=udns).collect(), 1);
             wait_until(TIMEOUT, format_args!("replies to `{step}`"), || {
@@ -161,13 +164,14 @@ impl Node {
     }
 
     fn add_crowd(&mut self) -> Result<()> {
-        // `FLOOD` goes by a hash of the port numbers. On both labs, the same routers must come after the crowd.
+        // `FLOOD` order depends on a hash of the port numbers. Pin them so that the same routers
+        // follow the crowded localnet in both labs.
         for network in self.lab.networks() {
             let number = format!("ofport_request={}", 100 + network.0);
             self.lab
                 .vsctl(["set", "interface", &network.patch_port(), &number])?;
         }
-        self.lab.crowd_localnet(CROWD, None)?;
+        self.lab.crowd_localnet(CROWD_PORTS, None)?;
         Ok(())
     }
 
@@ -197,11 +201,12 @@ impl Node {
         let code = output
             .status
             .code()
-            .context("a signal has ended the command")?;
+            .context("the command was killed by a signal")?;
         Ok((value, code.try_into()?))
     }
 
-    /// How many packets OVN's meters have dropped so far, if the agent leaves the fan-out in place.
+    /// Returns the number of packets dropped by OVN's meters, or 0 if the agent has not run with
+    /// the fan-out in place.
     pub(super) fn fan_out_drops(&self) -> Result<u64> {
         if !self.has_observed {
             return Ok(0);
@@ -209,7 +214,7 @@ impl Node {
         let text = self
             .lab
             .ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[])?;
-        // Each meter's part begins with its ID.
+        // Each section of the output starts with the meter ID.
         let is_ovn_meter = |meter: &&str| {
             let id = meter.split(' ').next().and_then(|id| id.parse().ok());
             id.is_some_and(|id| !neighsteer_ovn::shared_lookup::is_meter(id))
@@ -226,7 +231,7 @@ impl Node {
     /// Plays a history from the start.
     ///
     /// # Errors
-    /// When the lab fails, or the agent does not start or ends by itself.
+    /// If the lab fails, or the agent fails to start or exits unexpectedly.
     pub fn play(&mut self, history: &History) -> Result<Record> {
         self.reset(history)?;
         let has_peer = history.addresses().iter().any(|address| address.is_peer());
@@ -240,7 +245,8 @@ impl Node {
         Ok(Record { steps })
     }
 
-    /// Leaves the node as ovnkube would have it, without rows, and gives the hosts new addresses.
+    /// Restores the node to a clean ovnkube setup with no rows, and assigns fresh addresses to the
+    /// hosts.
     pub(super) fn reset(&mut self, history: &History) -> Result<()> {
         let threshold = history.threshold;
         ensure!(
@@ -253,7 +259,7 @@ impl Node {
         self.set_churn(0)?;
         if mem::take(&mut self.needs_cleanup) {
             self.run("cleanup")?;
-            // Flags that a faulty agent leaves must not reach the next history.
+            // Don't let flags left behind by a buggy agent leak into the next history.
             self.lab.clear_no_flood()?;
         }
         let numbering = self.wire.state().numbering.next();
@@ -275,14 +281,15 @@ impl Node {
             self.lab.with_database(Daemon::Northbound, |database| {
                 database.transact(vec![operation])
             })?;
-            // northd would expire no row until its timer for the former threshold fires.
+            // Otherwise northd would not expire any rows until the timer for the old threshold
+            // fires.
             self.lab.restart_daemon(Daemon::Northd)?;
         }
 
         self.phase = Agent::Absent;
         self.has_observed = false;
         self.has_steered = false;
-        // The reply to a last probe may bring a row back.
+        // Retry, because a late reply to a probe can recreate a row.
         wait_until(TIMEOUT, "a node without rows", || {
             self.lab.clear_mac_bindings()?;
             self.settle()?;
@@ -341,7 +348,8 @@ impl Node {
                     .iter()
                     .map(|number| Network((*number).into()))
                     .collect();
-                // Ends between two of TCP's retries, so that both labs send as many.
+                // Time out between TCP retransmissions so that both labs send the same number of
+                // SYNs.
                 let time = Duration::from_millis(u64::from(seconds) * 1_000 + 500);
                 self.lab
                     .connect_together(&networks, 1, numbering.destination(address), time)?;
@@ -369,10 +377,10 @@ impl Node {
             seen.at = self.started.elapsed();
         }
         self.settle()?;
-        // Each step begins with full buckets. What the meters drop within it is compared.
+        // Start every step with full buckets so that meter drops are comparable between labs.
         let learning = self.wire.state().learning;
         learning.wait_until_full();
-        self.resolving.wait_until_full();
+        self.resolve_meter.wait_until_full();
         seen.requests = mem::take(&mut self.wire.state().requests);
         seen.has_replied = mem::take(&mut self.wire.state().has_replied);
         seen.on_demand = self.has_steered && self.mode == Mode::Asked;
@@ -416,7 +424,7 @@ impl Node {
                 .iter()
                 .filter(|network| !seen.rows.contains_key(network));
             let packets = routers.count() * destinations.len() * usize::from(each);
-            self.resolving.take(packets.try_into()?, Instant::now());
+            self.resolve_meter.take(packets.try_into()?, Instant::now());
         }
         Ok(())
     }
@@ -439,7 +447,7 @@ impl Node {
             return Ok(());
         };
         let mac = owner.mac_for(address).to_string();
-        // The agent may insert one of them meanwhile, which fails the transaction.
+        // Retry, because the transaction fails if the agent inserts one of these rows concurrently.
         Ok(wait_until(
             TIMEOUT,
             format_args!("rows for {address}"),
@@ -488,10 +496,11 @@ impl Node {
             return Ok(());
         };
         let turns = [Owner::plain(other), owner].repeat(2 * usize::from(seconds));
-        for (left, claimant) in (0..turns.len()).rev().zip(turns) {
+        for (remaining, claimant) in (0..turns.len()).rev().zip(turns) {
             thread::sleep(DISPUTE_INTERVAL);
-            // OVN ignores a claim for the MAC that its flows have, even if it is about to change them.
-            if left == 0 {
+            // OVN ignores an announcement that matches its current flows, even if an update to them
+            // is pending.
+            if remaining == 0 {
                 self.settle()?;
             }
             let claimant = self.wire.state().hosts.visible(claimant);
@@ -518,18 +527,19 @@ impl Node {
         )
     }
 
-    /// Waits until no row has changed for [`QUIET`], and no process waits for a processor.
+    /// Waits until the rows have been stable for [`QUIET`] and all threads are idle.
     fn settle(&self) -> Result<()> {
         let threads = self.threads();
         let mut rows = self.rows()?;
         let start = Instant::now();
-        let mut changed = Instant::now();
+        let mut last_change = Instant::now();
         while start.elapsed() < TIMEOUT {
             thread::sleep(QUIET);
-            // On a busy machine some thread always waits, if only after a timer of its own.
-            let idle = threads.are_idle() || changed.elapsed() >= BUSY_QUIET;
+            // On a busy machine some thread is always runnable, even if it was only woken by its
+            // own timer.
+            let idle = threads.are_idle() || last_change.elapsed() >= BUSY_QUIET;
             if mem::replace(&mut rows, self.rows()?) != rows {
-                changed = Instant::now();
+                last_change = Instant::now();
             } else if idle {
                 return Ok(());
             }
@@ -538,7 +548,7 @@ impl Node {
     }
 }
 
-/// The external ports of these networks' routers.
+/// Returns the external router port for each network.
 fn ports(networks: &Networks) -> impl Iterator<Item = String> {
     networks
         .iter()

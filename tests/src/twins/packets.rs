@@ -1,4 +1,5 @@
-//! The frames that the hosts send, and their reactions to the node's frames.
+//! Builds the ARP, NDP and ICMP frames sent by the simulated hosts, including their replies to
+//! frames from the node.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -14,17 +15,17 @@ use crate::frames::ndp::{ALL_NODES, NEIGHBOR_SOLICITATION, solicited_node};
 use crate::frames::{Arp, BROADCAST, EthernetFrame, Mac, Ndp, arp};
 use crate::lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, NODE_IPV4, NODE_IPV6};
 
-/// The host that [`Form::RequestForOther`] is for. Nobody owns it.
+/// The unowned (IPv4, IPv6) target for [`Form::RequestForOther`].
 const OTHER: (Ipv4Addr, Ipv6Addr) = (
     Ipv4Addr::new(172, 18, 0, 77),
     Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77),
 );
 
-/// The hosts that send [`noise`].
+/// Number of hosts that send [`noise`].
 const NOISY_HOSTS: u32 = 32;
 
-/// The IP addresses of one play. Each play has others, so that no packet that OVN has buffered, no connection and no
-/// neighbour entry of the last one counts.
+/// Maps symbolic addresses to IPs. Each run uses different IPs so that buffered packets,
+/// connections and neighbour entries from the previous run cannot affect it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Numbering(u8);
 
@@ -108,7 +109,7 @@ impl Numbering {
         frames.map(|frame| sent_by(owner, frame)).collect()
     }
 
-    /// What the hosts do with a frame on the wire.
+    /// Returns the hosts' response to a frame from the node.
     pub(super) fn react(self, hosts: &mut Hosts, frame: &[u8]) -> Option<Reaction> {
         let packet = SlicedPacket::from_ethernet(frame).ok()?;
         let Some(LinkSlice::Ethernet2(link)) = &packet.link else {
@@ -126,7 +127,7 @@ impl Numbering {
             let link = [BRIDGE_MAC.0, owner.host.mac().0].concat();
             return Some(Reaction::Echo([link.as_slice(), reply.get(12..)?].concat()));
         };
-        // ovn-controller announces the node's addresses on a timer of its own.
+        // Ignore ovn-controller's periodic announcements for the node's addresses.
         if sender == target {
             return None;
         }
@@ -147,10 +148,11 @@ impl Numbering {
     }
 }
 
-/// What a frame of the node was, and the frames that answer it.
+/// The kind of frame that the node sent, with the hosts' replies.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reaction {
-    /// An ARP request or NS, for an address of the history or another; the owners' replies, and a proxy's.
+    /// An ARP request or NS. Holds the target (`None` if unknown), the owners' replies and the
+    /// proxy's reply.
     Request(Option<Address>, Vec<Vec<u8>>, Option<Vec<u8>>),
     Echo(Vec<u8>),
 }
@@ -240,7 +242,7 @@ fn ndp_frame(message: &Ndp, mac: Mac, from: Ipv6Addr, to: Ipv6Addr) -> EthernetF
     message.packet(from, to).frame(mac, destination)
 }
 
-/// The sender and the target of an ARP request or NS.
+/// Parses an ARP request or NS into (sender, target).
 fn request(packet: &SlicedPacket<'_>) -> Option<(IpAddr, IpAddr)> {
     match (packet.net.as_ref()?, &packet.transport) {
         (NetSlice::Arp(body), _) if body.operation().0 == arp::REQUEST => {
@@ -282,7 +284,7 @@ fn reply(address: Address, owner: Owner, sender: IpAddr, target: IpAddr) -> Opti
     Some(sent_by(owner, frame))
 }
 
-/// The destination of an echo request, and its reply with the MACs left zero.
+/// Returns the destination of an echo request and a matching reply with zeroed MACs.
 fn echo_reply(packet: &SlicedPacket<'_>) -> Option<(IpAddr, Vec<u8>)> {
     let link = PacketBuilder::ethernet2([0; 6], [0; 6]);
     let mut frame = Vec::new();
@@ -325,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_replies_to_a_request_only_if_it_is_a_broadcast_or_for_its_mac() {
+    fn host_only_answers_requests_to_broadcast_or_own_mac() {
         let request = Arp::request(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4);
         let reply = arp_reply(Host(1).mac(), GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
         for (to, replies) in [
@@ -333,13 +335,13 @@ mod tests {
             (Host(1).mac(), vec![reply]),
             (Host(2).mac(), vec![]),
         ] {
-            let wanted = Reaction::Request(Some(Address::Gateway4), replies, None);
-            assert_eq!(react(&request.frame(to).to_bytes()), Some(wanted));
+            let expected = Reaction::Request(Some(Address::Gateway4), replies, None);
+            assert_eq!(react(&request.frame(to).to_bytes()), Some(expected));
         }
     }
 
     #[test]
-    fn an_echo_request_to_the_mac_of_another_host_is_lost() {
+    fn ping_to_wrong_mac_is_dropped() {
         let echo = |host: Host| {
             let mut frame = Vec::new();
             let peer = NUMBERING.ipv4(Address::Peer4);
@@ -355,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fabric_replies_for_any_address_and_carries_only_what_is_sent_to_its_mac() {
+    fn fabric_answers_all_requests_and_only_accepts_own_mac() {
         let mut hosts = Hosts::before(&"fabric".parse::<History>().unwrap());
         let vacant = NUMBERING.ipv4(Address::A4);
         let fabric = Host(9).mac();
@@ -370,20 +372,20 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_share_load_reply_in_turn_and_both_take_packets() {
+    fn balanced_hosts_alternate_replies_and_accept_traffic() {
         let mut hosts = Hosts::default();
         hosts.apply(&Step::Balance(Address::Gateway4, Host(2)));
         let request = who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4);
         for host in [2, 1, 2].map(Host) {
             let reply = arp_reply(host.mac(), GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
-            let wanted = Reaction::Request(Some(Address::Gateway4), vec![reply], None);
-            assert_eq!(NUMBERING.react(&mut hosts, &request), Some(wanted));
+            let expected = Reaction::Request(Some(Address::Gateway4), vec![reply], None);
+            assert_eq!(NUMBERING.react(&mut hosts, &request), Some(expected));
             assert!(hosts.accepts(Address::Gateway4, host.mac()));
         }
     }
 
     #[test]
-    fn every_member_of_a_block_belongs_to_it() {
+    fn member_ips_map_back_to_their_block() {
         for block in [Address::Block4, Address::Block6] {
             let mut members = block.members().map(|nth| NUMBERING.member(block, nth));
             assert!(members.all(|ip| NUMBERING.address_of(ip) == Some(block)));
@@ -392,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_for_any_address_counts_and_an_announcement_of_the_node_does_not() {
+    fn requests_are_recorded_but_announcements_are_ignored() {
         let stray = who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED);
         assert_eq!(react(&stray), Some(Reaction::Request(None, vec![], None)));
         assert_eq!(react(&arp_announcement(BRIDGE_MAC, NODE_IPV4)), None);

@@ -1,4 +1,5 @@
-//! Echo requests from the pods, by ping sockets (icmp(7)) of this process.
+//! Sends pings from the lab's pods and records the reply times. Uses ping sockets (see icmp(7))
+//! opened in each pod's network namespace.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -16,15 +17,15 @@ use super::record::Echo;
 use super::wire::wait_for_input;
 use crate::lab::{Lab, Network};
 
-/// How long the last echo request of a step may take.
+/// How long to wait for a reply to the last ping in a step.
 const TIMEOUT: Duration = Duration::from_millis(700);
 
-/// The time between the echo requests of a `ping`.
+/// Interval between attempts in a `ping` step.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
-/// How many of them a connection sends at most.
+/// Maximum number of attempts per connection.
 pub(super) const TRIES: u32 = 3;
 
-/// When a pod sends.
+/// The schedule on which a pod sends pings.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
     interval: Duration,
@@ -34,14 +35,16 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// The pace of ping(8). A faster retry would hide that a router had to repeat its request.
+    /// Matches ping(8). Retrying any faster would hide cases where a router had to repeat its
+    /// request.
     pub(super) const PING: Self = Self {
         interval: RETRY,
         count: TRIES,
         stops_at_reply: true,
     };
 
-    /// Sends five requests a second, which stays below the meter's 25 even if no router has a row.
+    /// Sends five pings per second, which stays below the meter's limit of 25 even if no router has
+    /// a row.
     pub(super) fn talk(seconds: u8) -> Self {
         Self {
             interval: Duration::from_millis(200),
@@ -51,7 +54,7 @@ impl Pace {
     }
 }
 
-/// The echo requests of one socket to one address.
+/// The pings sent from one socket to one address.
 struct Connection<'a> {
     network: u8,
     socket: &'a UdpSocket,
@@ -70,10 +73,10 @@ impl Connection<'_> {
     }
 }
 
-/// The pods of a lab.
+/// Ping sockets for all pods in a lab.
 #[derive(Debug)]
 pub(super) struct Pods {
-    /// The sockets by network and family (`true` is IPv6), one for each connection to an address.
+    /// One socket per connection, keyed by `(network, is_ipv6)`.
     sockets: BTreeMap<(u8, bool), Vec<UdpSocket>>,
     /// The next ICMP sequence number. It continues across steps, because OVN may release a buffered packet much later.
     sequence: u16,
@@ -87,13 +90,14 @@ impl Pods {
             let group = nix::unistd::getegid();
             pod.sysctl("net/ipv4/ping_group_range", &format!("{group} {group}"))?;
             for ipv6 in [false, true] {
-                // All pods leave the node with its address: only the identifier tells them apart.
+                // All pod traffic leaves with the node's address, so the ICMP identifiers must be
+                // unique.
                 let open = |nth| ping_socket(ipv6, 1000 * u16::from(nth) + u16::from(network));
-                let opened: nix::Result<_> =
+                let pod_sockets: nix::Result<_> =
                     pod.enter(|| (1..=MAX_CONNECTIONS).map(open).collect())?;
                 sockets.insert(
                     (network, ipv6),
-                    opened.context("cannot open a ping socket")?,
+                    pod_sockets.context("cannot open a ping socket")?,
                 );
             }
         }
@@ -103,8 +107,8 @@ impl Pods {
         })
     }
 
-    /// Lets the pods of some networks send at the same moments, on `each` connections to each destination. Returns the
-    /// echoes of each connection, by network.
+    /// Pings every destination from all `networks` simultaneously, using `each` connections per
+    /// destination. Returns the results by network and connection.
     pub(super) fn echo(
         &mut self,
         networks: &Networks,
@@ -143,7 +147,8 @@ impl Pods {
         {
             if round < pace.count && start.elapsed() >= pace.interval * round {
                 let [high, low] = self.sequence.to_be_bytes();
-                // The kernel fills in checksum and identifier.
+                // An echo request is type 128 in ICMPv6 and 8 in ICMP. The kernel fills in the
+                // checksum and identifier.
                 let request = [if ipv6 { 128 } else { 8 }, 0, 0, 0, 0, 0, high, low];
                 for connection in connections
                     .iter_mut()
@@ -166,11 +171,11 @@ impl Pods {
             } else {
                 end
             };
-            let mut polled: Vec<_> = sockets
+            let mut poll_fds: Vec<_> = sockets
                 .iter()
                 .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN))
                 .collect();
-            wait_for_input(&mut polled, next.saturating_sub(start.elapsed()))?;
+            wait_for_input(&mut poll_fds, next.saturating_sub(start.elapsed()))?;
 
             for (socket, socket_connections) in sockets
                 .iter()

@@ -1,4 +1,5 @@
-//! What was seen while a history was played on one lab.
+//! Observations collected while playing a history on one lab, such as rows, ping results and
+//! request counts. The judge compares these between the twins.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,40 +8,43 @@ use std::time::Duration;
 use super::history::{Address, USUAL_UDNS};
 use crate::frames::Mac;
 
-/// What was seen, for each step of a history.
+/// The observations for every step in a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Record {
     pub(super) steps: Vec<Seen>,
 }
 
-/// What was seen of one step.
+/// The observations for a single step.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// The time since the lab's start at which the echoes began, or another step's action ended.
+    /// When the pings started, relative to lab startup. For steps without pings, when the action
+    /// finished.
     pub(super) at: Duration,
-    /// The MAC of the static bindings for a node's address when the echoes began.
+    /// For a node address, the MAC in its static binding when the pings started.
     pub(super) static_mac: Option<Mac>,
     /// The same step in the [control](super::control), if one was played.
     pub(super) control: Option<Box<Seen>>,
-    /// Each network's `MAC_Binding` row for the step's address, before the step; of a block, for its last address.
+    /// Each network's `MAC_Binding` for the address before the step ran. Blocks use their last
+    /// address.
     pub(super) rows: BTreeMap<u8, Mac>,
     /// Each network's echo requests, by connection.
     pub(super) echoes: BTreeMap<u8, Vec<Vec<Echo>>>,
-    /// The node's ARP requests and NS until the next step; `None` for targets that no history has.
+    /// Number of ARP requests and NS sent by the node before the next step, per target. Unknown
+    /// targets are grouped under `None`.
     pub(super) requests: BTreeMap<Option<Address>, usize>,
     /// Whether the node has replied to a host's ARP request or NS.
     pub(super) has_replied: bool,
-    /// How long the lab's threads waited for a processor during the echoes, in sum.
+    /// Total time the lab's threads spent waiting for a CPU during the pings.
     pub(super) stall: Duration,
     /// Whether an agent has steered with `--mirror asked`.
     pub(super) on_demand: bool,
     /// Whether an agent has steered with `--mirror auto`.
     pub(super) shared_lookup: bool,
-    /// Whether the bridge had flows of a redirect when the echoes began.
+    /// Whether redirect flows were installed when the pings started.
     pub(super) redirected: bool,
 }
 
-/// One echo request, with times since the step's start.
+/// A single ping. Times are relative to the start of the step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Echo {
     pub(super) sent: Duration,
@@ -56,7 +60,8 @@ impl Seen {
         self.connections(network).iter().flatten()
     }
 
-    /// The time of the first reply on each of a network's connections that got one, the earliest first.
+    /// Returns the time of the first reply on each connection, in ascending order. Unanswered
+    /// connections are omitted.
     pub(super) fn first_replies(&self, network: u8) -> Vec<Duration> {
         let first = |echoes: &Vec<Echo>| echoes.iter().filter_map(|echo| echo.answered).min();
         let mut times: Vec<_> = self.connections(network).iter().filter_map(first).collect();
@@ -64,7 +69,8 @@ impl Seen {
         times
     }
 
-    /// When all of a network's connections had a reply.
+    /// Returns the time by which every connection had received a reply, or `None` if some never
+    /// did.
     pub(super) fn all_replied(&self, network: u8) -> Option<Duration> {
         let times = self.first_replies(network);
         let is_complete = times.len() == self.connections(network).len();

@@ -1,29 +1,36 @@
-//! The shortest history that still shows a difference.
+//! Shrinks a failing history to a short one that still reproduces the difference.
 
 use super::history::{History, Networks, Owner, Step, USUAL_THRESHOLD};
 
-/// Leaves steps out and simplifies the rest, as long as `shows` holds. `shows` returns `None` when time is up.
+/// Removes and simplifies steps for as long as `reproduces` returns `Some(true)`. Returning `None`
+/// signals a timeout and stops the search.
 ///
-/// The last step stays: it is the one that shows the difference.
-pub fn shrink(mut history: History, mut shows: impl FnMut(&History) -> Option<bool>) -> History {
-    let _ = reduce(&mut history, &mut shows);
+/// The last step is kept, since that is where the difference appears.
+pub fn shrink(
+    mut history: History,
+    mut reproduces: impl FnMut(&History) -> Option<bool>,
+) -> History {
+    let _ = reduce(&mut history, &mut reproduces);
     history
 }
 
-fn reduce(history: &mut History, shows: &mut impl FnMut(&History) -> Option<bool>) -> Option<()> {
-    // A play takes seconds, so no candidate is played twice.
-    let mut refused = Vec::new();
+fn reduce(
+    history: &mut History,
+    reproduces: &mut impl FnMut(&History) -> Option<bool>,
+) -> Option<()> {
+    // Each run takes seconds, so never try the same candidate twice.
+    let mut rejected = Vec::new();
     let mut try_candidate = |history: &mut History, candidate: History| {
-        if candidate == *history || refused.contains(&candidate) {
+        if candidate == *history || rejected.contains(&candidate) {
             return Some(false);
         }
-        let shown = shows(&candidate)?;
-        if shown {
+        let is_reproduced = reproduces(&candidate)?;
+        if is_reproduced {
             *history = candidate;
         } else {
-            refused.push(candidate);
+            rejected.push(candidate);
         }
-        Some(shown)
+        Some(is_reproduced)
     };
 
     // Try without each address, without OVN's timers, and without the fabric.
@@ -51,7 +58,7 @@ fn reduce(history: &mut History, shows: &mut impl FnMut(&History) -> Option<bool
         let mut end = before.saturating_sub(1);
         while end > 0 {
             let removed = end.saturating_sub(size)..end;
-            // Without any agent there is no difference to show.
+            // Keep at least one agent step, or there can be no difference.
             let first_agent_step = history
                 .steps
                 .iter()
@@ -60,10 +67,10 @@ fn reduce(history: &mut History, shows: &mut impl FnMut(&History) -> Option<bool
             let no_later_agent_step = !history.steps[end..]
                 .iter()
                 .any(|step| matches!(step, Step::Agent(_)));
-            let kept = |index, _: &Step| {
+            let should_keep = |index, _: &Step| {
                 !removed.contains(&index) || (no_later_agent_step && index == first_agent_step)
             };
-            try_candidate(history, history.keeping(kept))?;
+            try_candidate(history, history.keeping(should_keep))?;
             end = removed.start;
         }
         if size == 1 && history.steps.len() == before {
@@ -147,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_difference_needs_is_left() {
+    fn shrinking_removes_irrelevant_steps() {
         let short = shrink(LONG.parse().unwrap(), |history| {
             Some(multicast_is_lost(history))
         });
@@ -158,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn once_time_is_over_the_shortest_so_far_is_returned() {
+    fn timeout_returns_shortest_history_so_far() {
         let long: History = LONG.parse().unwrap();
         let mut plays = 0;
         let short = shrink(long.clone(), |history| {

@@ -1,4 +1,4 @@
-//! The results of the histories, as text.
+//! Collects the results of a campaign, decides whether it passed, and formats the report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,10 +11,11 @@ use super::text::word;
 use crate::lab::{OvnVersion, Release};
 use crate::vm;
 
-/// A campaign tolerates one play with an unconfirmed difference, plus one per this number of histories.
+/// A campaign tolerates one run with an unconfirmed difference, plus one more for every this many
+/// histories.
 const HISTORIES_PER_UNCONFIRMED: usize = 20;
 
-/// The command that plays histories where this process runs.
+/// Returns the command for replaying histories in the current environment (VM or host).
 pub(super) fn command(ovnkube: Release) -> String {
     match vm::kernel() {
         Some(kernel) => format!("cargo xtask vm twins --kernel {kernel} --ovnkube {ovnkube}"),
@@ -22,14 +23,14 @@ pub(super) fn command(ovnkube: Release) -> String {
     }
 }
 
-/// A difference that reruns have confirmed, in the shortest history that was found for it.
+/// A confirmed difference with its shortest known reproducer.
 #[derive(Debug, Clone)]
 pub struct Finding {
     /// How the node did worse.
     pub difference: Difference,
     /// The history that reproduces the difference.
     pub history: History,
-    /// Its steps with what was seen on both labs.
+    /// A table of the per-step observations from both labs.
     pub table: String,
 }
 
@@ -38,25 +39,26 @@ pub struct Finding {
 pub struct Outcome {
     /// The case's name.
     pub name: String,
-    /// The labs' OVN.
+    /// The OVN version under test.
     pub version: OvnVersion,
-    /// The labs' external bridge.
+    /// The OVN-Kubernetes release whose external bridge setup was used.
     pub ovnkube: Release,
-    /// What ran on the second lab.
+    /// The mode that was compared against the baseline.
     pub mode: Mode,
-    /// The limits that the first play met.
+    /// The known limits hit during the first run.
     pub limits: BTreeSet<Limit>,
-    /// The number of steps with echoes that began during a redirect.
+    /// Number of steps whose pings started while a redirect was active.
     pub redirected_steps: usize,
-    /// The first play's first difference, confirmed or not.
+    /// The earliest difference in the first run, whether or not it was confirmed.
     pub first: Option<Difference>,
-    /// The first play's steps with what was seen on both labs.
+    /// A table of the per-step observations from the first run.
     pub table: String,
     /// The difference, if it is confirmed.
     pub finding: Option<Finding>,
-    /// For an unconfirmed difference, the number of plays (including the first) that were worse than every play without the agent.
+    /// For an unconfirmed difference, the number of runs (including the first) that did worse than
+    /// every baseline run.
     pub unconfirmed_plays: usize,
-    /// Whether the first play's source was compared with a control.
+    /// Whether the first run needed a control run to judge the source.
     pub has_control: bool,
 }
 
@@ -99,7 +101,8 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Whether no difference is confirmed, and so few are unconfirmed that chance explains them.
+    /// Returns `true` if there are no confirmed differences and the unconfirmed ones are rare
+    /// enough to be noise.
     #[must_use]
     pub fn passes(&self) -> bool {
         self.differences().next().is_none() && self.unconfirmed_plays() <= self.max_unconfirmed()
@@ -140,7 +143,7 @@ impl fmt::Display for Summary {
                 .iter()
                 .filter(|outcome| outcome.first.is_some())
                 .count();
-            let found = outcomes
+            let confirmed = outcomes
                 .iter()
                 .filter(|outcome| outcome.finding.is_some())
                 .count();
@@ -153,9 +156,9 @@ impl fmt::Display for Summary {
                 .map(|(limit, n)| format!("{} {n}", word(limit)));
             writeln!(
                 f,
-                "{version:5}  {mode:8}  {:9}  {found:11}  {:13}  {:16}  {}",
+                "{version:5}  {mode:8}  {:9}  {confirmed:11}  {:13}  {:16}  {}",
                 outcomes.len(),
-                suspects - found,
+                suspects - confirmed,
                 outcomes
                     .iter()
                     .map(|outcome| outcome.redirected_steps)

@@ -1,4 +1,5 @@
-//! A history as text: one step a line, or steps with `;` between them.
+//! Parses and formats histories as text, as used by `--replay`. Steps are separated by newlines or
+//! semicolons.
 
 use std::fmt;
 use std::str::{FromStr, SplitWhitespace};
@@ -11,7 +12,7 @@ use super::history::{
     USUAL_THRESHOLD, USUAL_UDNS,
 };
 
-/// The word for a variant.
+/// Returns the keyword for an enum variant.
 pub(super) fn word(value: &impl ValueEnum) -> String {
     let word = value.to_possible_value();
     word.map(|word| word.get_name().to_owned())
@@ -239,14 +240,14 @@ mod tests {
     use crate::twins::generate;
 
     #[test]
-    fn a_generated_history_is_read_back_the_same() {
+    fn generated_histories_round_trip() {
         for history in (0..200).map(generate) {
             assert_eq!(history.to_string().parse::<History>().unwrap(), history);
         }
     }
 
     #[test]
-    fn a_wrong_step_is_refused_with_its_text() {
+    fn parse_error_quotes_invalid_step() {
         for (text, reason) in [
             ("ping a4 4", "the networks are 0 to 3"),
             ("ping a4 1-9", "the networks are 0 to 3"),

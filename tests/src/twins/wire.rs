@@ -1,4 +1,5 @@
-//! The hosts of the external network: one packet socket, and a thread that replies.
+//! Simulates the hosts on the external network. A background thread reads the node's frames from a
+//! packet socket and sends the replies.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -23,24 +24,25 @@ use crate::frames::{arp, ipv6, ndp};
 use crate::lab::{EXTERNAL_INTERFACE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, packet_socket};
 use crate::vm;
 
-/// How long a host takes to reply to a request. Routers that resolve an address together have all sent theirs by then,
-/// so the number of requests does not depend on a race.
+/// Delay before a host replies. This lets all routers that are resolving the same address send
+/// their requests first, which keeps the request count deterministic.
 const LATENCY: Duration = Duration::from_millis(10);
-/// How long a proxy takes to reply. OVN has applied the owner's reply by then.
+/// Delay before a proxy replies. Long enough for OVN to apply the owner's reply first.
 const PROXY_LATENCY: Duration = Duration::from_millis(60);
 /// How often the thread checks its stop flag.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The poll interval while noise is on. Noise frames are sent between polls.
 const NOISE_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The time between the frames of a block. Faster ones would overflow the socket of the userspace datapath, which drops by chance.
+/// Interval between frames for an address block. Sending faster would overflow the userspace
+/// datapath's socket and cause random drops.
 const FRAME_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The hosts' configuration, and the node's frames that they have seen.
+/// The hosts' configuration and the traffic they have observed from the node.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) numbering: Numbering,
     pub(super) hosts: Hosts,
-    /// The node's requests by their target.
+    /// Number of requests from the node, per target.
     pub(super) requests: BTreeMap<Option<Address>, usize>,
     /// Whether the node has sent a unicast ARP reply or NA.
     pub(super) has_replied: bool,
@@ -58,7 +60,7 @@ pub(super) struct Noise {
 }
 
 impl Noise {
-    /// Starts noise of `rate` frames a second, or returns `None` for a rate of 0.
+    /// Starts noise at `rate` frames per second, or returns `None` if `rate` is 0.
     pub(super) fn at(rate: u16) -> Option<Self> {
         (rate > 0).then(|| Self {
             rate,
@@ -67,7 +69,8 @@ impl Noise {
         })
     }
 
-    /// The numbers of the frames that are due. After a stall it skips frames rather than send a burst.
+    /// Returns the sequence numbers of the frames that are due. Skips frames after a stall to avoid
+    /// a burst.
     fn due(&mut self) -> Range<u32> {
         let frames = self.start.elapsed().as_millis() * u128::from(self.rate) / 1000;
         let end = u32::try_from(frames).unwrap_or(u32::MAX);
@@ -90,12 +93,12 @@ struct Shared {
 pub(super) struct Wire {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<Result<()>>>,
-    /// The kernel's number of the thread.
+    /// Kernel thread ID of the responder thread.
     pub(super) thread_id: i32,
 }
 
 impl Wire {
-    /// Takes the place of the lab's external host, the gateway too.
+    /// Replaces the lab's external host, including the gateway, with the simulation.
     pub(super) fn attach(lab: &Lab) -> Result<Self> {
         lab.remove_external_host(GATEWAY_IPV4.into())?;
         lab.remove_external_host(GATEWAY_IPV6.into())?;
@@ -108,18 +111,18 @@ impl Wire {
             stop: AtomicBool::new(false),
             routers: u32::from(lab.state().udns) + 1,
         });
-        let (started, id) = mpsc::channel();
+        let (id_sender, id_receiver) = mpsc::channel();
         let thread = thread::spawn({
             let shared = Arc::clone(&shared);
             move || {
-                started.send(nix::unistd::gettid().as_raw())?;
+                id_sender.send(nix::unistd::gettid().as_raw())?;
                 shared.serve()
             }
         });
         Ok(Self {
             shared,
             thread: Some(thread),
-            thread_id: id.recv()?,
+            thread_id: id_receiver.recv()?,
         })
     }
 
@@ -135,7 +138,7 @@ impl Wire {
         Ok(())
     }
 
-    /// Fails if the hosts no longer reply: a lab without them would agree with any other.
+    /// Fails if the responder thread has exited, since the comparison would then pass trivially.
     pub(super) fn check(&mut self) -> Result<()> {
         if let Some(Ok(result)) = self
             .thread
@@ -144,7 +147,7 @@ impl Wire {
         {
             result?;
         }
-        ensure!(self.thread.is_some(), "the hosts' thread has ended");
+        ensure!(self.thread.is_some(), "the responder thread exited");
         Ok(())
     }
 }
@@ -226,6 +229,7 @@ impl Shared {
 /// Whether an untagged frame is a unicast ARP reply or NA.
 fn is_reply(frame: &[u8]) -> bool {
     let has = |offset: usize, bytes: &[u8]| frame.get(offset..offset + bytes.len()) == Some(bytes);
+    // Offsets: 12 is the EtherType, 20 the ARP opcode or IPv6 next header, and 54 the ICMPv6 type.
     let is_arp = has(12, &ETHERTYPE_ARP.to_be_bytes()) && has(20, &arp::REPLY.to_be_bytes());
     let is_advertisement = has(12, &ETHERTYPE_IPV6.to_be_bytes())
         && has(20, &[ipv6::ICMPV6])
@@ -235,7 +239,7 @@ fn is_reply(frame: &[u8]) -> bool {
 
 /// Returns once a socket is readable, or after the timeout.
 pub(super) fn wait_for_input(sockets: &mut [PollFd<'_>], timeout: Duration) -> Result<()> {
-    // poll(2) counts whole milliseconds: rounding down would spin.
+    // poll(2) has millisecond resolution. Round up to avoid busy-looping.
     let timeout = PollTimeout::try_from(timeout + Duration::from_millis(1))?;
     match poll(sockets, timeout) {
         Ok(_) | Err(Errno::EINTR) => Ok(()),

@@ -1,4 +1,5 @@
-//! The classifier on arm64, under QEMU's user-mode emulation.
+//! Runs an arm64 build of the classifier under QEMU user-mode emulation and checks that its
+//! verdicts match the native build.
 
 use std::{
     fs::{self, File},
@@ -13,10 +14,11 @@ use neighsteer_tests::{corpus, frames::hex};
 mod judge;
 
 const QEMU: &str = "qemu-aarch64";
-/// In seconds. A run takes one second, but an emulated program hangs if it starts a thread.
+/// Timeout in seconds. A run normally takes one second, but an emulated program hangs if it spawns
+/// a thread.
 const TIMEOUT: &str = "60";
 
-/// Returns the path of the example `judge`, which `cargo xtask` builds for arm64.
+/// Returns the path to the `judge` example, which `cargo xtask` builds for arm64.
 fn arm64_program() -> PathBuf {
     let program = std::env::current_exe().unwrap();
     // The test binary is in `<target>/debug/deps`.
@@ -48,8 +50,8 @@ fn the_classifier_says_on_arm64_of_the_corpus_what_it_says_here() {
     let corpus = corpus::load().unwrap();
     let frames = corpus.iter().map(|entry| hex(&entry.case.on_the_wire()));
     let lines: Vec<String> = frames.collect();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("frames");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("frames");
     fs::write(&file, lines.join("\n") + "\n").unwrap();
     let mut emulator = Command::new("timeout");
     emulator.args([TIMEOUT, QEMU]).arg(program);

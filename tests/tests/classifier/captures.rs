@@ -1,4 +1,4 @@
-//! `neighsteer classify` uses bounded memory on an endless capture.
+//! Checks that `neighsteer classify` uses bounded memory on an oversized capture.
 
 use std::{
     fs,
@@ -24,7 +24,7 @@ fn peak_memory_kib(pid: u32) -> Option<u64> {
 }
 
 #[test]
-fn four_hundred_megabytes_of_interfaces_are_not_kept() {
+fn excess_interface_blocks_are_rejected_in_bounded_memory() {
     let mut classify = Command::new(binary().unwrap())
         .arg("classify")
         .stdin(Stdio::piped())

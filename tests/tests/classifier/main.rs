@@ -1,4 +1,4 @@
-//! The classifier of frames, without a kernel.
+//! Tests the frame classifier in userspace, without loading it into the kernel.
 
 mod arm64;
 mod captures;

@@ -19,7 +19,7 @@ use proptest::{
     test_runner::{Config, FileFailurePersistence, TestRunner},
 };
 
-/// The file with the seeds of past failures, which proptest tries first.
+/// Regression seeds that proptest replays first.
 const SEEDS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/proptest-regressions/validity.txt"
@@ -48,7 +48,7 @@ struct Violations {
 }
 
 impl Violations {
-    /// Returns the notes that a verdict has for these violations.
+    /// Returns the notes that the classifier should set for these violations.
     fn notes(&self) -> Notes {
         [
             (self.hop_limit, Notes::HOP_LIMIT_NOT_255),
@@ -63,10 +63,10 @@ impl Violations {
     }
 }
 
-/// The result of parsing a frame as a standards-compliant receiver does.
+/// How a standards-compliant receiver would parse a frame.
 #[derive(Debug, PartialEq, Eq)]
 enum Parsed {
-    /// The frame has no Neighbor Discovery message that a receiver could reach.
+    /// A receiver would not find a Neighbor Discovery message in the frame.
     NotNdp,
     /// A Neighbor Discovery message, with the rules that it breaks, if any.
     Ndp(Violations),
@@ -80,7 +80,7 @@ fn parse(frame: &[u8]) -> Parsed {
         return Parsed::NotNdp;
     };
 
-    // Other standards forbid this fault: no receiver reads past it.
+    // The packet is malformed under other standards, so a receiver would stop parsing here.
     if packet.stop_err.is_some() {
         return Parsed::NotNdp;
     }
@@ -100,7 +100,7 @@ fn parse(frame: &[u8]) -> Parsed {
         return Parsed::NotNdp;
     }
 
-    // By RFC 6980 it is enough that a fragment shows the type.
+    // Types 133 to 137 are NDP. RFC 6980 applies as soon as the type is visible in a fragment.
     let Some(kind @ 133..=137) = payload.payload.first() else {
         return Parsed::NotNdp;
     };
@@ -160,9 +160,9 @@ fn without_snap(frame: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Returns whether a receiver stops before the rules of RFC 4861, because of a fault that other standards forbid. No
-/// receiver needs such a frame.
-fn is_refused_earlier(frame: &[u8]) -> bool {
+/// Whether a receiver would reject the frame as malformed before applying RFC 4861. Such frames are
+/// safe to drop.
+fn is_malformed(frame: &[u8]) -> bool {
     let packet = LaxSlicedPacket::from_ethernet(frame).unwrap();
     packet.stop_err.is_some()
         || match &packet.net {
@@ -179,30 +179,30 @@ fn is_refused_earlier(frame: &[u8]) -> bool {
 }
 
 #[test]
-fn a_frame_is_dropped_if_and_only_if_it_breaks_a_rule() {
+fn frame_is_dropped_iff_it_violates_a_rule() {
     let dropped = Cell::new(0);
-    let refused = Cell::new(0);
+    let malformed = Cell::new(0);
     let ndp = Cell::new(0);
     runner(30_000)
         .run(&generate::frame(), |frame| {
             let verdict = verdict(&frame);
             match parse(&without_snap(&frame)) {
-                Parsed::Ndp(broken) => {
+                Parsed::Ndp(violations) => {
                     ndp.update(|count| count + 1);
-                    // The classifier drops nothing if the message lies beyond its parsing limits.
+                    // Messages beyond the classifier's parsing limits are never dropped.
                     let is_beyond_limits = verdict.kind == Kind::NotNeighbour
                         && !verdict.notes.contains(Notes::FRAGMENTED);
                     let invalid = Notes(verdict.notes.0 & Notes::INVALID.0);
                     if !is_beyond_limits {
-                        prop_assert_eq!(invalid, broken.notes(), "{:?}", broken);
+                        prop_assert_eq!(invalid, violations.notes(), "{:?}", violations);
                     } else {
                         prop_assert!(!verdict.is_invalid());
                     }
                     dropped.update(|count| count + u32::from(verdict.is_invalid()));
                 }
                 Parsed::NotNdp if verdict.is_invalid() => {
-                    refused.update(|count| count + 1);
-                    prop_assert!(is_refused_earlier(&without_snap(&frame)), "{:?}", verdict);
+                    malformed.update(|count| count + 1);
+                    prop_assert!(is_malformed(&without_snap(&frame)), "{:?}", verdict);
                 }
                 Parsed::NotNdp => {}
             }
@@ -210,15 +210,15 @@ fn a_frame_is_dropped_if_and_only_if_it_breaks_a_rule() {
         })
         .unwrap_or_else(|error| panic!("{error}"));
     let dropped = dropped.get();
-    let refused = refused.get();
+    let malformed = malformed.get();
     let ndp = ndp.get();
     assert!(ndp > 5_000 && dropped > 2_000, "{ndp} {dropped}");
-    assert!(refused < dropped / 2, "{refused} {dropped}");
+    assert!(malformed < dropped / 2, "{malformed} {dropped}");
 }
 
 /// No flow matches on the IP version, so the classifier ignores it. Receivers discard such a packet.
 #[test]
-fn a_short_solicitation_with_ip_version_4_is_dropped_and_no_receiver_misses_it() {
+fn short_solicitation_with_ip_version_4_is_safely_dropped() {
     let hex = "0242ac1200030242ac12006386dd4800000000093aff\
                fd000000000000000000000000000099fd000000000000000000000000000099\
                8700d0b400000000fd";
@@ -226,12 +226,12 @@ fn a_short_solicitation_with_ip_version_4_is_dropped_and_no_receiver_misses_it()
     let mut frame: Vec<_> = (0..hex.len()).step_by(2).map(byte).collect();
     assert!(verdict(&frame).notes.contains(Notes::TOO_SHORT));
     assert_eq!(parse(&frame), Parsed::NotNdp);
-    assert!(is_refused_earlier(&frame));
+    assert!(is_malformed(&frame));
 
     // With the IPv4 EtherType, a receiver parses the same packet.
     frame[12..14].copy_from_slice(&EtherType::IPV4.0.to_be_bytes());
     assert!(!verdict(&frame).is_invalid());
-    assert!(!is_refused_earlier(&frame));
+    assert!(!is_malformed(&frame));
 }
 
 /// Generates valid NDP (RFC 4861): all five types, options in 8-byte units, any extension headers except a
@@ -334,7 +334,7 @@ fn arp_and_other_non_ndp_frames_are_never_dropped() {
     for entry in corpus::load().unwrap() {
         let frame = entry.case.on_the_wire();
         let verdict = verdict(&frame);
-        if verdict.is_invalid() && !is_refused_earlier(&without_snap(&frame)) {
+        if verdict.is_invalid() && !is_malformed(&without_snap(&frame)) {
             let found = parse(&without_snap(&frame));
             assert!(matches!(found, Parsed::Ndp(_)), "{}: {found:?}", entry.name);
         }

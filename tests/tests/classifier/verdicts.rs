@@ -13,7 +13,7 @@ use proptest::{
     test_runner::{Config, FileFailurePersistence, TestRunner},
 };
 
-/// The file with the seeds of past failures, which proptest tries first.
+/// Regression seeds that proptest replays first.
 const SEEDS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/proptest-regressions/classifier.txt"
@@ -41,7 +41,7 @@ fn native_verdict(case: &Case, with_policy: bool) -> Verdict {
 }
 
 #[test]
-fn generated_frames_get_the_verdict_of_the_oracle() {
+fn classifier_matches_oracle_on_generated_frames() {
     runner(20_000)
         .run(&generate::case(), |case| {
             let expected = oracle::verdict(&case.frame, case.outer_tag, Some(&case.policy));
@@ -56,10 +56,10 @@ fn generated_frames_get_the_verdict_of_the_oracle() {
 }
 
 #[test]
-fn without_a_policy_nothing_is_decided_and_kind_and_notes_stay() {
+fn missing_policy_only_affects_decision() {
     runner(2_000)
         .run(&generate::case(), |mut case| {
-            // Without a policy, the classifier does not know the node's addresses either.
+            // The node's addresses are part of the policy, so they are unavailable without one.
             case.policy.node_addresses = NodeAddresses::NONE;
             let expected = Verdict {
                 decision: Decision::Undecided,
@@ -72,10 +72,10 @@ fn without_a_policy_nothing_is_decided_and_kind_and_notes_stay() {
 }
 
 #[test]
-fn a_stripped_vlan_tag_gets_the_same_verdict_as_an_inline_tag() {
+fn stripped_and_inline_vlan_tags_are_equivalent() {
     runner(5_000)
         .run(&generate::case(), |case| {
-            let in_the_frame = Case {
+            let inline_tag = Case {
                 frame: case.on_the_wire(),
                 outer_tag: None,
                 policy: case.policy,
@@ -84,7 +84,7 @@ fn a_stripped_vlan_tag_gets_the_same_verdict_as_an_inline_tag() {
             if case.frame.len() >= 14 {
                 prop_assert_eq!(
                     native_verdict(&case, true),
-                    native_verdict(&in_the_frame, true)
+                    native_verdict(&inline_tag, true)
                 );
             }
             Ok(())
@@ -93,7 +93,7 @@ fn a_stripped_vlan_tag_gets_the_same_verdict_as_an_inline_tag() {
 }
 
 #[test]
-fn every_frame_of_the_corpus_gets_its_verdict() {
+fn classifier_matches_corpus() {
     for entry in corpus::load().unwrap() {
         assert_eq!(
             native_verdict(&entry.case, true),
@@ -106,7 +106,7 @@ fn every_frame_of_the_corpus_gets_its_verdict() {
 }
 
 #[test]
-fn the_oracle_agrees_with_the_corpus() {
+fn oracle_matches_corpus() {
     for entry in corpus::load().unwrap() {
         let case = &entry.case;
         let expected = oracle::verdict(&case.frame, case.outer_tag, Some(&case.policy));
@@ -117,15 +117,15 @@ fn the_oracle_agrees_with_the_corpus() {
             &case.policy,
             Datapath::Userspace,
         );
-        let listed = entry
+        let corpus_decision = entry
             .userspace
             .map_or(entry.verdict.decision, |(decision, _)| decision);
-        assert_eq!(userspace, listed, "{} in userspace", entry.name);
+        assert_eq!(userspace, corpus_decision, "{} in userspace", entry.name);
     }
 }
 
 #[test]
-fn the_corpus_has_every_kind_decision_and_note() {
+fn corpus_covers_every_kind_decision_and_note() {
     let entries = corpus::load().unwrap();
     let kinds: BTreeSet<Kind> = entries.iter().map(|entry| entry.verdict.kind).collect();
     assert_eq!(kinds.len(), Kind::ALL.len(), "{kinds:?}");

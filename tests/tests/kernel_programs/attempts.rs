@@ -1,4 +1,5 @@
-//! Which SYNs the tc program expects an answer to, and which data packets it looks at.
+//! Tests how the tc program tracks outgoing TCP connection attempts: when it expects a reply to a
+//! SYN, and which incoming packets clear the unanswered count.
 
 use std::net::IpAddr;
 
@@ -8,7 +9,7 @@ use neighsteer_tests::lab::wait_until;
 
 use crate::veth::*;
 
-/// Two addresses of this node, and two of a host.
+/// Addresses for each IP family, as `[node, egress IP, host, other host]`.
 const FAMILIES: [[&str; 4]; 2] = [
     ["172.18.0.3", "172.18.0.200", "172.18.0.9", "172.18.0.10"],
     ["fd00:18::3", "fd00:18::200", "fd00:18::9", "fd00:18::10"],
@@ -46,7 +47,7 @@ fn receive(node: &str, host: &str, port: u16, flags: u8) {
     ));
 }
 
-/// Returns the number of unanswered SYNs to a host, and how many of them went to a port that replied before.
+/// Returns the unanswered SYNs to `host` as (total, those sent to a port that has replied before).
 fn counts(pair: &VethPair, host: &str) -> Option<(u32, u32)> {
     let host: IpAddr = host.parse().unwrap();
     let mut destinations = datapath::destinations(UPLINK, &pair.bpffs())
@@ -70,7 +71,7 @@ fn wait_for(pair: &VethPair, host: &str, expected: (u32, u32)) {
 }
 
 #[test]
-fn a_reply_is_expected_only_from_a_port_that_replied_to_this_address_and_is_not_filtered() {
+fn reply_is_only_expected_from_known_open_ports() {
     let Some(pair) = VethPair::new() else { return };
     datapath::attach(&pair.options(Hook::Tc)).unwrap();
     for [node, egress_ip, host, _] in FAMILIES {
@@ -101,14 +102,14 @@ fn a_reply_is_expected_only_from_a_port_that_replied_to_this_address_and_is_not_
 }
 
 #[test]
-fn data_is_looked_at_once_after_an_attempt_and_despite_other_senders_after_a_retry() {
+fn data_amid_other_traffic_clears_attempts_only_after_retry() {
     let Some(pair) = VethPair::new() else { return };
-    // Closing a packet socket waits for RCU. With one for each frame, a slow machine could take longer than
-    // `ATTEMPT_PAUSE_NS` between the two attempts.
+    // Reuse one socket. Closing a packet socket waits for RCU, so on a slow machine a socket per
+    // frame could put more than `ATTEMPT_PAUSE_NS` between the two attempts.
     let outside = sender();
     for [node, _, host, other] in FAMILIES {
         let other_hosts_ack = segment((SENDER_MAC, other, 22), (BRIDGE_MAC, node, 40_000), ACK);
-        // A new program awaits no packet.
+        // Reattach so that the program starts out not waiting for any packet.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
         connect(node, host, 80);
         for _ in 0..100 {
@@ -126,7 +127,7 @@ fn data_is_looked_at_once_after_an_attempt_and_despite_other_senders_after_a_ret
 }
 
 #[test]
-fn answers_that_no_attempt_waits_for_make_no_port_expected() {
+fn unsolicited_syn_ack_does_not_mark_port_as_open() {
     let Some(pair) = VethPair::new() else { return };
     datapath::attach(&pair.options(Hook::Tc)).unwrap();
     for [node, _, host, _] in FAMILIES {
@@ -141,7 +142,7 @@ fn answers_that_no_attempt_waits_for_make_no_port_expected() {
 }
 
 #[test]
-fn attempts_on_another_vlan_than_the_routers_are_not_counted() {
+fn attempts_outside_gateway_vlan_are_ignored() {
     let Some(pair) = VethPair::new() else { return };
     let uplink = PacketSocket::open(UPLINK).unwrap();
     for (gateway_vlan, [node, _, host, _]) in [None, Some(5)].into_iter().zip(FAMILIES) {
@@ -153,16 +154,16 @@ fn attempts_on_another_vlan_than_the_routers_are_not_counted() {
             let tag = vlan.map(|vlan: u16| [[0x81, 0], vlan.to_be_bytes()].concat());
             frame.splice(12..12, tag.unwrap_or_default());
             let before = counts(&pair, host).unwrap_or_default().0;
-            // The egress program has run when `send` returns.
+            // The egress program runs before `send` returns.
             uplink.send(&frame).unwrap();
-            let counted = counts(&pair, host).unwrap_or_default().0 - before;
-            assert_eq!(counted, u32::from(vlan == gateway_vlan), "{vlan:?}");
+            let new_attempts = counts(&pair, host).unwrap_or_default().0 - before;
+            assert_eq!(new_attempts, u32::from(vlan == gateway_vlan), "{vlan:?}");
         }
     }
 }
 
 #[test]
-fn both_programs_are_verified_without_a_pin() {
+fn verifying_programs_leaves_no_pins() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         load::check_program(hook).unwrap();

@@ -1,4 +1,5 @@
-//! An agent needs no more than the capabilities that the files in deploy/ grant.
+//! Checks that the capabilities granted by the manifests in deploy/ are sufficient to manage the
+//! eBPF programs.
 
 use std::fs;
 
@@ -10,7 +11,7 @@ use crate::veth::*;
 
 #[test]
 fn three_capabilities_are_enough_to_attach_replace_and_detach() {
-    if let Some(bpffs) = bpffs_of_three_capabilities() {
+    if let Some(bpffs) = inherited_bpffs() {
         for hook in [Hook::Tc, Hook::Xdp] {
             attach_replace_and_detach(&AttachOptions {
                 interface: UPLINK.to_owned(),

@@ -1,4 +1,4 @@
-//! A failed attachment gives a clear one-line error and leaves nothing attached.
+//! Checks that attach failures produce a clear one-line error and leave nothing attached.
 
 use std::{env, fs, path::PathBuf, process::Command};
 
@@ -23,7 +23,7 @@ pub fn assert_nothing_attached() {
 }
 
 #[test]
-fn an_interface_that_is_not_there_is_named() {
+fn missing_interface_is_reported() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Tc);
     options.interface = "eth7".to_owned();
@@ -37,7 +37,7 @@ fn an_interface_that_is_not_there_is_named() {
 }
 
 #[test]
-fn a_pin_of_another_shape_is_refused_and_both_shapes_are_named() {
+fn incompatible_pinned_map_error_shows_both_layouts() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     pair.detach();
@@ -66,12 +66,12 @@ fn a_pin_of_another_shape_is_refused_and_both_shapes_are_named() {
     small.pin(&pin).unwrap();
     let error = attach_error(&pair, Hook::Xdp);
     assert!(error.contains("64 entries, not a"), "{error}");
-    assert_eq!(entry_count(&pair.pins()), 1, "the foreign pin stays");
+    assert_eq!(entry_count(&pair.pins()), 1, "the foreign pin must be kept");
     assert_nothing_attached();
 }
 
 #[test]
-fn an_object_of_another_abi_version_is_refused() {
+fn object_with_wrong_abi_version_is_rejected() {
     let Some(pair) = VethPair::new() else { return };
     // The name of the settings symbol ends with the ABI version. Change that digit everywhere.
     let mut object = load::OBJECT.to_vec();
@@ -91,7 +91,7 @@ fn an_object_of_another_abi_version_is_refused() {
 }
 
 #[test]
-fn another_xdp_program_is_not_replaced() {
+fn foreign_xdp_program_is_not_replaced() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Xdp);
     // Use another bpffs, so that the attached program looks like a foreign one.
@@ -108,7 +108,7 @@ fn another_xdp_program_is_not_replaced() {
 }
 
 #[test]
-fn a_place_that_cannot_hold_bpffs_is_named() {
+fn invalid_bpffs_mount_point_is_reported() {
     let Some(pair) = VethPair::new() else { return };
     let file = pair.bpffs();
     fs::write(&file, "").unwrap();
@@ -120,7 +120,7 @@ fn a_place_that_cannot_hold_bpffs_is_named() {
 }
 
 #[test]
-fn another_users_lock_on_bpffs_does_not_block_attaching() {
+fn foreign_lock_on_bpffs_does_not_block_attach() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let locked_directory = fs::File::open(pair.bpffs()).unwrap();
@@ -129,11 +129,11 @@ fn another_users_lock_on_bpffs_does_not_block_attaching() {
     assert!(pair.detach());
 }
 
-/// Set for the process that has no capabilities.
+/// Environment variable that marks the unprivileged child process.
 const WITHOUT_CAPABILITIES: &str = "NEIGHSTEER_TEST_WITHOUT_CAPABILITIES";
 
 #[test]
-fn a_process_without_capabilities_gets_an_error_that_names_them() {
+fn permission_error_lists_required_capabilities() {
     if env::var_os(WITHOUT_CAPABILITIES).is_some() {
         let options = AttachOptions {
             interface: "lo".to_owned(),
@@ -159,14 +159,14 @@ fn a_process_without_capabilities_gets_an_error_that_names_them() {
         return;
     }
 
-    // The namespaces of the veth pair isolate the child from the machine's interfaces.
+    // Create the pair only for its namespaces, which isolate the child from the host's interfaces.
     let Some(_pair) = VethPair::new() else { return };
     let output = Command::new("setpriv")
         .args(["--bounding-set=-all", "--inh-caps=-all", "--"])
         .arg(env::current_exe().unwrap())
         .args([
             "--exact",
-            "errors::a_process_without_capabilities_gets_an_error_that_names_them",
+            "errors::permission_error_lists_required_capabilities",
         ])
         .env(WITHOUT_CAPABILITIES, "1")
         .output()

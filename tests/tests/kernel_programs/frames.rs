@@ -1,38 +1,38 @@
-//! How the eBPF programs count frames on a real interface.
+//! Sends frames over a veth pair and checks how the eBPF programs count them on each hook.
 
 use neighsteer::datapath::{self, Direction, Hook, Mode, Warning, packet::PacketSocket};
 use neighsteer_common::{Decision, Kind, Policy, Validate};
 
 use crate::veth::*;
 
-const CUSTOMER: u16 = 0x8100;
-const SERVICE: u16 = 0x88a8;
+const C_TAG: u16 = 0x8100;
+const S_TAG: u16 = 0x88a8;
 
-/// Tags as `(TPID, TCI)`, the outermost first.
+/// VLAN tags as `(TPID, TCI)`, outermost first.
 type Tags = &'static [(u16, u16)];
 
 /// Each case has the tags, the decision with gateway VLAN 5, and the decision without a gateway VLAN.
-const TAGGED: [(Tags, Decision, Decision); 8] = [
+const VLAN_CASES: [(Tags, Decision, Decision); 8] = [
     (&[], Decision::Normal, Decision::SteerArp),
-    (&[(CUSTOMER, 5)], Decision::SteerArp, Decision::SteerArp),
-    (&[(SERVICE, 0xe005)], Decision::SteerArp, Decision::SteerArp),
-    (&[(CUSTOMER, 0)], Decision::Normal, Decision::SteerArp),
-    (&[(CUSTOMER, 0xe000)], Decision::Normal, Decision::SteerArp),
-    (&[(CUSTOMER, 7)], Decision::Normal, Decision::SteerArp),
+    (&[(C_TAG, 5)], Decision::SteerArp, Decision::SteerArp),
+    (&[(S_TAG, 0xe005)], Decision::SteerArp, Decision::SteerArp),
+    (&[(C_TAG, 0)], Decision::Normal, Decision::SteerArp),
+    (&[(C_TAG, 0xe000)], Decision::Normal, Decision::SteerArp),
+    (&[(C_TAG, 7)], Decision::Normal, Decision::SteerArp),
     (
-        &[(SERVICE, 5), (CUSTOMER, 7)],
+        &[(S_TAG, 5), (C_TAG, 7)],
         Decision::SteerArp,
         Decision::SteerArp,
     ),
     (
-        &[(SERVICE, 7), (CUSTOMER, 5)],
+        &[(S_TAG, 7), (C_TAG, 5)],
         Decision::Normal,
         Decision::SteerArp,
     ),
 ];
 
 #[test]
-fn tags_count_the_same_on_every_hook() {
+fn vlan_handling_is_identical_on_all_hooks() {
     let Some(pair) = VethPair::new() else { return };
     for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
         for gateway_vlan in [Some(5), None] {
@@ -43,7 +43,7 @@ fn tags_count_the_same_on_every_hook() {
                 ..POLICY
             });
             datapath::attach(&options).unwrap();
-            for (tags, with_vlan, without_vlan) in TAGGED {
+            for (tags, with_vlan, without_vlan) in VLAN_CASES {
                 let decision = if gateway_vlan.is_some() {
                     with_vlan
                 } else {
@@ -54,10 +54,11 @@ fn tags_count_the_same_on_every_hook() {
                 pair.expect(Kind::ArpReply, decision, before + 1);
             }
             let total_before = pair.all_packets();
-            // ARP behind three tags is not counted. The broadcast after it shows when it has been processed.
+            // Triple-tagged ARP is not counted, so follow it with a broadcast to detect when it has
+            // been processed.
             send(&tagged_arp_reply(
                 BRIDGE_MAC,
-                &[(CUSTOMER, 5), (CUSTOMER, 5), (CUSTOMER, 5)],
+                &[(C_TAG, 5), (C_TAG, 5), (C_TAG, 5)],
             ));
             send(&arp_reply(BROADCAST));
             pair.expect(Kind::ArpReply, Decision::Flood, 1);
@@ -81,8 +82,8 @@ fn egress_and_ingress_are_counted_separately() {
         datapath::attach(&options).unwrap();
         send(&arp_reply(BRIDGE_MAC));
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
-        let outward = PacketSocket::open(UPLINK).unwrap();
-        outward.send(&arp_reply(BRIDGE_MAC)).unwrap();
+        let egress_socket = PacketSocket::open(UPLINK).unwrap();
+        egress_socket.send(&arp_reply(BRIDGE_MAC)).unwrap();
         pair.expect(Kind::ArpReply, Decision::Undecided, 1);
         let directions: Vec<_> = pair
             .counters()
@@ -100,11 +101,11 @@ fn egress_and_ingress_are_counted_separately() {
 }
 
 #[test]
-fn bytes_count_the_tag_that_was_taken_off() {
+fn byte_count_includes_stripped_vlan_tag() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         pair.attach(hook);
-        send(&tagged_arp_reply(BRIDGE_MAC, &[(CUSTOMER, 5)]));
+        send(&tagged_arp_reply(BRIDGE_MAC, &[(C_TAG, 5)]));
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         assert_eq!(pair.counters()[0].bytes, 46, "{hook}");
         pair.detach();
@@ -112,9 +113,10 @@ fn bytes_count_the_tag_that_was_taken_off() {
 }
 
 #[test]
-fn headers_outside_the_linear_part_are_read() {
+fn headers_in_nonlinear_data_are_parsed() {
     let Some(pair) = VethPair::new() else { return };
-    // A packet socket puts all but the Ethernet header of a frame above one page into fragments.
+    // For frames larger than a page, a packet socket puts everything after the Ethernet header into
+    // skb fragments.
     let mut arp = arp_reply(BRIDGE_MAC);
     arp.resize(6000, 0);
     let mut ndp = [BRIDGE_MAC, SENDER_MAC].concat();
@@ -162,7 +164,7 @@ fn xdp_reports_its_mode_and_warns_about_vlan_offload() {
 }
 
 #[test]
-fn generic_xdp_is_used_if_the_driver_has_no_xdp() {
+fn xdp_falls_back_to_generic_mode() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Xdp);
     options.interface = "lo".to_owned();
@@ -172,28 +174,28 @@ fn generic_xdp_is_used_if_the_driver_has_no_xdp() {
         attached.warnings[..],
         [Warning::GenericXdp { .. }, ..]
     ));
-    let again = datapath::attach(&options).unwrap();
-    assert_eq!(again.mode, Mode::XdpGeneric);
-    assert!(again.replaced);
+    let reattached = datapath::attach(&options).unwrap();
+    assert_eq!(reattached.mode, Mode::XdpGeneric);
+    assert!(reattached.replaced);
     assert!(datapath::detach("lo", &pair.bpffs()).unwrap());
 }
 
 #[test]
-fn later_programs_and_the_stack_get_every_frame() {
+fn counted_frames_are_passed_on() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         pair.attach(hook);
-        let before = received();
+        let before = rx_packets();
         send(&arp_reply(BRIDGE_MAC));
         send(&arp_reply(BROADCAST));
         pair.expect(Kind::ArpReply, Decision::Flood, 1);
-        assert_eq!(received(), before + 2, "{hook}");
+        assert_eq!(rx_packets(), before + 2, "{hook}");
         pair.detach();
     }
 }
 
 /// Returns how many frames the uplink has received and not dropped.
-fn received() -> u64 {
+fn rx_packets() -> u64 {
     let output = run("ip", &["-j", "-s", "link", "show", UPLINK]);
     let links: serde_json::Value = serde_json::from_str(&output).unwrap();
     let rx = &links[0]["stats64"]["rx"];

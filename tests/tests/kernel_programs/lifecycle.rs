@@ -1,4 +1,4 @@
-//! Attach, replace, take over, detach.
+//! Tests attaching, replacing and detaching the eBPF programs, including recovery from stale pins.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ use nix::sched::{CloneFlags, unshare};
 use crate::{errors::assert_nothing_attached, veth::*};
 
 #[test]
-fn attaching_mounts_bpffs_pins_everything_and_counts() {
+fn attach_mounts_bpffs_creates_pins_and_counts_frames() {
     let Some(pair) = VethPair::new() else { return };
     assert!(!pair.bpffs().exists());
     let attached = pair.attach(Hook::Tc);
@@ -46,7 +46,7 @@ fn attaching_mounts_bpffs_pins_everything_and_counts() {
 }
 
 #[test]
-fn detaching_leaves_nothing() {
+fn detach_removes_all_programs_and_pins() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         for clsact in [false, true] {
@@ -67,7 +67,7 @@ fn detaching_leaves_nothing() {
 }
 
 #[test]
-fn a_second_attach_replaces_the_program_and_keeps_the_counters() {
+fn reattach_replaces_program_and_keeps_counters() {
     let Some(pair) = VethPair::new() else { return };
     for (hook, clsact, mode) in [
         (Hook::Tc, false, tc_mode()),
@@ -92,14 +92,14 @@ fn a_second_attach_replaces_the_program_and_keeps_the_counters() {
         send(&arp_reply(BRIDGE_MAC));
         pair.expect(Kind::ArpReply, Decision::Normal, 1);
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
-        assert_eq!(pair.all_packets(), 2, "{mode} counts each frame once");
+        assert_eq!(pair.all_packets(), 2, "{mode} must count each frame once");
         assert_eq!(entry_count(&pair.pins()), pin_names(mode).len());
         pair.detach();
     }
 }
 
 #[test]
-fn no_frame_is_missed_or_counted_twice_while_programs_are_replaced() {
+fn frames_are_counted_exactly_once_during_replacement() {
     let Some(pair) = VethPair::new() else { return };
     for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
         let mut options = pair.options(hook);
@@ -139,7 +139,7 @@ fn changing_the_hook_leaves_one_program() {
 }
 
 #[test]
-fn the_pins_of_an_interface_that_is_gone_are_replaced() {
+fn stale_pins_from_deleted_interface_are_replaced() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         let first = pair.attach(hook);
@@ -162,7 +162,7 @@ fn the_pins_of_an_interface_that_is_gone_are_replaced() {
 }
 
 #[test]
-fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
+fn attach_after_rename_replaces_existing_program() {
     const RENAMED: &str = "renamed";
     let rename = |from: &str, to: &str| {
         ip(&["link", "set", from, "down"]);
@@ -171,7 +171,7 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
     };
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
-        // Stale pins of a deleted interface may already use the new name.
+        // Leave stale pins from a deleted interface under the new name.
         let options = AttachOptions {
             interface: RENAMED.to_owned(),
             ..pair.options(hook)
@@ -189,10 +189,11 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
         let attached = datapath::attach(&options).unwrap();
         assert!(attached.replaced);
         send(&arp_reply(BRIDGE_MAC));
-        let counted = || {
+        let check_count = || {
             let counters = datapath::counters(RENAMED, &pair.bpffs()).unwrap();
             let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
-            // A filter has no link by which its counters would be found under the new name.
+            // A clsact filter has no BPF link, so its old counters cannot be found after the
+            // rename.
             let expected = 1 + u64::from(attached.mode != Mode::Clsact);
             if packets == expected {
                 Ok(())
@@ -200,7 +201,7 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
                 Err(packets.to_string())
             }
         };
-        wait_until(DEADLINE, "each frame to count once", counted).unwrap();
+        wait_until(DEADLINE, "each frame to be counted once", check_count).unwrap();
         assert!(datapath::detach(RENAMED, &pair.bpffs()).unwrap());
         pair.detach();
         assert!(pair.is_clean());
@@ -210,7 +211,7 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
 }
 
 #[test]
-fn the_link_of_an_interface_in_another_namespace_is_not_taken_away() {
+fn attach_does_not_steal_link_from_other_namespace() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Xdp);
     // Create interfaces with the same names and indexes in a new namespace.
@@ -230,9 +231,9 @@ fn the_link_of_an_interface_in_another_namespace_is_not_taken_away() {
 }
 
 #[test]
-fn the_pins_of_a_killed_process_are_taken_over() {
+fn attach_recovers_pins_after_crash() {
     let Some(pair) = VethPair::new() else { return };
-    // Recreate the pins of a process that was killed between two steps of an attachment.
+    // Simulate the pins left by a process that was killed partway through attaching.
     let pins = pair.pins();
     for hook in [Hook::Tc, Hook::Xdp] {
         let attached = pair.attach(hook);
@@ -240,7 +241,7 @@ fn the_pins_of_a_killed_process_are_taken_over() {
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         let _ = fs::remove_file(pins.join("link"));
         // The kernel frees a link some time after its pin is removed. After a real crash, it is long gone.
-        wait_until(DEADLINE, "the link to end", || {
+        wait_until(DEADLINE, "the link to be freed", || {
             let tcx = SchedClassifier::query_tcx(UPLINK, TcAttachType::Ingress);
             let has_xdp = run("ip", &["link", "show", UPLINK]).contains("xdp");
             let is_attached = has_xdp || tcx.is_ok_and(|(_, programs)| !programs.is_empty());
@@ -259,7 +260,7 @@ fn the_pins_of_a_killed_process_are_taken_over() {
         pair.detach();
     }
 
-    // A filter outlives every pin.
+    // A clsact filter stays attached even if all pins are removed.
     let mut options = pair.options(Hook::Tc);
     options.clsact = true;
     datapath::attach(&options).unwrap();
@@ -271,7 +272,7 @@ fn the_pins_of_a_killed_process_are_taken_over() {
 }
 
 #[test]
-fn with_hardware_offload_the_filter_waits_for_the_qdisc_of_open_vswitch() {
+fn hardware_offload_requires_existing_ingress_qdisc() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Tc);
     options.clsact = true;
@@ -280,7 +281,7 @@ fn with_hardware_offload_the_filter_waits_for_the_qdisc_of_open_vswitch() {
     attach(false).unwrap();
     assert!(datapath::netlink::is_in_clsact(UPLINK));
 
-    // Follow the advice of `doctor`.
+    // Apply the fix that `doctor` suggests.
     qdisc("del", "clsact");
     let error = chain(&attach(true).unwrap_err());
     assert!(error.contains("hw-offload is on"), "{error}");

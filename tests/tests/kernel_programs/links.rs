@@ -1,4 +1,4 @@
-//! `LinkWatch` tracks interfaces through netlink notifications.
+//! Checks that `LinkWatch` keeps its interface table up to date from netlink notifications.
 
 use std::{io::Write as _, process::Stdio};
 
@@ -13,7 +13,7 @@ use crate::veth::{DEADLINE, VethPair, ip};
 const PAIRS: usize = 100;
 
 #[test]
-fn links_are_listed_again_after_the_socket_has_overflowed() {
+fn watch_resyncs_after_socket_overflow() {
     let Some(_pair) = VethPair::new() else { return };
     // With a single thread, the socket is not read while `ip` runs.
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -30,17 +30,17 @@ fn links_are_listed_again_after_the_socket_has_overflowed() {
             });
             lines.collect()
         };
-        for (verb, wanted) in [("add", PAIRS), ("del", 0)] {
+        for (verb, expected) in [("add", PAIRS), ("del", 0)] {
             batch(&lines(verb));
             let result = timeout(vm::scaled(DEADLINE), async {
-                while count_test_links(&mut watch) != wanted {
+                while count_test_links(&mut watch) != expected {
                     watch.changed().await.unwrap();
                 }
             })
             .await;
             assert!(
                 result.is_ok(),
-                "{verb}: {} are known",
+                "{verb}: timed out with {} links",
                 count_test_links(&mut watch)
             );
         }
@@ -71,7 +71,7 @@ fn batch(lines: &str) {
 }
 
 #[test]
-fn a_renamed_interface_keeps_its_index_and_a_recreated_one_gets_a_new_index() {
+fn index_survives_rename_but_not_recreation() {
     let Some(_pair) = VethPair::new() else { return };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! Which frames the programs report as a sender's new MAC.
+//! Tests how the eBPF programs detect that a sender's MAC has changed and report it to userspace.
 
 use std::{
     fs, iter,
@@ -38,22 +38,22 @@ fn tagged(frame: &[u8], vlan: u8) -> Vec<u8> {
 
 /// Sends frames from `outside`, and waits until the program on `interface` has counted them.
 fn deliver(pair: &VethPair, (outside, interface): (&str, &str), frames: &[Vec<u8>]) {
-    let counted = || {
+    let packet_count = || {
         let counters = datapath::counters(interface, &pair.bpffs()).unwrap();
         counters.iter().map(|counter| counter.packets).sum::<u64>()
     };
     let socket = PacketSocket::open(outside).unwrap();
     // Each chunk fits into the kernel's receive backlog.
     for chunk in frames.chunks(200) {
-        let expected = counted() + chunk.len() as u64;
+        let expected = packet_count() + chunk.len() as u64;
         for frame in chunk {
             socket.send(frame).unwrap();
         }
         let probe = || {
-            if counted() == expected {
+            if packet_count() == expected {
                 Ok(())
             } else {
-                Err(counted())
+                Err(packet_count())
             }
         };
         wait_until(DEADLINE, "counted frames", probe).unwrap();
@@ -64,7 +64,7 @@ fn receive(pair: &VethPair, frames: &[Vec<u8>]) {
     deliver(pair, (OUTSIDE, UPLINK), frames);
 }
 
-/// Takes all reports, once there are `count`.
+/// Drains the reports, waiting until at least `count` have arrived.
 fn take_reports(pair: &VethPair, count: usize) -> Vec<MacChange> {
     let mut reader = MacChanges::open(UPLINK, &pair.bpffs()).unwrap();
     let mut changes = Vec::new();
@@ -90,7 +90,7 @@ fn expect_reports(pair: &VethPair, expected: &[Vec<u8>]) {
 }
 
 #[test]
-fn a_mac_that_changes_and_changes_back_is_reported_each_time_and_a_known_one_is_not() {
+fn each_mac_change_is_reported_once() {
     let Some(pair) = VethPair::new() else { return };
     let forms: [fn(Mac) -> Vec<u8>; 6] = [
         request,
@@ -111,7 +111,7 @@ fn a_mac_that_changes_and_changes_back_is_reported_each_time_and_a_known_one_is_
 }
 
 #[test]
-fn a_request_does_not_hide_the_announcement_that_follows() {
+fn request_does_not_suppress_later_announcement() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let frames = [request(A), frames::who_has(A, IPV4, IPV4)];
@@ -121,7 +121,7 @@ fn a_request_does_not_hide_the_announcement_that_follows() {
 }
 
 #[test]
-fn frames_that_no_router_learns_from_are_not_reported_and_hide_no_change() {
+fn irrelevant_frames_neither_trigger_nor_suppress_reports() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let solicitation = frames::neighbor_solicitation(A, IPV6, OTHER_IPV6);
@@ -148,7 +148,7 @@ fn frames_that_no_router_learns_from_are_not_reported_and_hide_no_change() {
 }
 
 #[test]
-fn thousands_of_moves_wait_for_a_reader_and_a_lost_one_is_reported_by_its_next_frame() {
+fn changes_lost_to_overflow_are_reported_on_next_frame() {
     const ADDRESSES: u32 = 6_500;
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
@@ -174,7 +174,7 @@ fn thousands_of_moves_wait_for_a_reader_and_a_lost_one_is_reported_by_its_next_f
 }
 
 #[test]
-fn a_report_wakes_a_reader_and_says_how_old_it_is() {
+fn report_wakes_reader_and_includes_age() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -201,7 +201,7 @@ fn a_report_wakes_a_reader_and_says_how_old_it_is() {
 }
 
 #[test]
-fn a_new_attachment_keeps_unread_reports_and_forgets_the_last_macs() {
+fn reattach_keeps_unread_reports_and_clears_known_macs() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     // An earlier release with the same ABI version does not pin these maps.
@@ -216,7 +216,7 @@ fn a_new_attachment_keeps_unread_reports_and_forgets_the_last_macs() {
 }
 
 #[test]
-fn an_interface_has_room_for_reports_only_while_it_is_an_uplink() {
+fn reports_are_only_available_on_uplinks() {
     let Some(pair) = VethPair::new() else { return };
     for policy in [None, Some(POLICY), None] {
         let options = AttachOptions {
@@ -230,7 +230,8 @@ fn an_interface_has_room_for_reports_only_while_it_is_an_uplink() {
 }
 
 #[test]
-fn the_members_of_a_bond_report_as_one_and_a_former_member_apart() {
+fn bond_members_share_reports_until_removed() {
+    /// A second veth pair, as (outside end, uplink end).
     const SECOND: (&str, &str) = ("outside2", "uplink2");
     let Some(pair) = VethPair::new() else { return };
     ip(&[

@@ -1,4 +1,5 @@
-//! The eBPF programs in the kernel: their verdicts, and attachments to veth pairs in a network namespace of each test's own.
+//! Loads the eBPF programs into the kernel and tests their verdicts and attachment handling. Tests
+//! that attach a program use a veth pair in their own network namespace.
 //!
 //! Needs root and a kernel with BPF. Otherwise each test prints the reason and is skipped.
 

@@ -1,4 +1,4 @@
-//! Taking over programs that another ABI version of neighsteer attached.
+//! Tests upgrades and downgrades, where a program with a different ABI version is already attached.
 
 use std::{fs, path::PathBuf};
 
@@ -12,8 +12,10 @@ use crate::{errors::assert_nothing_attached, veth::*};
 /// The ways to attach a program, as `(hook, clsact)`.
 const ATTACH_METHODS: [(Hook, bool); 3] = [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)];
 
-/// Makes the current pins look like those of another ABI version, and returns their directory. Versions 1 and 2
-/// have the same counters but no checks. Versions before 5 have neither neighbours nor events.
+/// Disguises the current pins as another ABI version and returns their new directory.
+///
+/// Versions 1 and 2 use the same counters but lack the checks map. Versions before 5 also lack the
+/// neighbour and event maps.
 fn move_pins_to_version(pair: &VethPair, version: &str) -> PathBuf {
     let other_pins = pair.bpffs().join("neighsteer").join(version);
     fs::rename(pair.version(), &other_pins).unwrap();
@@ -38,7 +40,7 @@ fn move_pins_to_version(pair: &VethPair, version: &str) -> PathBuf {
 }
 
 #[test]
-fn while_another_versions_program_is_replaced_each_frame_counts_once() {
+fn frames_are_counted_exactly_once_during_version_change() {
     let Some(pair) = VethPair::new() else { return };
     for (hook, clsact) in ATTACH_METHODS {
         let mut options = pair.options(hook);
@@ -60,7 +62,7 @@ fn while_another_versions_program_is_replaced_each_frame_counts_once() {
 }
 
 #[test]
-fn another_hook_than_that_of_the_other_version_leaves_one_program() {
+fn upgrade_to_different_hook_leaves_one_program() {
     let Some(pair) = VethPair::new() else { return };
     let methods = ATTACH_METHODS
         .into_iter()
@@ -78,7 +80,7 @@ fn another_hook_than_that_of_the_other_version_leaves_one_program() {
 }
 
 #[test]
-fn counters_of_another_shape_restart_from_zero_and_a_program_is_always_attached() {
+fn attach_resets_incompatible_counters() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         pair.attach(hook);
@@ -97,7 +99,7 @@ fn counters_of_another_shape_restart_from_zero_and_a_program_is_always_attached(
 }
 
 #[test]
-fn a_program_that_cannot_be_loaded_leaves_another_versions_as_it_is() {
+fn failed_load_leaves_old_version_intact() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let other_pins = move_pins_to_version(&pair, "v2");
@@ -111,7 +113,7 @@ fn a_program_that_cannot_be_loaded_leaves_another_versions_as_it_is() {
 }
 
 #[test]
-fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
+fn upgrade_handles_renamed_interface() {
     const RENAMED: &str = "renamed";
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
@@ -136,14 +138,14 @@ fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
         assert!(attached.unwrap().replaced);
         assert!(pins::other_version(&bpffs, RENAMED).unwrap().is_none());
         send(&arp_reply(BRIDGE_MAC));
-        let counted = || {
+        let check_count = || {
             let counters = datapath::counters(RENAMED, &bpffs).unwrap();
             match counters.iter().map(|counter| counter.packets).sum() {
                 2_u64 => Ok(()),
                 packets => Err(packets.to_string()),
             }
         };
-        wait_until(DEADLINE, "two frames", counted).unwrap();
+        wait_until(DEADLINE, "two frames", check_count).unwrap();
 
         assert!(datapath::detach(RENAMED, &bpffs).unwrap());
         assert!(pair.is_clean());
@@ -155,7 +157,7 @@ fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
 }
 
 #[test]
-fn detach_removes_the_program_even_if_pins_of_another_version_cannot_be_removed() {
+fn detach_removes_program_despite_unremovable_pins() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         for version in ["v2", "v6"] {

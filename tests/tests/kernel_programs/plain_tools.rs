@@ -1,4 +1,5 @@
-//! The shipped object under plain bpftool and tc, without the agent.
+//! Checks that the shipped eBPF object can be loaded and inspected with plain bpftool and tc,
+//! without the agent.
 
 use std::{path::Path, time::Duration};
 
@@ -11,7 +12,7 @@ use neighsteer_tests::{
 use crate::veth::*;
 
 #[test]
-fn bpftool_loads_the_object_and_prints_the_counters_by_field() {
+fn bpftool_loads_object_and_decodes_counters() {
     let Some(pair) = VethPair::new() else { return };
     let (object, pins) = object_and_bpffs(&pair);
     run(
@@ -45,10 +46,10 @@ fn bpftool_loads_the_object_and_prints_the_counters_by_field() {
         ],
     );
     send(&arp_reply(BRIDGE_MAC));
-    let dumped = dump(&format!("{pins}/maps/COUNTERS"));
-    let entry = &dumped[0]["formatted"];
+    let map_dump = dump(&format!("{pins}/maps/COUNTERS"));
+    let entry = &map_dump[0]["formatted"];
     let key = &entry["key"];
-    assert_eq!(key["kind"], "ArpReply", "{dumped}");
+    assert_eq!(key["kind"], "ArpReply", "{map_dump}");
     assert_eq!(key["decision"], "Undecided");
     assert_eq!(key["direction"], "Ingress");
     assert!(key["interface_index"].as_u64().unwrap() > 0);
@@ -71,8 +72,8 @@ fn bpftool_loads_the_object_and_prints_the_counters_by_field() {
     };
     let frame = routed_na.frame(HOST_MAC, Mac(BRIDGE_MAC));
     send(&frame.to_bytes());
-    let dumped = dump(&format!("{pins}/maps/CHECKS"));
-    let values = dumped[0]["formatted"]["values"].as_array().unwrap();
+    let map_dump = dump(&format!("{pins}/maps/CHECKS"));
+    let values = map_dump[0]["formatted"]["values"].as_array().unwrap();
     let sum = |field: &str| -> u64 {
         let per_cpu_count = |value: &serde_json::Value| value["value"][field].as_u64();
         values
@@ -80,21 +81,21 @@ fn bpftool_loads_the_object_and_prints_the_counters_by_field() {
             .map(|value| per_cpu_count(value).unwrap())
             .sum()
     };
-    assert_eq!(sum("hop_limit_not_255"), 1, "{dumped}");
+    assert_eq!(sum("hop_limit_not_255"), 1, "{map_dump}");
     for field in ["code_not_zero", "fragmented_ndp", "odd_sender", "dropped"] {
-        assert_eq!(sum(field), 0, "{field}: {dumped}");
+        assert_eq!(sum(field), 0, "{field}: {map_dump}");
     }
 }
 
 /// Waits until a map has an entry, and returns bpftool's dump of it.
 fn dump(pin: &str) -> serde_json::Value {
-    let dumped = wait_until(Duration::from_secs(10), "a counted frame", || {
+    let map_dump = wait_until(Duration::from_secs(10), "a counted frame", || {
         match run("bpftool", &["-j", "map", "dump", "pinned", pin]) {
             empty if empty.trim() == "[]" => Err(empty),
-            dumped => Ok(dumped),
+            map_dump => Ok(map_dump),
         }
     });
-    serde_json::from_str(&dumped.unwrap()).unwrap()
+    serde_json::from_str(&map_dump.unwrap()).unwrap()
 }
 
 #[test]
@@ -122,7 +123,7 @@ fn tc_loads_the_object_by_section() {
     assert!(filters.contains("direct-action"), "{filters}");
 }
 
-/// Mounts bpffs. Returns the paths of the shipped object and of the mount point.
+/// Mounts bpffs and returns (object path, mount point).
 fn object_and_bpffs(pair: &VethPair) -> (String, String) {
     let object = kernel::object(kernel::SHIPPED);
     neighsteer::datapath::bpffs::ensure(&pair.bpffs()).unwrap();

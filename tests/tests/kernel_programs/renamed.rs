@@ -1,4 +1,5 @@
-//! Interfaces that swapped names while no agent watched.
+//! Checks that pins and counters stay with the right interface when interfaces are renamed or swap
+//! names while the agent is not running.
 
 use neighsteer::datapath::packet::PacketSocket;
 use std::{fs, path::Path, thread};
@@ -47,7 +48,7 @@ fn rename(from: &str, to: &str) {
     ip(&["link", "set", to, "up"]);
 }
 
-/// Gives each interface the name of the next one. The last interface gets the first name.
+/// Renames each interface to the next name in the list, wrapping around at the end.
 fn rotate(names: &[&str]) {
     let last = names.len() - 1;
     rename(names[last], "tmpx");
@@ -151,7 +152,7 @@ fn pins_and_counters_follow_cyclic_renames() {
 }
 
 #[test]
-fn a_cyclically_renamed_interface_is_detached_without_being_attached_again() {
+fn detach_works_directly_after_cyclic_renames() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     for hook in hooks() {
@@ -169,7 +170,7 @@ fn a_cyclically_renamed_interface_is_detached_without_being_attached_again() {
 }
 
 #[test]
-fn an_interface_can_take_the_former_name_of_another() {
+fn rename_can_reuse_vacated_name() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     for hook in hooks() {
@@ -198,7 +199,7 @@ fn an_interface_can_take_the_former_name_of_another() {
 }
 
 #[test]
-fn a_new_interface_of_a_former_name_takes_no_pins_away() {
+fn new_interface_with_reused_name_does_not_steal_pins() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     for hook in hooks() {
@@ -230,7 +231,7 @@ fn a_new_interface_of_a_former_name_takes_no_pins_away() {
 }
 
 #[test]
-fn pins_that_a_killed_process_left_aside_are_found_again() {
+fn pins_moved_aside_are_recovered_after_crash() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     let put_aside = |name: &str| {
@@ -266,7 +267,7 @@ fn pins_that_a_killed_process_left_aside_are_found_again() {
 }
 
 #[test]
-fn an_unremovable_pin_is_reported_and_does_not_block_other_interfaces() {
+fn unremovable_pin_only_fails_its_own_interface() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     create_pairs(&NAMES);
@@ -291,7 +292,7 @@ fn an_unremovable_pin_is_reported_and_does_not_block_other_interfaces() {
 
 #[test]
 fn three_capabilities_are_enough_after_cyclic_renames() {
-    if let Some(bpffs) = bpffs_of_three_capabilities() {
+    if let Some(bpffs) = inherited_bpffs() {
         for hook in hooks() {
             let names = NAMES.map(|name| format!("{name}-{hook}"));
             for name in &names {

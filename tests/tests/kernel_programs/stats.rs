@@ -1,4 +1,4 @@
-//! `neighsteer stats` if pins of one interface cannot be read.
+//! Tests how `neighsteer stats` handles interfaces with missing or unreadable pins.
 
 use std::fs;
 
@@ -30,7 +30,7 @@ fn run_stats(pair: &VethPair, json: bool) -> (String, anyhow::Result<()>) {
 }
 
 #[test]
-fn a_directory_without_a_program_is_left_out() {
+fn empty_pin_directory_is_skipped() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     fs::create_dir(pair.version().join("empty")).unwrap();
@@ -46,7 +46,7 @@ fn a_directory_without_a_program_is_left_out() {
 }
 
 #[test]
-fn unreadable_counters_do_not_hide_those_of_other_interfaces() {
+fn unreadable_counters_do_not_hide_other_interfaces() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     datapath::attach(&AttachOptions {

@@ -1,4 +1,5 @@
-//! Invalid frames on a real interface: dropped if so configured, so that no receiver sees them.
+//! Tests NDP validation on a real interface. Depending on the mode, invalid frames are ignored,
+//! counted, or dropped before they reach the network stack.
 
 use std::{io, os::fd::AsRawFd as _, os::fd::OwnedFd};
 
@@ -90,7 +91,7 @@ impl Receiver {
         let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, SockProtocol::EthIpv6).unwrap();
         let timeout = TimeVal::new(vm::scaled(DEADLINE).as_secs().cast_signed(), 0);
         setsockopt(&socket, sockopt::ReceiveTimeout, &timeout).unwrap();
-        // Frames keep their order only if one processor sends them.
+        // Pin this thread to one CPU so that frames are delivered in order.
         let mut current_cpu = CpuSet::new();
         current_cpu.set(sched_getcpu().unwrap()).unwrap();
         sched_setaffinity(Pid::from_raw(0), &current_cpu).unwrap();
@@ -126,7 +127,7 @@ fn hop_limit_failures(checks: &Checks) -> u64 {
 }
 
 #[test]
-fn an_invalid_advertisement_is_dropped_on_every_hook_and_a_valid_one_arrives() {
+fn drop_mode_only_drops_invalid_advertisements() {
     let Some(pair) = VethPair::new() else { return };
     ip(&["link", "set", "lo", "up"]);
     for method in ATTACH_METHODS {
@@ -154,19 +155,19 @@ fn an_invalid_advertisement_is_dropped_on_every_hook_and_a_valid_one_arrives() {
             if arrives {
                 assert_eq!(receiver.next().unwrap(), invalid, "{case}");
             }
-            // Frames keep their order: nothing came before the valid one.
+            // Delivery is in order, so this also proves that a dropped frame never arrived.
             assert_eq!(receiver.next().unwrap(), valid, "{case}");
             let after = checks(&pair, method.interface);
-            let counted = u64::from(validate != Validate::Off);
+            let expected_failures = u64::from(validate != Validate::Off);
             assert_eq!(
                 hop_limit_failures(&after) - hop_limit_failures(&before),
-                counted,
+                expected_failures,
                 "{case}"
             );
             let dropped = u64::from(validate == Validate::Drop);
             assert_eq!(after.dropped - before.dropped, dropped, "{case}");
         }
-        // Both frames of each round are counted, including the dropped one.
+        // Four rounds of two frames each. The dropped frame is counted too.
         let counters = datapath::counters(method.interface, &pair.bpffs()).unwrap();
         let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
         assert_eq!(packets, 8, "{}", method.hook);
@@ -176,7 +177,7 @@ fn an_invalid_advertisement_is_dropped_on_every_hook_and_a_valid_one_arrives() {
 }
 
 #[test]
-fn counters_are_kept_if_a_program_with_another_setting_replaces_it() {
+fn counters_survive_validation_mode_change() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Tc);
     for (index, validate) in (1..).zip([Validate::Count, Validate::Drop, Validate::Count]) {

@@ -1,4 +1,4 @@
-//! The eBPF programs give the same verdicts and notes as the native classifier.
+//! Checks that the eBPF programs produce the same verdicts and notes as the native classifier.
 
 use std::{collections::BTreeMap, net::Ipv6Addr};
 
@@ -20,7 +20,7 @@ use proptest::{
     test_runner::{Config, FileFailurePersistence, TestRunner},
 };
 
-/// The file with the seeds of past failures, which proptest tries first.
+/// Regression seeds that proptest replays first.
 const SEEDS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/proptest-regressions/kernel_verdict.txt"
@@ -36,7 +36,7 @@ const DROPPED_ON_XDP: u32 = 1;
 const NEXT_ON_XDP: u32 = 2;
 
 const GATEWAY_VLAN: u16 = 5;
-/// A program gets its policy at load time, so each case uses one of these fixed policies.
+/// The policy is fixed at load time, so test cases pick from this list.
 const POLICIES: [Option<Policy>; 5] = [
     None,
     Some(Policy {
@@ -60,6 +60,12 @@ const POLICIES: [Option<Policy>; 5] = [
         node_addresses: NodeAddresses::new(NODE_IP, [NODE_IP6, Ipv6Addr::UNSPECIFIED]),
     }),
 ];
+
+// Indexes into `POLICIES`.
+const NO_POLICY: usize = 0;
+const BASIC: usize = 1;
+const WITH_VLAN: usize = 2;
+const WITH_NODE_ADDRESSES: usize = 4;
 
 fn skip_if_unsupported() -> bool {
     match kernel::unsupported_reason() {
@@ -85,7 +91,7 @@ fn native_verdict(frame: &[u8], outer_tag: Option<OuterTag>, policy: Option<&Pol
     classify(&Bytes { frame, outer_tag }, policy)
 }
 
-/// Loads the verdict programs of both hooks, once for each policy.
+/// Loads the tc and XDP verdict programs once per policy.
 fn verdict_programs() -> Vec<Programs> {
     POLICIES
         .iter()
@@ -106,7 +112,7 @@ fn kernel_verdicts(programs: &Programs, frame: &[u8]) -> [Option<Verdict>; 2] {
 }
 
 #[test]
-fn generated_frames_get_the_native_verdict_on_tc_and_xdp() {
+fn tc_and_xdp_match_native_on_generated_frames() {
     if skip_if_unsupported() {
         return;
     }
@@ -126,7 +132,7 @@ fn generated_frames_get_the_native_verdict_on_tc_and_xdp() {
 }
 
 #[test]
-fn the_corpus_gets_its_verdicts_on_tc_and_xdp() {
+fn tc_and_xdp_match_corpus() {
     if skip_if_unsupported() {
         return;
     }
@@ -162,13 +168,13 @@ fn reaches_tc(frame: &[u8]) -> bool {
 }
 
 #[test]
-fn a_tag_that_the_kernel_took_off_counts_as_in_the_native_verdict() {
+fn verdict_matches_native_when_kernel_strips_vlan_tag() {
     if skip_if_unsupported() {
         return;
     }
-    let policy = POLICIES[2].unwrap();
+    let policy = POLICIES[WITH_VLAN].unwrap();
     let veth = ObservedVeth::new(&policy).unwrap();
-    let mut tagged: u32 = 0;
+    let mut tagged_frames: u32 = 0;
     let mut check = |name: &str, case: &Case| {
         let frame = case.on_the_wire();
         if !reaches_tc(&frame) {
@@ -183,7 +189,7 @@ fn a_tag_that_the_kernel_took_off_counts_as_in_the_native_verdict() {
             "the kernel (left) differs for {name} {case:?}"
         );
         assert_eq!(length as usize, frame.len(), "{name} {case:?}");
-        tagged += u32::from(case.outer_tag.is_some());
+        tagged_frames += u32::from(case.outer_tag.is_some());
     };
 
     for entry in corpus::load().unwrap() {
@@ -194,20 +200,20 @@ fn a_tag_that_the_kernel_took_off_counts_as_in_the_native_verdict() {
     for _ in 0..vm::cases(4_000) {
         check("generated", &cases.new_tree(&mut runner).unwrap().current());
     }
-    assert!(tagged > vm::cases(500), "{tagged}");
+    assert!(tagged_frames > vm::cases(500), "{tagged_frames}");
 }
 
 #[test]
-fn the_shipped_programs_count_what_they_saw_and_pass_every_frame_on() {
+fn shipped_programs_count_and_pass_frames() {
     if skip_if_unsupported() {
         return;
     }
-    let policy = POLICIES[1];
+    let policy = POLICIES[BASIC];
     let mut programs = Programs::open(SHIPPED, policy.as_ref(), None).unwrap();
     programs.load_tc("tc_ingress").unwrap();
     programs.load_xdp("xdp_ingress").unwrap();
 
-    // (kind, decision) → packets, bytes.
+    // Maps (kind, decision) to (packets, bytes).
     let mut expected: BTreeMap<(u8, u8), (u64, u64)> = BTreeMap::new();
     for entry in corpus::load().unwrap() {
         let frame = entry.case.on_the_wire();
@@ -228,7 +234,7 @@ fn the_shipped_programs_count_what_they_saw_and_pass_every_frame_on() {
     }
 
     let counters = programs.counters().unwrap();
-    let counted: BTreeMap<(u8, u8), (u64, u64)> = counters
+    let actual: BTreeMap<(u8, u8), (u64, u64)> = counters
         .iter()
         .map(|(key, value)| {
             let CounterKey {
@@ -246,20 +252,20 @@ fn the_shipped_programs_count_what_they_saw_and_pass_every_frame_on() {
         })
         .collect();
     assert_eq!(
-        counted.len(),
+        actual.len(),
         counters.len(),
-        "one interface has one key for each kind"
+        "duplicate counter keys for one interface"
     );
-    assert_eq!(counted, expected);
+    assert_eq!(actual, expected);
 }
 
 #[test]
-fn the_mark_is_the_tag_and_the_decision_if_tagging_is_enabled() {
+fn mark_encodes_tag_and_decision() {
     if skip_if_unsupported() {
         return;
     }
     const TAG: u32 = 0x5000;
-    let policy = POLICIES[1];
+    let policy = POLICIES[BASIC];
     let mut programs = Programs::open(SHIPPED, policy.as_ref(), Some(TAG)).unwrap();
     programs.load_tc("tc_ingress").unwrap();
     for entry in corpus::load().unwrap() {
@@ -278,7 +284,7 @@ fn the_mark_is_the_tag_and_the_decision_if_tagging_is_enabled() {
 }
 
 #[test]
-fn an_object_without_settings_counts_kinds_and_decides_nothing() {
+fn unconfigured_object_counts_frames_as_undecided() {
     if skip_if_unsupported() {
         return;
     }
@@ -303,19 +309,19 @@ fn an_object_without_settings_counts_kinds_and_decides_nothing() {
         .all(|(key, _)| key.decision == Decision::Undecided as u8);
     assert!(undecided, "{counters:?}");
 
-    let counted: BTreeMap<u8, u64> = counters
+    let actual: BTreeMap<u8, u64> = counters
         .iter()
         .map(|(key, value)| (key.kind, value.packets))
         .collect();
-    assert_eq!(counted, kinds);
+    assert_eq!(actual, kinds);
 }
 
 #[test]
-fn only_invalid_frames_are_dropped_if_so_configured_and_each_check_is_counted() {
+fn validation_drops_and_counters_match_native() {
     if skip_if_unsupported() {
         return;
     }
-    let policy = POLICIES[4];
+    let policy = POLICIES[WITH_NODE_ADDRESSES];
     for validate in Validate::ALL {
         let settings = Settings::new(Direction::Ingress, policy.as_ref(), None, validate);
         let mut programs = Programs::open_with(SHIPPED, &settings).unwrap();
@@ -328,14 +334,19 @@ fn only_invalid_frames_are_dropped_if_so_configured_and_each_check_is_counted() 
             }
             let verdict = native_verdict(frame, None, policy.as_ref());
             let is_dropped = validate == Validate::Drop && verdict.is_invalid();
-            let wanted = if is_dropped {
+            let expected_actions = if is_dropped {
                 (DROPPED_ON_TC, DROPPED_ON_XDP)
             } else {
                 (NEXT_ON_TC, NEXT_ON_XDP)
             };
             let tc = programs.run_tc("tc_ingress", frame).unwrap().returned;
             let xdp = programs.run_xdp("xdp_ingress", frame).unwrap().returned;
-            assert_eq!((tc, xdp), wanted, "{validate}: {name} {}", hex(frame));
+            assert_eq!(
+                (tc, xdp),
+                expected_actions,
+                "{validate}: {name} {}",
+                hex(frame)
+            );
             for _ in [tc, xdp] {
                 if validate != Validate::Off {
                     expected.count(verdict.notes, is_dropped);
@@ -359,7 +370,7 @@ fn only_invalid_frames_are_dropped_if_so_configured_and_each_check_is_counted() 
 }
 
 #[test]
-fn every_program_uses_at_most_a_tenth_of_the_verifiers_instruction_limit() {
+fn programs_stay_below_10_percent_of_verifier_limit() {
     if skip_if_unsupported() {
         return;
     }
@@ -367,8 +378,9 @@ fn every_program_uses_at_most_a_tenth_of_the_verifiers_instruction_limit() {
     const LIMIT: u32 = 1_000_000;
     let validate = Validate::Drop;
 
-    // Check no policy and the fullest policy. With a smaller one, the verifier skips dead branches.
-    for policy in [POLICIES[0], POLICIES[4]] {
+    // Test without a policy and with the most complete one. Simpler policies let the verifier prune
+    // dead branches.
+    for policy in [POLICIES[NO_POLICY], POLICIES[WITH_NODE_ADDRESSES]] {
         let settings = Settings::new(Direction::Ingress, policy.as_ref(), Some(1), validate);
         for (object, tc, xdp) in [
             (SHIPPED, "tc_ingress", "xdp_ingress"),

@@ -1,4 +1,5 @@
-//! A veth pair in a network and a mount namespace that end with the test's thread.
+//! Test fixture that provides a veth pair and a private bpffs. Both live in network and mount
+//! namespaces that are destroyed when the test thread exits.
 
 use neighsteer::datapath::packet::PacketSocket;
 use std::{
@@ -39,7 +40,7 @@ pub const POLICY: Policy = Policy {
 pub const DEADLINE: Duration = Duration::from_secs(10);
 
 pub struct VethPair {
-    /// Holds the mount point of this test's bpffs.
+    /// Temporary directory containing the bpffs mount point.
     directory: tempfile::TempDir,
 }
 
@@ -72,7 +73,7 @@ impl VethPair {
     }
 
     pub fn make_pair(&self) {
-        // Disable IPv6, so that the interfaces send no NDP of their own.
+        // Disable IPv6 so that the interfaces don't generate NDP traffic.
         for name in [UPLINK, OUTSIDE] {
             let _ = fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
         }
@@ -100,13 +101,13 @@ impl VethPair {
         self.version().join("uplink%2e5")
     }
 
-    /// Returns the directory of this ABI version.
+    /// Returns the pin directory for the current ABI version.
     pub fn version(&self) -> PathBuf {
         let version = abi::VERSION;
         self.bpffs().join(format!("neighsteer/v{version}"))
     }
 
-    /// Returns whether no pin of ours is left.
+    /// Returns whether all neighsteer pins have been removed.
     pub fn is_clean(&self) -> bool {
         !self.bpffs().join("neighsteer").exists()
     }
@@ -163,22 +164,23 @@ impl VethPair {
 
 impl Drop for VethPair {
     fn drop(&mut self) {
-        // A mount point cannot be removed. Unmounting fails harmlessly if nothing is mounted.
+        // Unmount so that the directory can be removed. This fails harmlessly if nothing is
+        // mounted.
         for mount in [self.bpffs(), self.second_bpffs()] {
             while umount2(&mount, MntFlags::MNT_DETACH).is_ok() {}
         }
     }
 }
 
-/// Set for the process that has only the three capabilities; names its bpffs.
-const BPFFS: &str = "NEIGHSTEER_TEST_BPFFS";
+/// Environment variable that passes the bpffs path to the restricted child process.
+const BPFFS_ENV: &str = "NEIGHSTEER_TEST_BPFFS";
 
 /// Returns the bpffs path if [`rerun_with_three_capabilities`] started this process.
-pub fn bpffs_of_three_capabilities() -> Option<PathBuf> {
-    env::var_os(BPFFS).map(PathBuf::from)
+pub fn inherited_bpffs() -> Option<PathBuf> {
+    env::var_os(BPFFS_ENV).map(PathBuf::from)
 }
 
-/// Runs a test again in a process with only the capabilities that the files in deploy/ grant.
+/// Reruns a test in a child process restricted to the capabilities granted in deploy/.
 pub fn rerun_with_three_capabilities(test: &str, bpffs: &Path) {
     let output = Command::new("setpriv")
         .args([
@@ -188,7 +190,7 @@ pub fn rerun_with_three_capabilities(test: &str, bpffs: &Path) {
         ])
         .arg(env::current_exe().unwrap())
         .args(["--exact", test])
-        .env(BPFFS, bpffs)
+        .env(BPFFS_ENV, bpffs)
         .output()
         .unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout);
@@ -196,7 +198,7 @@ pub fn rerun_with_three_capabilities(test: &str, bpffs: &Path) {
     assert!(stdout.contains("1 passed"), "{stdout}");
 }
 
-/// Returns the tc attach mode of this kernel.
+/// Returns the tc attach mode expected on the running kernel.
 pub fn tc_mode() -> Mode {
     if KernelVersion::current().unwrap() >= KernelVersion::new(6, 6, 0) {
         Mode::Tcx
@@ -205,10 +207,10 @@ pub fn tc_mode() -> Mode {
     }
 }
 
-/// Returns the names of the pins that an attachment has.
+/// Returns the pin names expected after attaching in `mode`.
 pub fn pin_names(mode: Mode) -> Vec<&'static str> {
     let links: &[_] = match mode {
-        // A filter has no link.
+        // clsact filters don't use BPF links.
         Mode::Clsact => &[],
         Mode::Tcx => &["link", "link-egress"],
         Mode::XdpNative | Mode::XdpGeneric => &["link"],
@@ -262,7 +264,7 @@ pub fn sent_while(frame: &[u8], action: impl FnOnce()) -> u64 {
     with_background_task(stream, action).0
 }
 
-/// Returns how many entries a directory has; 0 if it is missing.
+/// Returns the number of entries in a directory, or 0 if it does not exist.
 pub fn entry_count(directory: &Path) -> usize {
     fs::read_dir(directory).map_or(0, Iterator::count)
 }
@@ -271,14 +273,14 @@ pub fn arp_reply(destination: [u8; 6]) -> Vec<u8> {
     tagged_arp_reply(destination, &[])
 }
 
-/// Builds an ARP reply behind VLAN tags, as `(TPID, TCI)`.
+/// Builds an ARP reply with the given `(TPID, TCI)` VLAN tags.
 pub fn tagged_arp_reply(destination: [u8; 6], tags: &[(u16, u16)]) -> Vec<u8> {
     let mut frame = [destination, SENDER_MAC].concat();
     for (tpid, tci) in tags {
         frame.extend(tpid.to_be_bytes());
         frame.extend(tci.to_be_bytes());
     }
-    // The EtherType of ARP, and the header of a reply for Ethernet and IPv4.
+    // ARP EtherType, followed by an Ethernet/IPv4 reply header.
     frame.extend([8, 6, 0, 1, 8, 0, 6, 4, 0, 2]);
     frame.extend(SENDER_MAC);
     frame.extend([172, 18, 0, 1]);

@@ -1,4 +1,5 @@
-//! The kubeconfig, kubectl's flags, and rights.
+//! Tests how the plugin accesses the cluster: RBAC permissions, kubeconfig errors and kubectl's
+//! flags.
 
 use std::fs;
 
@@ -14,7 +15,7 @@ pub fn shipped_rights() -> [Vec<Right>; 2] {
     rights_in(include_str!("../../../deploy/krew/rbac.yaml"))
 }
 
-/// Returns the rights of a file's Role, and those of its ClusterRole.
+/// Parses an RBAC manifest and returns the permissions as `[Role, ClusterRole]`.
 pub fn rights_in(file: &str) -> [Vec<Right>; 2] {
     let (role, cluster_role) = file.split_once("\n---\n").unwrap();
     [role, cluster_role].map(|text| {
@@ -49,7 +50,7 @@ fn assert_one_line_error(output: PluginOutput, text: &str) {
 }
 
 #[test]
-fn the_shipped_role_is_enough_and_each_right_that_is_missing_is_named_in_one_line() {
+fn shipped_role_suffices_and_missing_permissions_are_reported() {
     let [role, cluster_role] = shipped_rights();
     for missing in &role {
         let mut rights = role.clone();
@@ -99,11 +100,11 @@ fn the_shipped_role_is_enough_and_each_right_that_is_missing_is_named_in_one_lin
 }
 
 #[test]
-fn flags_choose_the_agents_and_the_nodes() {
+fn flags_select_agents_and_nodes() {
     let plugin = with_rights(None);
-    let selected =
+    let filtered_command =
         "incidents -n ovn-kubernetes -l mode=full --node-selector kubernetes.io/hostname=node-099";
-    plugin.run(selected).expect(0, &["on 1 node"]);
+    plugin.run(filtered_command).expect(0, &["on 1 node"]);
     for (flags, text) in [
         (
             "-n shop",
@@ -128,10 +129,10 @@ fn flags_choose_the_agents_and_the_nodes() {
 }
 
 #[test]
-fn credentials_that_fail_are_one_line_without_a_secret() {
+fn credential_errors_do_not_leak_secrets() {
     let plugin = Plugin::new(Cluster::new(|_, _| unreachable!()));
-    let good = fs::read_to_string(plugin.server.kubeconfig()).unwrap();
-    let (start, _) = good.split_once("users:").unwrap();
+    let valid_config = fs::read_to_string(plugin.server.kubeconfig()).unwrap();
+    let (start, _) = valid_config.split_once("users:").unwrap();
     let exec = "exec: {apiVersion: client.authentication.k8s.io/v1, command: /bin/sh, args: [-c, 'echo hunter2; exit $0'";
     for (user, text) in [
         (
@@ -161,7 +162,7 @@ fn credentials_that_fail_are_one_line_without_a_secret() {
 }
 
 #[test]
-fn kubectl_finds_the_plugin_and_hands_it_the_flags() {
+fn kubectl_discovers_plugin_and_forwards_flags() {
     let plugin = with_rights(None);
     let path = std::env::var("PATH").unwrap();
     let mut kubectl = plugin.command("kubectl");

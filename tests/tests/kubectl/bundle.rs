@@ -1,4 +1,5 @@
-//! `bundle` keeps whole and harmless archives, and writes nothing outside its folder.
+//! Checks that `bundle` rejects truncated or malicious archives and never writes outside its output
+//! directory.
 
 use std::{fs, io::Write as _, os::unix::fs::PermissionsExt as _, path::Path};
 
@@ -9,10 +10,10 @@ use tar::{EntryType, Header};
 
 use crate::{cluster, fails, old_agent, plugin::Plugin, recorded};
 
-/// Builds an archive of one entry, which claims to have `size` bytes.
+/// Builds a single-entry archive whose header declares `size` bytes.
 fn archive(path: &str, kind: EntryType, size: u64, content: &[u8]) -> Vec<u8> {
     let mut header = Header::new_gnu();
-    // `set_path` refuses some of these paths.
+    // Write the name directly, because `set_path` rejects some of these paths.
     header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
     header.set_entry_type(kind);
     header.set_size(size);
@@ -28,19 +29,19 @@ fn file(path: &str) -> Vec<u8> {
     archive(path, EntryType::Regular, 2, b"{}")
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder).unwrap();
-    let mut names: Vec<_> = entries
+fn file_names(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).unwrap();
+    let mut file_names: Vec<_> = entries
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
-    names.sort();
-    names
+    file_names.sort();
+    file_names
 }
 
 #[test]
-fn only_whole_archives_that_stay_in_their_folder_are_saved() {
+fn only_complete_and_safe_archives_are_saved() {
     let mut cluster = cluster(14, |number, words| {
-        let good = file("node/status.json");
+        let valid_archive = file("node/status.json");
         let bytes = match number {
             1 => return old_agent(words),
             2 => file("node/../../evil"),
@@ -48,14 +49,14 @@ fn only_whole_archives_that_stay_in_their_folder_are_saved() {
             4 => archive("node/link", EntryType::Symlink, 0, b""),
             5 => archive("././@LongLink", EntryType::GNULongName, 8, b"../evil\0"),
             6 => archive("node/large", EntryType::Regular, 1 << 40, b""),
-            7 => good[..good.len() - 4].to_vec(),
-            8 => [good, file(r"..\hidden")].concat(),
-            9 => return Exec::Disconnects(good),
+            7 => valid_archive[..valid_archive.len() - 4].to_vec(),
+            8 => [valid_archive, file(r"..\hidden")].concat(),
+            9 => return Exec::Disconnects(valid_archive),
             10 => return Exec::Endless,
             11 => return fails("no database answers"),
             12 => b"not an archive".to_vec(),
-            13 => good.repeat(4_097),
-            _ => good,
+            13 => valid_archive.repeat(4_097),
+            _ => valid_archive,
         };
         assert_eq!(words, ["bundle", "-"]);
         Exec::Exits(bytes, String::new(), 0)
@@ -83,9 +84,9 @@ fn only_whole_archives_that_stay_in_their_folder_are_saved() {
         ],
     );
     let case = plugin.folder.path().join("case");
-    assert_eq!(names(plugin.folder.path()), ["case"]);
+    assert_eq!(file_names(plugin.folder.path()), ["case"]);
     assert_eq!(
-        names(&case),
+        file_names(&case),
         ["index.json", "node-000.tar.gz", "node-001.answers"]
     );
     assert_eq!(case.metadata().unwrap().permissions().mode() & 0o777, 0o700);

@@ -1,4 +1,5 @@
-//! Certificates with unusual fields, many of which webpki alone refuses: the plugin and the agent connect as kubectl does.
+//! Checks that the plugin and the agent treat unusual certificate fields the same way as kubectl.
+//! Stock webpki would reject many of these certificates.
 
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 
@@ -7,7 +8,7 @@ use super::{
     network::SERVED,
 };
 
-// The DER tags of the GeneralName types, and of the two lists in NameConstraints (RFC 5280).
+// DER tags for the GeneralName types and the two NameConstraints lists (RFC 5280).
 const EMAIL: u8 = 0x81;
 const DNS: u8 = 0x82;
 const URI: u8 = 0x86;
@@ -35,7 +36,7 @@ fn extension(id: u64, is_critical: bool, value: &[u8]) -> impl Fn(&mut Certifica
 }
 
 /// Sets two subject alternative names: the server's address and `name`.
-fn also_named(tag: u8, name: &[u8]) -> impl Fn(&mut CertificateParams) + use<> {
+fn with_alt_name(tag: u8, name: &[u8]) -> impl Fn(&mut CertificateParams) + use<> {
     let names = [der(IP, &[127, 0, 0, 1]), der(tag, name)].concat();
     let add = extension(17, false, &sequence(&names));
     move |params| {
@@ -69,19 +70,19 @@ fn unknown_extensions_and_critical_policies_are_accepted() {
 }
 
 #[test]
-fn alternative_names_that_name_no_host_are_ignored() {
+fn non_hostname_alt_names_are_ignored() {
     for (tag, name) in [
         (DNS, "a..invalid"),
         (URI, "spiffe://user@a.invalid:1/%20?%#x"),
         (URI, "urn:uuid:1"),
         (URI, "http://[::1]:80"),
     ] {
-        compare_chain(&[&[CA], &[&also_named(tag, name.as_bytes())]], true);
+        compare_chain(&[&[CA], &[&with_alt_name(tag, name.as_bytes())]], true);
     }
 }
 
 #[test]
-fn a_name_constraint_of_an_unknown_kind_is_ignored_if_it_is_not_critical() {
+fn unknown_name_constraint_is_ignored_unless_critical() {
     for (tag, base) in [(DIRECTORY, sequence(b"")), (REGISTERED_ID, vec![42, 3])] {
         let unknown = constraint(PERMITTED, tag, &base, false);
         compare_chain(&[&[CA, &unknown], &[PLAIN]], true);
@@ -92,7 +93,7 @@ fn a_name_constraint_of_an_unknown_kind_is_ignored_if_it_is_not_critical() {
 }
 
 #[test]
-fn name_constraints_hold_for_all_host_names_and_addresses_of_the_server() {
+fn name_constraints_apply_to_all_hostnames_and_addresses() {
     type Name = (u8, &'static [u8]);
     let loopback: Name = (IP, b"\x7f\0\0\0\xff\x80\0\0");
     let cases: [(u8, Name, Name, bool); 10] = [
@@ -118,7 +119,7 @@ fn name_constraints_hold_for_all_host_names_and_addresses_of_the_server() {
         (PERMITTED, (IP, &[0; 32]), (DNS, b"a"), false),
     ];
 
-    // Go 1.19 compares an authority's own names with its constraints too.
+    // Go 1.19 also checks a CA's own names against its constraints.
     let without_names = |params: &mut CertificateParams| params.subject_alt_names.clear();
     for case @ (list, (kind, base), (tag, name), is_accepted) in cases {
         eprintln!("{case:?}");
@@ -126,7 +127,7 @@ fn name_constraints_hold_for_all_host_names_and_addresses_of_the_server() {
         compare_chain(
             &[
                 &[CA, &without_names, &constraint],
-                &[&also_named(tag, name)],
+                &[&with_alt_name(tag, name)],
             ],
             is_accepted,
         );
@@ -134,8 +135,8 @@ fn name_constraints_hold_for_all_host_names_and_addresses_of_the_server() {
 }
 
 #[test]
-fn a_wildcard_stands_for_one_label() {
-    let chain = Chain::new(&[&[CA], &[&also_named(DNS, b"*.invalid")]]);
+fn wildcard_matches_exactly_one_label() {
+    let chain = Chain::new(&[&[CA], &[&with_alt_name(DNS, b"*.invalid")]]);
     for (name, is_accepted) in [
         ("API.invalid", true),
         ("api.invalid.", true),
@@ -148,7 +149,7 @@ fn a_wildcard_stands_for_one_label() {
 }
 
 #[test]
-fn a_self_signed_certificate_that_was_issued_again_with_its_key_and_more_names_is_trusted() {
+fn self_signed_certificate_reissued_with_same_key_is_trusted() {
     let key = KeyPair::generate().unwrap();
     let issue = |serial: u64, names: &[&str]| {
         let names: Vec<_> = names.iter().map(ToString::to_string).collect();
@@ -158,12 +159,12 @@ fn a_self_signed_certificate_that_was_issued_again_with_its_key_and_more_names_i
         params.self_signed(&key).unwrap()
     };
     let trusted = issue(1, &["127.0.0.1"]).pem();
-    let chain = Chain::of_one(issue(2, &["127.0.0.1", "a.invalid"]), &key);
+    let chain = Chain::single(issue(2, &["127.0.0.1", "a.invalid"]), &key);
     compare(&chain, &trusted, "", true);
 }
 
 #[test]
-fn a_malformed_certificate_that_no_chain_needs_is_ignored() {
+fn unused_malformed_certificate_is_ignored() {
     let mut chain = Chain::new(&[&[CA], &[PLAIN]]);
     chain.unrelated.push(sequence(NULL).into());
     serve(&chain, &chain.pem(0), "").expect_without_kubectl(&[], &[SERVED]);

@@ -1,4 +1,5 @@
-//! The plugin and the agent accept the certificates that a real kubectl accepts, and refuse those that prove nothing.
+//! Compares TLS verification in the plugin and the agent with a real kubectl. All three must accept
+//! the same valid certificates and reject invalid ones.
 
 use std::{process::Command, sync::Arc};
 
@@ -19,7 +20,7 @@ type Change<'a> = &'a dyn Fn(&mut CertificateParams);
 
 pub const PLAIN: Change<'_> = &|_| {};
 pub const CA: Change<'_> = &|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-const NO_CA: Change<'_> = &|params| params.is_ca = IsCa::ExplicitNoCa;
+const NOT_CA: Change<'_> = &|params| params.is_ca = IsCa::ExplicitNoCa;
 const EXPIRED: Change<'_> = &|params| params.not_after = date_time_ymd(2001, 1, 1);
 const FUTURE: Change<'_> = &|params| params.not_before = date_time_ymd(3000, 1, 1);
 const OTHER_NAME: Change<'_> = &|params| params.subject_alt_names.truncate(1);
@@ -29,7 +30,7 @@ const FOR_ANYTHING: Change<'_> =
     &|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
 const NOT_FOR_SIGNING: Change<'_> =
     &|params| params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-const LAST_CA: Change<'_> = &|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+const PATH_LEN_0: Change<'_> = &|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
 const UNKNOWN_CRITICAL: Change<'_> = &|params| {
     let mut extension = CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 32473], vec![5, 0]);
     extension.set_criticality(true);
@@ -42,7 +43,7 @@ const OTHER_DOMAIN: Change<'_> = &|params| {
     });
 };
 
-/// Certificates, each signed by the one before it. The last is a server's.
+/// A certificate chain, ordered from the root to the server certificate.
 pub struct Chain {
     certificates: Vec<rcgen::Certificate>,
     key: Vec<u8>,
@@ -79,7 +80,7 @@ impl Chain {
         }
     }
 
-    pub fn of_one(certificate: rcgen::Certificate, key: &KeyPair) -> Self {
+    pub fn single(certificate: rcgen::Certificate, key: &KeyPair) -> Self {
         Self {
             certificates: vec![certificate],
             key: key.serialize_der(),
@@ -101,7 +102,8 @@ impl Chain {
         (chain.collect(), self.key.clone().into())
     }
 
-    /// Builds a server configuration without rustls's check of the certificate, which may be invalid on purpose.
+    /// Builds a server config, bypassing rustls's certificate check so that tests can serve invalid
+    /// certificates.
     pub fn tls(&self) -> ServerConfig {
         use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
         let builder = ServerConfig::builder();
@@ -127,7 +129,8 @@ pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> Network {
     network
 }
 
-/// Asserts that all three clients accept, or all reject, this chain when they trust `trusted`.
+/// Asserts that kubectl, the plugin and the agent all accept or all reject `chain`, given the
+/// `trusted` roots.
 #[track_caller]
 pub fn compare(chain: &Chain, trusted: &str, settings: &str, is_accepted: bool) {
     let network = serve(chain, trusted, settings);
@@ -142,8 +145,8 @@ pub fn compare_chain(changes: &[&[Change<'_>]], is_accepted: bool) {
 }
 
 #[test]
-fn a_certificate_that_is_trusted_itself_needs_only_its_time_name_and_purpose() {
-    for kind in [CA, NO_CA] {
+fn pinned_certificate_only_needs_valid_dates_name_and_usage() {
+    for kind in [CA, NOT_CA] {
         compare_chain(&[&[kind]], true);
     }
     for fault in [EXPIRED, FUTURE, OTHER_NAME, FOR_CLIENTS, UNKNOWN_CRITICAL] {
@@ -161,8 +164,8 @@ fn a_certificate_that_is_trusted_itself_needs_only_its_time_name_and_purpose() {
 }
 
 #[test]
-fn the_plugin_and_the_agent_say_why_they_refuse_a_certificate() {
-    let chain = Chain::new(&[&[CA], &[NO_CA], &[PLAIN]]);
+fn certificate_error_includes_reason() {
+    let chain = Chain::new(&[&[CA], &[NOT_CA], &[PLAIN]]);
     let network = serve(&chain, &chain.pem(0), "");
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
         let errors = network.run(client, &[], &[]);
@@ -172,9 +175,9 @@ fn the_plugin_and_the_agent_say_why_they_refuse_a_certificate() {
 }
 
 #[test]
-fn a_server_certificate_with_the_ca_flag_is_allowed_and_still_verified() {
+fn leaf_with_ca_flag_is_allowed_but_still_verified() {
     compare_chain(&[&[CA], &[CA]], true);
-    compare_chain(&[&[CA], &[LAST_CA], &[LAST_CA, FOR_ANYTHING]], true);
+    compare_chain(&[&[CA], &[PATH_LEN_0], &[PATH_LEN_0, FOR_ANYTHING]], true);
     for fault in [EXPIRED, OTHER_NAME, FOR_CLIENTS] {
         compare_chain(&[&[CA], &[CA, fault]], false);
     }
@@ -184,19 +187,19 @@ fn a_server_certificate_with_the_ca_flag_is_allowed_and_still_verified() {
 }
 
 #[test]
-fn every_issuer_must_be_a_valid_authority() {
+fn every_issuer_must_be_a_valid_ca() {
     compare_chain(&[&[CA], &[CA], &[PLAIN]], true);
     compare_chain(&[&[PLAIN], &[PLAIN]], false);
     compare_chain(&[&[CA], &[PLAIN], &[PLAIN]], false);
-    compare_chain(&[&[CA], &[LAST_CA], &[CA], &[PLAIN]], false);
-    for fault in [NO_CA, EXPIRED, FOR_CLIENTS, NOT_FOR_SIGNING] {
+    compare_chain(&[&[CA], &[PATH_LEN_0], &[CA], &[PLAIN]], false);
+    for fault in [NOT_CA, EXPIRED, FOR_CLIENTS, NOT_FOR_SIGNING] {
         compare_chain(&[&[CA, fault], &[PLAIN]], false);
     }
     compare_chain(&[&[CA], &[CA, NOT_FOR_SIGNING], &[PLAIN]], false);
 }
 
 #[test]
-fn the_settings_of_the_cluster_choose_the_name_and_the_authorities() {
+fn kubeconfig_sets_server_name_and_trusted_roots() {
     let chain = Chain::new(&[&[CA], &[OTHER_NAME]]);
     let trusted = chain.pem(0);
     let name = "tls-server-name: api.invalid";
@@ -204,14 +207,14 @@ fn the_settings_of_the_cluster_choose_the_name_and_the_authorities() {
     compare(&chain, &trusted, "tls-server-name: other.invalid", false);
     compare(&chain, "no certificate", name, false);
     let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    let cut_off = "-----BEGIN CERTIFICATE-----\nAAAA\n";
-    compare(&chain, &format!("{cut_off}{trusted}"), name, true);
+    let truncated = "-----BEGIN CERTIFICATE-----\nAAAA\n";
+    compare(&chain, &format!("{truncated}{trusted}"), name, true);
     compare(&chain, &format!("# {trusted}"), name, false);
     compare(&chain, &(trusted + damaged), name, true);
 }
 
 #[test]
-fn without_an_authority_those_of_the_system_count_unless_nothing_is_verified() {
+fn system_roots_are_default_unless_verification_is_skipped() {
     let mut network = Network::new();
     let chain = Chain::new(&[&[CA]]);
     let server = format!(
@@ -230,7 +233,7 @@ fn without_an_authority_those_of_the_system_count_unless_nothing_is_verified() {
 }
 
 #[test]
-fn a_server_without_the_key_of_its_certificate_is_refused() {
+fn server_with_wrong_private_key_is_rejected() {
     let mut chain = Chain::new(&[&[CA], &[PLAIN]]);
     let with_version = |chain: &Chain, version| {
         let tls = ServerConfig::builder_with_protocol_versions(&[version]).with_no_client_auth();
@@ -251,7 +254,7 @@ fn a_server_without_the_key_of_its_certificate_is_refused() {
 }
 
 #[test]
-fn an_empty_file_name_beside_the_data_is_ignored() {
+fn empty_path_is_ignored_when_inline_data_is_set() {
     let mut network = Network::new();
     let chain = Chain::new(&[&[CA]]);
     let port = network.server(Some(chain.tls()));
@@ -275,21 +278,21 @@ fn an_empty_file_name_beside_the_data_is_ignored() {
 }
 
 #[test]
-fn an_authority_of_version_1_is_trusted() {
+fn x509_v1_root_is_trusted() {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "old");
     let issuer_key = KeyPair::generate().unwrap();
     let key = KeyPair::generate().unwrap();
     let server = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     let server = server.signed_by(&key, &Issuer::from_params(&params, &issuer_key));
-    let network = serve(&Chain::of_one(server.unwrap(), &key), "", "");
+    let network = serve(&Chain::single(server.unwrap(), &key), "", "");
     network.write("ca.key", &issuer_key.serialize_pem());
     openssl(
         &network,
         "req -new -config /dev/null -key ca.key -subj /CN=old -out ca.csr",
     );
 
-    // From OpenSSL 3.2 on, only this flag gives version 1.
+    // OpenSSL 3.2 and later need `-x509v1` to produce a version 1 certificate.
     let help = Command::new("openssl")
         .args(["req", "-help"])
         .output()
@@ -314,7 +317,7 @@ fn openssl(network: &Network, line: &str) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Demands a certificate of any kind. webpki cannot read one of version 1.
+/// Requires a client certificate but does not verify it, because webpki cannot parse X.509 v1.
 #[derive(Debug)]
 struct AnyClient;
 
@@ -356,7 +359,7 @@ impl ClientCertVerifier for AnyClient {
 }
 
 #[test]
-fn a_users_certificate_as_openssl_makes_it_is_presented() {
+fn openssl_generated_client_certificate_is_presented() {
     let mut network = Network::new();
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
     let (certificates, key) = chain.parts();

@@ -1,4 +1,4 @@
-//! How `status`, `neighbors`, `why` and `check` merge the output of several nodes.
+//! Tests how `status`, `neighbors`, `why` and `check` merge the output from multiple nodes.
 
 use neighsteer_tests::apiserver::{Exec, NODES};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use crate::{
 };
 
 #[test]
-fn status_has_a_line_for_each_node_and_lists_a_problem_of_several_nodes_once() {
+fn status_lists_nodes_and_groups_shared_problems() {
     let mut cluster = cluster(5, |number, words| {
         let mut status = recorded(if number == 0 {
             "status"
@@ -61,7 +61,7 @@ fn neighbor(mac: &str, seconds_ago: i64) -> Value {
 }
 
 #[test]
-fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
+fn neighbors_reports_owner_and_mac_mismatches() {
     let mut cluster = cluster(5, |number, words| {
         let entry = match number {
             0 | 1 => neighbor(ONE, 600 * (number as i64 + 1)),
@@ -70,8 +70,8 @@ fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
             3 => neighbor(OTHER, -86_400),
             _ => return prints(&json!([]), 0),
         };
-        let is_wanted = entry["address"] == words[1] || entry["source"] == words[1];
-        let entries = if is_wanted { json!([entry]) } else { json!([]) };
+        let is_match = entry["address"] == words[1] || entry["source"] == words[1];
+        let entries = if is_match { json!([entry]) } else { json!([]) };
         prints(&entries, 0)
     });
     let gateway = json!({"default": {"mac-address": ONE, "ip-addresses": ["fd00::3/64"]}});
@@ -93,8 +93,8 @@ fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
     }));
     let plugin = Plugin::new(cluster);
 
-    for wanted in ["172.18.0.9", "52-54-00-00-00-0A"] {
-        plugin.run(&format!("neighbors {wanted}")).expect(1, &[
+    for query in ["172.18.0.9", "52-54-00-00-00-0A"] {
+        plugin.run(&format!("neighbors {query}")).expect(1, &[
             "172.18.0.9 on br-ex is at 52:54:00:00:00:0a (Node egress-1), last seen 10 min ago by node-000",
             "belongs to: EgressIP blue (assigned to egress-1), Service shop/web (external IP)",
             "same MAC: 2 of 5 nodes: node-000, node-001",
@@ -116,14 +116,14 @@ fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
 }
 
 #[test]
-fn why_runs_on_the_pods_node_and_distinguishes_node_faults_from_segment_faults() {
+fn why_distinguishes_node_faults_from_segment_faults() {
     let mut cluster = cluster(20, |number, words| {
         assert_eq!(words[1], if number == 7 { "shop/web" } else { "default" });
         match (words[2], number) {
             ("172.18.0.1", 7) | ("172.18.0.77", _) | ("172.18.0.3", 1..) => {
                 prints(&recorded("why-wrong"), 1)
             }
-            // The agent lacks NET_RAW, as in the chart of release a98ed01.
+            // Simulate an agent without NET_RAW, as deployed by the chart in release a98ed01.
             ("172.18.0.2", _) => {
                 let mut why = recorded("why");
                 why["steps"][1]["found"] =
@@ -192,7 +192,7 @@ fn why_runs_on_the_pods_node_and_distinguishes_node_faults_from_segment_faults()
 }
 
 #[test]
-fn audit_prints_the_verdict_of_a_bridge_that_is_not_steered() {
+fn audit_prints_verdict_for_unsteered_bridge() {
     let plugin = Plugin::new(cluster(1, |_, words| match words[0] {
         "audit" => {
             let need = json!({"answer": "yes", "summary": "needs steering"});
@@ -209,7 +209,7 @@ fn audit_prints_the_verdict_of_a_bridge_that_is_not_steered() {
 }
 
 #[test]
-fn check_reports_nodes_over_or_near_the_limit_and_obstacles_to_steering() {
+fn check_reports_resubmit_usage_and_steering_blockers() {
     let audit = |lookups: u32, routers: u32| {
         let frame = json!({"lookups": lookups, "routers": routers, "over_limit": lookups > 4_096});
         prints(
@@ -255,7 +255,7 @@ fn check_reports_nodes_over_or_near_the_limit_and_obstacles_to_steering() {
 }
 
 #[test]
-fn check_has_the_verdict_of_audit_and_the_room_below_all_limits() {
+fn check_shows_audit_verdict_and_headroom() {
     let plugin = Plugin::new(cluster(2, |number, words| {
         let (answer, room) = if number == 1 { ("yes", 0) } else { ("no", 14) };
         let need = json!({"answer": answer, "room": room});

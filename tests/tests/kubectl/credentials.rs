@@ -1,4 +1,5 @@
-//! The plugin and the agent use the credentials that a real kubectl uses.
+//! Checks that the plugin and the agent pick the same credentials from a kubeconfig as a real
+//! kubectl.
 
 use std::{fs, process::Command};
 
@@ -8,7 +9,7 @@ use crate::{
     routes::{cluster, network},
 };
 
-/// Writes `config` with these fields of the user, and these further users and contexts.
+/// Writes a kubeconfig with the given `user` fields, plus extra `users` and `contexts` entries.
 fn write_config(network: &Network, port: u16, user: &str, [users, contexts]: [&str; 2]) {
     let cluster = cluster("127.0.0.1", port);
     let text = format!(
@@ -18,7 +19,8 @@ fn write_config(network: &Network, port: u16, user: &str, [users, contexts]: [&s
     network.write("config", &text);
 }
 
-/// Writes a credential plugin that prints this status, and notes each run in `runs`. Returns the user's field.
+/// Writes a credential plugin that prints `status` and logs each invocation to `runs`. Returns the
+/// `exec` field for the kubeconfig.
 fn credential_plugin(network: &Network, status: &str) -> String {
     let version = "client.authentication.k8s.io/v1beta1";
     let output = format!(
@@ -38,7 +40,7 @@ fn take_runs(network: &Network) -> Vec<String> {
 }
 
 #[test]
-fn unset_fields_of_unused_entries_do_no_harm() {
+fn incomplete_unused_entries_are_ignored() {
     let (network, port) = network();
     let users = "{name: v, user: {auth-provider: {name: gcp, config: null}}}, \
                  {name: w, user: {exec: {command: x, args: null, interactiveMode: ''}}}";
@@ -53,7 +55,7 @@ fn unset_fields_of_unused_entries_do_no_harm() {
 }
 
 #[test]
-fn a_key_without_a_certificate_is_ignored() {
+fn key_without_certificate_is_ignored() {
     let (network, port) = network();
     write_config(
         &network,
@@ -65,14 +67,14 @@ fn a_key_without_a_certificate_is_ignored() {
 }
 
 #[test]
-fn the_last_of_two_equal_flags_wins() {
+fn last_duplicate_flag_wins() {
     let (network, port) = network();
     write_config(&network, port, "token: invented-token", ["", ""]);
     network.expect_of_plugin("--context gone --context c", &[], &[SERVED]);
 }
 
 #[test]
-fn the_last_of_two_equal_keys_wins() {
+fn last_duplicate_key_wins() {
     let (network, port) = network();
     write_config(
         &network,
@@ -84,7 +86,7 @@ fn the_last_of_two_equal_keys_wins() {
 }
 
 #[test]
-fn the_global_flags_of_kubectl_are_accepted() {
+fn global_kubectl_flags_are_accepted() {
     let (network, port) = network();
     write_config(&network, port, "", ["", ""]);
     network.expect_of_plugin(
@@ -110,11 +112,11 @@ fn the_global_flags_of_kubectl_are_accepted() {
 }
 
 #[test]
-fn a_token_file_wins_over_a_token_and_the_flag_wins_over_both() {
+fn token_precedence_is_flag_then_file_then_inline() {
     let (network, port) = network();
     network.write("token", "invented-token\n");
     write_config(&network, port, "token: old, tokenFile: token", ["", ""]);
-    // These are the rules of kubectl 1.34. Those of Debian 12's kubectl 1.20 differ.
+    // This matches kubectl 1.34. Debian 12 ships kubectl 1.20, which behaves differently.
     network.expect_without_kubectl(&[], &[SERVED]);
     network.write("token", "old");
     network.expect_of_plugin_alone("--token invented-token", &[SERVED]);
@@ -128,7 +130,7 @@ fn a_token_file_wins_over_a_token_and_the_flag_wins_over_both() {
 }
 
 #[test]
-fn a_credential_plugin_runs_once_and_knows_that_there_is_no_terminal() {
+fn credential_plugin_runs_once_non_interactively() {
     let (network, port) = network();
     let status = r#""token": "invented-token", "clientCertificateData": "", "clientKeyData": """#;
     let exec = credential_plugin(&network, status);
@@ -143,13 +145,13 @@ fn a_credential_plugin_runs_once_and_knows_that_there_is_no_terminal() {
 }
 
 #[test]
-fn a_credential_plugin_runs_again_when_its_token_has_expired() {
+fn credential_plugin_reruns_after_token_expiry() {
     let (network, port) = network();
     let status = r#""token": "'$token'", "expirationTimestamp": "2020-01-01T00:00:00Z""#;
     let exec = credential_plugin(&network, status);
     let script = fs::read_to_string(network.folder().join("login.sh")).unwrap();
-    let first_is_refused = "token=old; [ -s runs ] && token=invented-token";
-    network.write("login.sh", &format!("{first_is_refused}\n{script}"));
+    let stale_token_first = "token=old; [ -s runs ] && token=invented-token";
+    network.write("login.sh", &format!("{stale_token_first}\n{script}"));
     write_config(&network, port, &exec, ["", ""]);
     network.expect_of_agent(&[], &[SERVED]);
 }

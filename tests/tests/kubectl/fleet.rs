@@ -1,4 +1,5 @@
-//! Many nodes, of which some fail.
+//! Tests the plugin against large clusters, covering partial failures, timeouts, hostile output,
+//! concurrency and memory use.
 
 use std::{
     fs,
@@ -17,7 +18,8 @@ use crate::{
     prints,
 };
 
-/// Builds a duplicate-address incident. Odd nodes add fields, like an agent that is newer than the plugin.
+/// Builds a duplicate-address incident. Odd-numbered nodes include extra fields to simulate a newer
+/// agent.
 fn duplicate(number: usize) -> Value {
     let mut disputed = incident("address-disputed", "172.18.0.9", "2 hosts claim 172.18.0.9");
     if number % 2 == 1 {
@@ -29,7 +31,7 @@ fn duplicate(number: usize) -> Value {
 }
 
 #[test]
-fn failing_nodes_among_500_are_named_and_the_other_results_are_kept() {
+fn node_failures_are_reported_alongside_other_results() {
     let throttled = AtomicUsize::new(0);
     let raw = |bytes: &[u8]| Exec::Exits(bytes.to_vec(), String::new(), 0);
     let mut cluster = cluster(498, move |number, _| match number {
@@ -71,7 +73,8 @@ fn failing_nodes_among_500_are_named_and_the_other_results_are_kept() {
         pod["status"] = json!({"phase": "Pending"})
     });
 
-    // Hanging nodes use the whole request timeout. It is long so that a machine stall fails no other node.
+    // The hanging nodes run into the request timeout. Keep it long so that healthy nodes don't time
+    // out on a slow machine.
     Plugin::new(cluster).run("incidents --request-timeout 30s --timeout 10m").expect(1, &[
         "on 466 of 467 nodes: br-ex: a host claims this node's 172.18.0.9 (node-address-taken, began ",
         "nodes: node-031, node-032, node-033, node-034, node-035 and 461 more; the text is from node-042",
@@ -96,7 +99,7 @@ fn failing_nodes_among_500_are_named_and_the_other_results_are_kept() {
 }
 
 #[test]
-fn the_deadline_ends_a_command_whatever_the_nodes_do() {
+fn overall_timeout_applies_when_nodes_hang() {
     let plugin = Plugin::new(cluster(50, |_, _| Exec::Hangs));
     let output = plugin.run("status --parallel 2 --request-timeout 1h --timeout 500ms");
     let expected = "no node answered; node-000, node-001, node-002, node-003, node-004 and 45 more: no answer before the deadline";
@@ -104,7 +107,7 @@ fn the_deadline_ends_a_command_whatever_the_nodes_do() {
 }
 
 #[test]
-fn a_healthy_cluster_raises_no_alarm() {
+fn healthy_cluster_reports_no_problems() {
     let mut cluster = cluster(3, |number, words| match (number, words[0]) {
         (3, "incidents" | "neighbors" | "audit") => fails("the host of a DPU has no database"),
         _ => old_agent(words),
@@ -114,8 +117,8 @@ fn a_healthy_cluster_raises_no_alarm() {
     });
     // A pod that is being replaced, and a tenant's pod with our label.
     cluster.add_agent(&node(0), |pod| pod["status"] = json!({"phase": "Pending"}));
-    let labelled = json!({"metadata": {"name": "x", "labels": {"k8s-app": "neighsteer"}}});
-    cluster.add("/api/v1/namespaces/tenant/pods", labelled);
+    let tenant_pod = json!({"metadata": {"name": "x", "labels": {"k8s-app": "neighsteer"}}});
+    cluster.add("/api/v1/namespaces/tenant/pods", tenant_pod);
     let plugin = Plugin::new(cluster);
     plugin
         .run("incidents")
@@ -126,7 +129,7 @@ fn a_healthy_cluster_raises_no_alarm() {
 }
 
 #[test]
-fn names_from_nodes_are_printed_as_text() {
+fn control_characters_from_nodes_are_escaped() {
     const NAME: &str = "a\u{1b}]0;x\u{7}\r\n\u{9b}2J\u{202e}b";
     /// Appends `NAME` to every string that does not look like an address or a version.
     fn inject_name(value: &mut Value) {
@@ -184,8 +187,8 @@ fn names_from_nodes_are_printed_as_text() {
     }
 }
 
-/// Runs `incidents` over nodes that take 100 ms and report 20 incidents. Prints the time, which depends on the
-/// machine's load, and returns the peak memory in kB.
+/// Runs `incidents` against nodes that each return 20 incidents after 100 ms, and returns the peak
+/// memory in kB. The run time is only printed, since it depends on machine load.
 fn measure(nodes: usize) -> u64 {
     let description = |host| {
         format!("2 hosts claim 172.18.0.{host}, and its MAC changed 12 times in the last minute")
@@ -234,14 +237,17 @@ fn measure(nodes: usize) -> u64 {
 }
 
 #[test]
-fn memory_stays_below_100_mb_and_grows_no_faster_than_the_nodes() {
-    let half = measure(250);
-    let whole = measure(500);
-    assert!(whole < 100_000 && whole < 2 * half, "{half} and {whole} kB");
+fn memory_stays_below_100_mb_and_grows_at_most_linearly() {
+    let peak_250 = measure(250);
+    let peak_500 = measure(500);
+    assert!(
+        peak_500 < 100_000 && peak_500 < 2 * peak_250,
+        "{peak_250} and {peak_500} kB"
+    );
 }
 
 #[test]
-fn as_many_nodes_as_allowed_are_queried_at_a_time() {
+fn parallel_flag_sets_concurrency() {
     let started = AtomicUsize::new(0);
     let running = AtomicUsize::new(0);
     let plugin = Plugin::new(cluster(40, move |_, _| {

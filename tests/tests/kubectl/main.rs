@@ -1,5 +1,7 @@
-//! Tests `kubectl neighsteer` against a mock API server. The mock agents replay output of release a98ed01 from a lab
-//! with ten UDNs, which each test adapts. `lab_diagnosis` tests the plugin with a real agent.
+//! Tests `kubectl neighsteer` against a mock API server.
+//!
+//! The mock agents replay output recorded from release a98ed01 in a lab with ten UDNs, modified as
+//! needed by each test. See `lab_diagnosis` for tests against a real agent.
 
 mod access;
 mod bundle;
@@ -46,7 +48,7 @@ fn fails(error: &str) -> Exec {
     )
 }
 
-/// Responds to a command like a healthy observing agent of release a98ed01.
+/// Responds to a command like a healthy agent from release a98ed01 in observe mode.
 fn old_agent(words: &[&str]) -> Exec {
     match words[0] {
         "status" | "doctor" | "neighbors" | "why" => prints(&recorded(words[0]), 0),
@@ -62,7 +64,7 @@ fn now_ms() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
 
-/// Builds an incident with the fields of release a98ed01.
+/// Builds an incident in the format used by release a98ed01.
 fn incident(cause: &str, subject: &str, what: &str) -> Value {
     json!({
         "cause": cause, "bridge": "br-ex", "subject": subject, "what": what, "effect": "pods lose packets",
@@ -82,7 +84,8 @@ fn node(number: usize) -> String {
     format!("node-{number:03}")
 }
 
-/// Builds a cluster of `nodes` nodes. `agent` gets a node's number and the arguments after `neighsteer`.
+/// Builds a mock cluster. `agent` handles exec requests and is called with the node number and the
+/// arguments after `neighsteer`.
 fn cluster(
     nodes: usize,
     agent: impl Fn(usize, &[&str]) -> Exec + Send + Sync + 'static,

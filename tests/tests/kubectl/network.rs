@@ -1,4 +1,5 @@
-//! Mock API servers and proxies on 127.0.0.1 that log their requests, to compare kubectl, the plugin and the agent.
+//! Mock API servers and proxies that listen on 127.0.0.1 and log every request. Tests use the log
+//! to compare how kubectl, the plugin and the agent connect.
 
 use std::{
     fs,
@@ -28,12 +29,12 @@ trait Stream: Read + Write {}
 impl<T: Read + Write> Stream for T {}
 
 pub struct Network {
-    /// The clients' current folder and home.
+    /// The working and home directory for clients.
     folder: TempDir,
     requests: RequestLog,
     ports: Vec<u16>,
     connections: Arc<AtomicUsize>,
-    has_ended: Arc<AtomicBool>,
+    is_shut_down: Arc<AtomicBool>,
 }
 
 impl Network {
@@ -43,7 +44,7 @@ impl Network {
             requests: RequestLog::default(),
             ports: Vec::new(),
             connections: Arc::default(),
-            has_ended: Arc::default(),
+            is_shut_down: Arc::default(),
         }
     }
 
@@ -55,7 +56,7 @@ impl Network {
         fs::write(self.folder().join(name), text).unwrap();
     }
 
-    /// Writes `config`, with these fields of the cluster and these further ones of the user.
+    /// Writes a kubeconfig with the given `cluster` fields and extra `user` fields.
     pub fn write_config(&self, cluster: &str, user: &str) {
         let text = format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: c\ncontexts: [{{name: c, context: {{cluster: c, user: u}}}}]\n\
@@ -73,11 +74,11 @@ impl Network {
         self.ports.push(port);
         let serve = Arc::new(serve);
         let requests = Arc::clone(&self.requests);
-        let has_ended = Arc::clone(&self.has_ended);
+        let is_shut_down = Arc::clone(&self.is_shut_down);
         let connections = Arc::clone(&self.connections);
         thread::spawn(move || {
             let clients = listener.incoming().flatten();
-            for client in clients.take_while(|_| !has_ended.load(Ordering::SeqCst)) {
+            for client in clients.take_while(|_| !is_shut_down.load(Ordering::SeqCst)) {
                 let serve = Arc::clone(&serve);
                 let requests = Arc::clone(&requests);
                 let connections = Arc::clone(&connections);
@@ -91,7 +92,7 @@ impl Network {
         port
     }
 
-    /// Starts an API server without objects.
+    /// Starts an API server that answers every request with an empty list.
     pub fn server(&mut self, tls: Option<ServerConfig>) -> u16 {
         let tls = tls.map(Arc::new);
         self.listen(move |client, requests| {
@@ -184,10 +185,10 @@ impl Network {
     /// Waits until all connections are closed, so that a late request is not attributed to the next client.
     fn wait_until_idle(&self) {
         for port in &self.ports {
-            // The server accepts this connection after all connections of the client.
-            let mut last = TcpStream::connect(("127.0.0.1", *port)).unwrap();
-            last.shutdown(Shutdown::Write).unwrap();
-            drop(last.read_to_end(&mut Vec::new()));
+            // Connections are accepted in order, so this one acts as a barrier.
+            let mut barrier = TcpStream::connect(("127.0.0.1", *port)).unwrap();
+            barrier.shutdown(Shutdown::Write).unwrap();
+            drop(barrier.read_to_end(&mut Vec::new()));
         }
         wait_until(
             Duration::from_secs(120),
@@ -220,7 +221,8 @@ impl Network {
         client.envs(variables.iter().copied()).stdin(Stdio::null());
         let child = client.stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
         let mut child = child.unwrap();
-        // The agent would try again for a long time. It warns once its first attempt has found no node.
+        // The agent would keep retrying, so stop at the warning it logs when its first attempt
+        // finds no nodes.
         let mut errors = String::new();
         for line in BufReader::new(child.stderr.take().unwrap()).lines() {
             errors += &line.unwrap();
@@ -239,7 +241,7 @@ impl Network {
         errors
     }
 
-    /// Checks the requests of kubectl and the plugin with these flags.
+    /// Runs kubectl and the plugin with `flags`, and checks their requests.
     #[track_caller]
     pub fn expect_of_plugin(&self, flags: &str, variables: &[(&str, &str)], expected: &[&str]) {
         let mut kubectl = Command::new("kubectl");
@@ -250,14 +252,14 @@ impl Network {
         }
     }
 
-    /// Checks the requests of kubectl, the plugin and the agent.
+    /// Runs kubectl, the plugin and the agent, and checks their requests.
     #[track_caller]
     pub fn expect(&self, variables: &[(&str, &str)], expected: &[&str]) {
         self.expect_of_plugin("", variables, expected);
         self.expect_of_agent(variables, expected);
     }
 
-    /// Checks the requests of only the plugin with these flags.
+    /// Runs only the plugin with `flags`, and checks its requests.
     #[track_caller]
     pub fn expect_of_plugin_alone(&self, flags: &str, expected: &[&str]) {
         let mut plugin = plugin();
@@ -265,7 +267,7 @@ impl Network {
         self.run(plugin, &[], expected);
     }
 
-    /// Checks the requests of the plugin and the agent.
+    /// Runs the plugin and the agent, and checks their requests.
     #[track_caller]
     pub fn expect_without_kubectl(&self, variables: &[(&str, &str)], expected: &[&str]) {
         self.run(plugin(), variables, expected);
@@ -277,16 +279,17 @@ impl Network {
         self.run(self.agent(&["--kubeconfig=config"]), variables, expected);
     }
 
-    /// Builds a command of the agent that reads the Nodes, and finds no Open vSwitch or OVN.
+    /// Builds an agent command that lists Nodes. Its Open vSwitch and OVN paths point to a
+    /// nonexistent file.
     pub fn agent(&self, flags: &[&str]) -> Command {
         let mut agent = Command::new(neighsteer_tests::lab::binary().unwrap());
         agent.args(["doctor", "--nodes=kubernetes"]).args(flags);
-        let nothing = self.folder().join("nothing").display().to_string();
+        let missing_path = self.folder().join("nothing").display().to_string();
         for flag in ["ovs-db", "ovn-nb", "ovn-sb"] {
-            agent.arg(format!("--{flag}=unix:{nothing}"));
+            agent.arg(format!("--{flag}=unix:{missing_path}"));
         }
         for flag in ["ovs-rundir", "state-dir", "bpffs"] {
-            agent.arg(format!("--{flag}={nothing}"));
+            agent.arg(format!("--{flag}={missing_path}"));
         }
         agent
     }
@@ -294,7 +297,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        self.has_ended.store(true, Ordering::SeqCst);
+        self.is_shut_down.store(true, Ordering::SeqCst);
         for port in &self.ports {
             drop(TcpStream::connect(("127.0.0.1", *port)));
         }

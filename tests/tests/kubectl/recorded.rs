@@ -1,4 +1,4 @@
-//! `--from` reads the bundles of one node or of many, and needs no cluster.
+//! Tests running commands offline with `--from`, using bundles recorded on one or more nodes.
 
 use std::{fs, io::Read as _, path::Path, process::Command};
 
@@ -9,37 +9,38 @@ use crate::plugin::{PluginOutput, binary};
 
 const BUNDLE: &[u8] = include_bytes!("../bundles/format-1.tar.gz");
 
-/// Creates a folder with the committed bundle of worker-7, and the same one as worker-8 inside a tar file.
+/// Creates a directory with the checked-in worker-7 bundle and an uncompressed copy relabelled as
+/// worker-8.
 fn case() -> TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("worker-7.tar.gz"), BUNDLE).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("worker-7.tar.gz"), BUNDLE).unwrap();
     let mut tar = Vec::new();
     GzDecoder::new(BUNDLE).read_to_end(&mut tar).unwrap();
     let name = br#""node": "worker-7""#;
     let offset = tar.windows(name.len()).position(|window| window == name);
     tar[offset.unwrap() + name.len() - 2] = b'8';
-    fs::write(folder.path().join("other.tar"), tar).unwrap();
-    folder
+    fs::write(dir.path().join("other.tar"), tar).unwrap();
+    dir
 }
 
-fn run(program: &Path, folder: &TempDir, line: &str) -> PluginOutput {
+fn run(program: &Path, dir: &TempDir, line: &str) -> PluginOutput {
     let mut command = Command::new(program);
-    let command = command.env_clear().env("HOME", folder.path());
-    let command = command.current_dir(folder).args(line.split(' '));
+    let command = command.env_clear().env("HOME", dir.path());
+    let command = command.current_dir(dir).args(line.split(' '));
     command.output().unwrap().into()
 }
 
 #[test]
-fn the_plugin_merges_the_bundles_of_a_folder() {
+fn plugin_merges_all_bundles_in_directory() {
     let case = case();
     let run = |line: &str| run(&binary(), &case, &format!("{line} --from ."));
-    let recorded = "worker-7, worker-8: recorded ";
+    let recording_note = "worker-7, worker-8: recorded ";
     run("incidents").expect(
         1,
         &[
             "on 2 of 2 nodes: br-ex: ",
             "(address-disputed, began",
-            recorded,
+            recording_note,
         ],
     );
     run("status").expect(1, &["steering 1 -\nworker-8", "its problems are unknown"]);
@@ -57,7 +58,7 @@ fn the_plugin_merges_the_bundles_of_a_folder() {
 }
 
 #[test]
-fn a_damaged_bundle_is_a_node_that_did_not_answer() {
+fn damaged_bundle_is_reported_as_unresponsive_node() {
     let case = case();
     fs::write(
         case.path().join("worker-7.tar.gz"),
@@ -69,13 +70,13 @@ fn a_damaged_bundle_is_a_node_that_did_not_answer() {
 }
 
 #[test]
-fn the_nodes_program_lists_several_bundles_and_reads_the_one_whose_path_is_given() {
+fn node_cli_lists_bundles_when_path_is_ambiguous() {
     let case = case();
     let program = neighsteer_tests::lab::binary().unwrap();
-    let listed = run(program.as_ref(), &case, "topology --from .");
-    let listed = listed.expect(2, &["node worker-7 at 20", "it has 2 bundles"]);
-    assert_eq!(listed.stdout, "");
-    let mut lines = listed.stderr.lines();
+    let listing = run(program.as_ref(), &case, "topology --from .");
+    let listing = listing.expect(2, &["node worker-7 at 20", "it has 2 bundles"]);
+    assert_eq!(listing.stdout, "");
+    let mut lines = listing.stderr.lines();
     let line = lines
         .find(|line| line.starts_with("node worker-8"))
         .unwrap();
@@ -84,7 +85,7 @@ fn the_nodes_program_lists_several_bundles_and_reads_the_one_whose_path_is_given
 }
 
 #[test]
-fn both_programs_warn_of_another_nodes_bundle_that_is_empty() {
+fn plugin_and_node_cli_warn_about_empty_bundle() {
     let case = case();
     let program = neighsteer_tests::lab::binary().unwrap();
     fs::write(case.path().join("other.tar"), "").unwrap();
@@ -98,7 +99,7 @@ fn both_programs_warn_of_another_nodes_bundle_that_is_empty() {
 }
 
 #[test]
-fn a_bundle_that_lost_its_manifest_fails_the_command_and_a_damaged_log_does_not() {
+fn missing_manifest_is_an_error_but_damaged_log_is_not() {
     let case = case();
     let run = |line: &str| run(&binary(), &case, line);
     fs::write(case.path().join("ovn.log.gz"), &BUNDLE[..100]).unwrap();
@@ -111,7 +112,7 @@ fn a_bundle_that_lost_its_manifest_fails_the_command_and_a_damaged_log_does_not(
 }
 
 #[test]
-fn a_second_path_and_a_path_that_the_archive_lacks_are_refused() {
+fn repeated_or_nonexistent_from_path_is_rejected() {
     let case = case();
     let run = |line: &str| run(&binary(), &case, line);
     run("audit --from other.tar/nope").expect(2, &["the archive has no entry nope"]);
@@ -119,13 +120,13 @@ fn a_second_path_and_a_path_that_the_archive_lacks_are_refused() {
 }
 
 #[test]
-fn nodes_that_are_named_before_and_after_the_command_all_count() {
+fn node_flags_before_and_after_subcommand_are_merged() {
     let line = "--node worker-7 -o wide --from . audit --node worker-8";
     run(&binary(), &case(), line).expect(0, &["worker-7 br-ex", "worker-8 br-ex"]);
 }
 
 #[test]
-fn both_programs_read_a_pipe() {
+fn plugin_and_node_cli_read_from_pipe() {
     let case = case();
     let program = neighsteer_tests::lab::binary().unwrap();
     for program in [program.as_ref(), &*binary()] {
@@ -143,7 +144,7 @@ fn both_programs_read_a_pipe() {
 }
 
 #[test]
-fn the_plugin_refuses_a_bundle_with_two_entries_of_one_name() {
+fn plugin_rejects_bundle_with_duplicate_entries() {
     let case = case();
     let mut tar = fs::read(case.path().join("other.tar")).unwrap();
     tar.extend_from_within(..);

@@ -1,4 +1,5 @@
-//! The node's commands that a rollout needs, each node's caveats, and `-n` with a pod.
+//! Tests the plugin commands used during a rollout, such as `doctor`, `audit`, `pause` and
+//! `resume`. Also covers per-node caveats, namespace selection and shell completion.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{cluster, fails, incident, node, now_ms, old_agent, plugin::Plugin, prints, recorded};
 
 #[test]
-fn doctor_and_audit_group_what_several_nodes_find_and_keep_each_nodes_verdict() {
+fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
     let plugin = Plugin::new(cluster(4, |number, words| match (number, words[0]) {
         (0 | 1, "doctor") => {
             let verdict = ["warning", "error"][number];
@@ -43,7 +44,7 @@ fn doctor_and_audit_group_what_several_nodes_find_and_keep_each_nodes_verdict() 
 }
 
 #[test]
-fn bindings_counts_rows_from_the_fields_of_the_first_release_and_keeps_each_nodes_verdict() {
+fn bindings_reads_oldest_format_and_keeps_node_verdicts() {
     let plugin = Plugin::new(cluster(2, |number, words| {
         assert_eq!(words, ["bindings", "--output", "json"]);
         let total = json!({"right": 5, "missing": 1, "stale": 0, "wrong": number, "expiring": 0, "other_datapath": 0});
@@ -65,7 +66,7 @@ fn bindings_counts_rows_from_the_fields_of_the_first_release_and_keeps_each_node
 }
 
 #[test]
-fn pause_and_resume_reach_only_the_selected_nodes_and_name_those_that_are_not_done() {
+fn pause_and_resume_report_progress_on_selected_nodes() {
     let plugin = Plugin::new(cluster(5, |number, words| {
         let mut answer =
             json!({"paused": words[0] == "pause", "changed": number != 1, "settled": true});
@@ -103,7 +104,7 @@ fn pause_and_resume_reach_only_the_selected_nodes_and_name_those_that_are_not_do
 }
 
 #[test]
-fn pause_reaches_no_node_unless_some_or_all_are_named() {
+fn pause_requires_explicit_node_selection() {
     static PAUSES: AtomicUsize = AtomicUsize::new(0);
     let plugin = Plugin::new(cluster(2, |_, _| {
         PAUSES.fetch_add(1, Ordering::SeqCst);
@@ -126,7 +127,7 @@ fn pause_reaches_no_node_unless_some_or_all_are_named() {
 }
 
 #[test]
-fn incidents_that_are_over_are_merged_too_and_are_no_finding() {
+fn closed_incidents_are_merged_and_exit_zero() {
     let plugin = Plugin::new(cluster(2, |number, words| {
         let mut over = incident("no-answer", "172.18.0.1", "no reply");
         over["last_ms"] = json!(now_ms() - 600_000 * (number as i64 + 1));
@@ -154,7 +155,7 @@ fn incidents_that_are_over_are_merged_too_and_are_no_finding() {
 }
 
 #[test]
-fn problems_come_from_the_json_and_an_older_agent_that_fails_is_never_healthy() {
+fn status_reads_json_problems_and_flags_failing_old_agents() {
     let plugin = Plugin::new(cluster(2, |number, words| {
         let mut status = recorded("status");
         match (number, words) {
@@ -188,7 +189,7 @@ fn problems_come_from_the_json_and_an_older_agent_that_fails_is_never_healthy() 
 }
 
 #[test]
-fn neighbors_says_which_nodes_have_not_read_all_routers() {
+fn neighbors_reports_nodes_with_unread_routers() {
     let plugin = Plugin::new(cluster(2, |number, _| {
         let mut neighbors = recorded("neighbors");
         neighbors[0]["routers_not_read"] = json!(499 * number);
@@ -203,7 +204,7 @@ fn neighbors_says_which_nodes_have_not_read_all_routers() {
 }
 
 #[test]
-fn check_counts_the_rows_of_500_networks_on_500_nodes_also_of_an_agent_that_lists_them() {
+fn check_counts_rows_at_scale_for_old_and_new_agents() {
     const ROWS: usize = 499 * 499;
     let plugin = Plugin::new(cluster(500, |number, words| {
         if words[0] != "agent" {
@@ -256,7 +257,7 @@ fn with_pods(namespaces: &[&str]) -> Plugin {
 }
 
 #[test]
-fn the_namespace_flag_selects_the_pod_unless_it_works_as_the_agents_namespace() {
+fn namespace_flag_resolves_to_pod_or_agent_namespace() {
     for (namespaces, flags, pod, agent) in [
         (&["shop"][..], "-n shop web", "shop/web", "agent-node-000"),
         (&["shop"], "-n shop shop/web", "shop/web", "agent-node-000"),
@@ -288,7 +289,7 @@ fn the_namespace_flag_selects_the_pod_unless_it_works_as_the_agents_namespace() 
 }
 
 #[test]
-fn tab_completes_commands_flags_and_what_the_cluster_has() {
+fn completion_suggests_commands_flags_and_resources() {
     let plugin = with_pods(&["bank"]);
     let program = crate::plugin::binary().with_file_name("kubectl_complete-neighsteer");
     for (line, expected) in [

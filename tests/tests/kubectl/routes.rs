@@ -1,4 +1,5 @@
-//! The plugin and the agent reach the API server wherever a real kubectl does, by the same route.
+//! Checks that the plugin and the agent connect to the API server the same way as a real kubectl,
+//! whether directly or through a proxy.
 
 use crate::{
     certificates::{CA, Chain, PLAIN},
@@ -42,8 +43,8 @@ fn ordinary_kubeconfigs_connect() {
     write(include_str!("kubeconfigs/kubeconfig-socks5.yaml"));
     network.expect(&[], &["SOCKS [127, 0, 0, 1] -", SERVED]);
     write(include_str!("kubeconfigs/kubeconfig.yaml"));
-    for exceptions in ["127.0.0.1", "127.0.0.1,", ""] {
-        let variables = [("HTTPS_PROXY", &*proxy), ("NO_PROXY", exceptions)];
+    for no_proxy in ["127.0.0.1", "127.0.0.1,", ""] {
+        let variables = [("HTTPS_PROXY", &*proxy), ("NO_PROXY", no_proxy)];
         network.expect(&variables, &[SERVED]);
     }
     network.write("empty", "");
@@ -57,36 +58,33 @@ fn ordinary_kubeconfigs_connect() {
 }
 
 #[test]
-fn the_variables_choose_a_proxy_for_a_server_that_is_not_loopback() {
+fn proxy_env_vars_apply_to_non_loopback_server() {
     let (mut network, port) = network();
     let proxy = format!("127.0.0.1:{}", network.http_proxy(port));
     // 0.0.0.0 connects to 127.0.0.1, but Go does not treat it as loopback.
     network.write_config(&cluster("0.0.0.0", port), "");
     let direct = &[SERVED][..];
     let proxied = &["CONNECT 0.0.0.0 -", SERVED][..];
-    for (exceptions, expected) in [
+    for (no_proxy, expected) in [
         ("127.0.0.1,,a/b/c,0.0.0.0:1", proxied),
         ("a.invalid, 0.0.0.0 ,", direct),
         (&*format!("0.0.0.0:{port}"), direct),
         ("0.0.0.0/8", direct),
         ("*", direct),
     ] {
-        network.expect(
-            &[("https_proxy", &proxy), ("no_proxy", exceptions)],
-            expected,
-        );
+        network.expect(&[("https_proxy", &proxy), ("no_proxy", no_proxy)], expected);
     }
     network.expect(&[("HTTP_PROXY", &proxy), ("ALL_PROXY", &proxy)], direct);
-    let refusing = format!("127.0.0.1:{}", network.refusing_proxy());
-    network.expect(&[("HTTPS_PROXY", &refusing)], &[]);
+    let refusing_address = format!("127.0.0.1:{}", network.refusing_proxy());
+    network.expect(&[("HTTPS_PROXY", &refusing_address)], &[]);
 }
 
 #[test]
-fn the_proxy_of_the_kubeconfig_overrides_the_variables_and_gets_its_login() {
+fn kubeconfig_proxy_overrides_env_and_receives_credentials() {
     let (mut network, port) = network();
     let http = network.http_proxy(port);
     let socks = network.socks_proxy(port);
-    for (url, note) in [
+    for (url, log_entry) in [
         (
             format!("http://a:b%40c@127.0.0.1:{http}"),
             "CONNECT api.invalid YTpiQGM=",
@@ -98,12 +96,12 @@ fn the_proxy_of_the_kubeconfig_overrides_the_variables_and_gets_its_login() {
     ] {
         let cluster = cluster("api.invalid", port);
         network.write_config(&format!("{cluster}, proxy-url: '{url}'"), "");
-        network.expect(&[("NO_PROXY", "*")], &[note, SERVED]);
+        network.expect(&[("NO_PROXY", "*")], &[log_entry, SERVED]);
     }
 }
 
 #[test]
-fn a_server_without_tls_is_reached_by_the_http_proxy_without_a_tunnel() {
+fn plain_http_is_proxied_without_tunnel() {
     let mut network = Network::new();
     let port = network.server(None);
     let proxy = format!("http://a:b@127.0.0.1:{}", network.http_proxy(port));
@@ -113,7 +111,7 @@ fn a_server_without_tls_is_reached_by_the_http_proxy_without_a_tunnel() {
 }
 
 #[test]
-fn the_flags_of_kubectl_override_the_kubeconfig() {
+fn flags_override_kubeconfig() {
     let (network, port) = network();
     network.write("other.crt", &Chain::new(&[&[CA]]).pem(0));
     let cluster = format!("server: 'https://127.0.0.1:{port}', certificate-authority: other.crt");

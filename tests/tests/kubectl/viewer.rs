@@ -1,4 +1,5 @@
-//! A user with the chart's viewer roles gets answers by port-forward, and can run nothing on a node.
+//! Checks that the chart's viewer roles allow read-only queries over port-forward but do not allow
+//! running commands on a node.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use serde_json::json;
 
 use crate::{access::rights_in, fails, node, old_agent, plugin::Plugin, recorded};
 
-/// Returns the rights of the chart's Role and ClusterRole.
+/// Returns the permissions granted by the chart's Role and ClusterRole.
 fn viewer_rights() -> Vec<Right> {
     let template = include_str!("../../../deploy/helm/neighsteer/templates/viewer.yaml");
     let template = template.replace("{{ $namespace }}", "ovn-kubernetes");
@@ -63,7 +64,7 @@ const READ_ONLY_COMMANDS: [&str; 4] = [
 ];
 
 #[test]
-fn a_viewer_gets_the_answers_and_is_refused_all_that_runs_on_a_node() {
+fn viewer_can_query_but_not_exec() {
     let plugin = plugin(Some(viewer_rights()), old_agent);
     for command in READ_ONLY_COMMANDS {
         plugin
@@ -99,7 +100,7 @@ fn a_viewer_gets_the_answers_and_is_refused_all_that_runs_on_a_node() {
 }
 
 #[test]
-fn exec_is_used_only_if_port_forward_does_not_serve() {
+fn exec_is_only_a_fallback_for_port_forward() {
     let admin = plugin(None, |_| fails("exec was used"));
     for command in READ_ONLY_COMMANDS {
         let output = admin.run(&format!("{command} --node node-000"));
@@ -115,7 +116,7 @@ fn exec_is_used_only_if_port_forward_does_not_serve() {
 }
 
 #[test]
-fn a_user_with_neither_right_is_told_the_lesser_one() {
+fn permission_error_suggests_port_forward_over_exec() {
     let mut rights = viewer_rights();
     rights.retain(|right| right.resource != "pods/portforward");
     let missing = ["you lack the right to get pods/portforward in the namespace ovn-kubernetes"];

@@ -1,4 +1,5 @@
-//! Whether the node did worse with the agent than without it.
+//! Compares the records from both labs and reports where the node did worse with the agent, unless
+//! a known limit explains the difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,15 +14,17 @@ use super::record::{Record, Seen};
 
 /// A longer delay means that a pod has waited for a retry or a timer, which take at least half a second.
 const NOTICEABLE: Duration = Duration::from_millis(400);
-/// How much of a delay a busy machine may explain. The stall is a sum over all threads, and must not hide a retry.
+/// Maximum delay that may be blamed on a busy machine. Stall time is summed over all threads, so it
+/// has to be capped to avoid hiding a retry.
 const MAX_STALL: Duration = Duration::from_millis(400);
-/// Echo requests of a `talk` that may be lost or late: as many as fit into [`NOTICEABLE`].
+/// Number of pings in a `talk` step that may be lost or late. This many are sent within
+/// [`NOTICEABLE`].
 const TALK_TOLERANCE: usize = 2;
 
 /// How the node did worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A pod reached less, or noticeably later; or a host could not resolve the node.
+    /// A pod lost connectivity or saw a noticeable delay, or a host could not resolve the node.
     Reach,
     /// The node sent more ARP requests and NS.
     Requests,
@@ -30,16 +33,16 @@ pub enum Kind {
 /// One way in which the node did worse with the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// Which promise is broken.
+    /// The guarantee that was violated.
     pub kind: Kind,
     pub(super) address: Option<Address>,
-    /// The index of the last step that it depends on.
+    /// Index of the last step needed to reproduce this difference.
     pub(super) step: usize,
     text: String,
 }
 
 impl Difference {
-    /// Whether another play of the same history has shown the same, whatever the figures.
+    /// Whether two runs of a history found the same difference, ignoring the measured values.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         (self.kind, self.address, self.step) == (other.kind, other.address, other.step)
     }
@@ -54,15 +57,15 @@ impl fmt::Display for Difference {
 /// The differences between two records of a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// The first difference for each address that no limit explains.
+    /// The first unexplained difference for each address.
     pub differences: Vec<Difference>,
-    /// The limits that explain the rest.
+    /// The known limits that explain all other differences.
     pub limits: BTreeSet<Limit>,
-    /// The control that the source's loss must be compared with.
+    /// The control run needed to judge a loss on the source, if any.
     pub(super) control: Option<Control>,
 }
 
-/// Compares what a history did without the agent and with it.
+/// Compares the results of playing `history` without and with the agent.
 #[must_use]
 pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     let mut verdict = Verdict::default();
@@ -112,7 +115,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
         *count.explained.entry(Limit::HealingProbes).or_default() +=
             past.healing_probes(step, address, with);
 
-        // The source comes last, because its control depends on the followers.
+        // Handle the source last, because its control run depends on what the followers did.
         for &network in with.echoes.keys().rev() {
             let moment = Moment {
                 address,
@@ -126,17 +129,17 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                 control.resolving.entry(index).or_default().insert(network);
             }
 
-            let is_enough = |excuse: &Excuse| worse(step, &moment, excuse.outage).is_none();
+            let covers_loss = |excuse: &Excuse| worse(step, &moment, excuse.outage).is_none();
             let worse = worse_than_all(step, &moment);
             let limit = match &worse {
                 Some(_) => past
                     .excuse(&moment)
-                    .filter(is_enough)
+                    .filter(covers_loss)
                     .map(|excuse| excuse.limit),
                 None => past.explains_requests(&moment),
             };
             if let Some(limit) = limit {
-                // Each echo request of a router without a row is one request on the wire.
+                // Until a router has a row, every ping triggers one ARP request or NS.
                 let sent = with.echoes_of(network).count();
                 let requests = sent.min(with.requests_for(Some(address)));
                 *count.explained.entry(limit).or_default() += requests;
@@ -164,17 +167,18 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     verdict
 }
 
-/// The node's requests for one target in a whole history.
+/// Number of requests that the node sent for one target over a whole history.
 #[derive(Debug, Default)]
 struct Requests {
     without: usize,
     with: usize,
-    /// How many of `with` each limit explains at most.
+    /// The maximum share of `with` that each limit can account for.
     explained: BTreeMap<Limit, usize>,
 }
 
 impl Verdict {
-    /// Keeps only the first difference of an address, because later ones mostly follow from it.
+    /// Records only the first difference per address, since later ones are usually knock-on
+    /// effects.
     fn add(&mut self, difference: Difference) {
         let mut known = self.differences.iter();
         if !known.any(|other| other.address == difference.address) {
@@ -183,7 +187,7 @@ impl Verdict {
     }
 
     fn check_requests(&mut self, history: &History, address: Option<Address>, count: &Requests) {
-        // The number of OVN's probes depends on the phase of its timers, which the labs do not share.
+        // OVN's timers are not in phase between the labs, so the probe counts can differ.
         let tolerance = if history.has_timers() {
             count.without / 2 + 4
         } else {
@@ -194,7 +198,10 @@ impl Verdict {
             return;
         }
         if excess <= count.explained.values().sum() {
-            let used = count.explained.iter().filter(|(_, most)| **most > 0);
+            let used = count
+                .explained
+                .iter()
+                .filter(|(_, allowance)| **allowance > 0);
             self.limits.extend(used.map(|(limit, _)| *limit));
         } else {
             let target =
@@ -212,7 +219,8 @@ impl Verdict {
     }
 }
 
-/// How a network's echoes did worse with the agent. The source's must be worse than a control too.
+/// Describes how a network's pings did worse with the agent. For the source, they must also be
+/// worse than in the control run, if there is one.
 fn worse_than_all(step: &Step, moment: &Moment<'_>) -> Option<String> {
     if let (SOURCE, Some(without)) = (moment.network, moment.without.control.as_deref()) {
         worse(step, &Moment { without, ..*moment }, Duration::ZERO)?;
@@ -220,7 +228,7 @@ fn worse_than_all(step: &Step, moment: &Moment<'_>) -> Option<String> {
     worse(step, moment, Duration::ZERO)
 }
 
-/// Describes how a network's echoes did worse with the agent, ignoring an `outage` at the step's start.
+/// Describes how a network's pings did worse with the agent, ignoring the initial `outage`.
 fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
     let without = moment.without;
     let with = moment.with;
@@ -233,26 +241,27 @@ fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
                 echoes.filter(|echo| echo.answered.is_none_or(|time| time > echo.sent + late));
             missed.count()
         };
-        let usual = missed(without, NOTICEABLE);
+        let baseline = missed(without, NOTICEABLE);
         let actual = missed(with, noticeable);
-        if actual <= usual + TALK_TOLERANCE {
+        if actual <= baseline + TALK_TOLERANCE {
             return None;
         }
         return Some(format!(
-            "had {actual} echoes lost or late, and {usual} without the agent"
+            "had {actual} echoes lost or late, and {baseline} without the agent"
         ));
     }
 
     let mut tries = (0..TRIES).map(|nth| RETRY * nth);
     let first_try = tries.find(|sent| *sent >= outage)?;
-    // Which of a pod's connections the meter drops is chance, so the fastest are compared, then the second fastest.
+    // The meter drops connections at random, so compare them by rank: fastest with fastest, and so
+    // on.
     let replies = with.first_replies(network);
-    let mut usual = without.first_replies(network).into_iter().enumerate();
-    usual.find_map(|(nth, usual)| {
-        let got = match replies.get(nth) {
-            None if !first_try.is_zero() && first_try + usual >= RETRY * TRIES => return None,
+    let mut baseline = without.first_replies(network).into_iter().enumerate();
+    baseline.find_map(|(nth, baseline)| {
+        let outcome = match replies.get(nth) {
+            None if !first_try.is_zero() && first_try + baseline >= RETRY * TRIES => return None,
             None => "no reply".to_owned(),
-            Some(time) if *time > first_try + usual + noticeable => {
+            Some(time) if *time > first_try + baseline + noticeable => {
                 format!("a reply after {} ms", time.as_millis())
             }
             Some(_) => return None,
@@ -261,9 +270,9 @@ fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
             0 => String::new(),
             _ => format!(" on connection {}", nth + 1),
         };
-        let usual = usual.as_millis();
+        let baseline = baseline.as_millis();
         Some(format!(
-            "got {got}{which}, and one after {usual} ms without the agent"
+            "got {outcome}{which}, and one after {baseline} ms without the agent"
         ))
     })
 }

@@ -1,10 +1,13 @@
+//! Feeds synthetic records to the judge and checks which differences it reports or excuses.
+
 use super::*;
 use crate::twins::history::Host;
 use crate::twins::record::Echo;
 
 const NEVER: Option<u64> = None;
 
-/// A history with the records of both labs, which are empty until a test fills them in.
+/// Builds synthetic records for both labs. Two-element array arguments are
+/// `[without agent, with agent]`.
 struct Twins {
     history: History,
     without: Record,
@@ -34,7 +37,7 @@ impl Twins {
         }
     }
 
-    /// Changes what was seen of the last step: without the agent, and with it.
+    /// Applies `change` to the last step in both records.
     fn last<T>(mut self, values: [T; 2], change: impl Fn(&mut Seen, T)) -> Self {
         for (record, value) in [&mut self.without, &mut self.with].into_iter().zip(values) {
             change(record.steps.last_mut().unwrap(), value);
@@ -42,7 +45,7 @@ impl Twins {
         self
     }
 
-    /// Adds one more echo request of network 1, and the milliseconds until its reply.
+    /// Adds a ping from network 1 with the given reply times in milliseconds.
     fn echo(self, replies: [Option<u64>; 2]) -> Self {
         self.last(replies, |seen, reply| {
             let connections = seen.echoes.entry(1).or_insert_with(|| vec![Vec::new()]);
@@ -53,13 +56,13 @@ impl Twins {
         })
     }
 
-    /// Adds one more connection of network 1, with an echo request.
+    /// Adds a connection from network 1 with a single ping.
     fn connection(self, replies: [Option<u64>; 2]) -> Self {
         let open = |seen: &mut Seen, ()| seen.echoes.entry(1).or_default().push(Vec::new());
         self.last([(); 2], open).echo(replies)
     }
 
-    /// Sets the hosts that the rows of networks 0 and 1 lead to; 0 is no row.
+    /// Points the rows for networks 0 and 1 at the given hosts. Host 0 means that there is no row.
     fn rows(self, hosts: [[u8; 2]; 2]) -> Self {
         self.last(hosts, |seen, hosts| {
             let rows = (0..).zip(hosts).filter(|(_, host)| *host > 0);
@@ -100,8 +103,8 @@ impl Twins {
         self.last([Duration::from_secs(seconds); 2], |seen, at| seen.at = at)
     }
 
-    /// The source has the same echoes as network 1.
-    fn on_the_source_too(self) -> Self {
+    /// Copies network 1's ping results to the source.
+    fn copy_echoes_to_source(self) -> Self {
         self.last([(); 2], |seen, ()| {
             seen.echoes.insert(SOURCE, seen.echoes[&1].clone());
         })
@@ -128,15 +131,16 @@ fn ping() -> Twins {
     Twins::parse("agent start; move a4 h1; ping a4 1")
 }
 
-/// Network 1 loses its echoes to the row of host 1, which it does not without the agent.
+/// Builds records in which, only with the agent, network 1 loses its ping because its row still
+/// points at host 1.
 fn stale(text: &str) -> Twins {
     let twins = Twins::parse(text).echo([Some(5), NEVER]);
     twins.rows([[2, 2], [2, 1]])
 }
 
 #[test]
-fn a_lost_or_retried_ping_is_a_difference_only_if_the_agent_has_it() {
-    for (replies, wanted) in [
+fn loss_or_retry_is_reported_only_if_worse_than_baseline() {
+    for (replies, expected) in [
         ([Some(30), NEVER], differs(Kind::Reach)),
         ([Some(30), Some(530)], differs(Kind::Reach)),
         ([Some(30), Some(300)], SAME),
@@ -144,12 +148,12 @@ fn a_lost_or_retried_ping_is_a_difference_only_if_the_agent_has_it() {
         ([NEVER, Some(2030)], SAME),
         ([NEVER, NEVER], SAME),
     ] {
-        assert_eq!(ping().echo(replies).verdict(), wanted, "{replies:?}");
+        assert_eq!(ping().echo(replies).verdict(), expected, "{replies:?}");
     }
 }
 
 #[test]
-fn every_connection_of_a_pod_counts_but_not_which_of_them_waits() {
+fn connections_are_compared_regardless_of_order() {
     let verdict = |first, second| ping().connection(first).connection(second).verdict();
     let fast = Some(30);
     let retried = Some(1030);
@@ -162,20 +166,20 @@ fn every_connection_of_a_pod_counts_but_not_which_of_them_waits() {
 }
 
 #[test]
-fn behind_a_fabric_no_limit_of_nodes_explains_a_loss() {
+fn peer_move_behind_fabric_does_not_excuse_loss() {
     let twins = Twins::parse("fabric; agent start; move peer4 h3; ping peer4 1");
     assert_eq!(twins.echo([Some(5), NEVER]).verdict(), differs(Kind::Reach));
 }
 
 #[test]
-fn a_busy_machine_explains_a_delay_but_never_a_retry() {
+fn cpu_stall_excuses_delay_but_not_retry() {
     let verdict = |reply| ping().echo([Some(30), Some(reply)]).stall(5000).verdict();
     assert_eq!(verdict(700), SAME);
     assert_eq!(verdict(1030), differs(Kind::Reach));
 }
 
 #[test]
-fn a_conversation_may_lose_two_echoes_more_but_not_three() {
+fn talk_tolerates_up_to_two_extra_lost_pings() {
     let talk = Twins::parse("agent start; move a4 h1; talk a4 1 1").echo([Some(5), Some(5)]);
     let talk = talk.echo([Some(5), NEVER]).echo([Some(5), Some(900)]);
     assert_eq!(talk.verdict(), SAME);
@@ -183,7 +187,7 @@ fn a_conversation_may_lose_two_echoes_more_but_not_three() {
 }
 
 #[test]
-fn one_request_more_is_a_difference_unless_ovn_probes_rows_on_a_timer() {
+fn extra_requests_are_only_tolerated_with_ovn_timers() {
     assert_eq!(ping().requests([1, 2]).verdict(), differs(Kind::Requests));
     assert_eq!(ping().requests([2, 1]).verdict(), SAME);
     let idle = |requests| Twins::parse("threshold 5; agent start; wait 7").requests(requests);
@@ -192,7 +196,7 @@ fn one_request_more_is_a_difference_unless_ovn_probes_rows_on_a_timer() {
 }
 
 #[test]
-fn only_with_asked_may_a_pool_wait_for_a_neighbour_that_the_node_knows() {
+fn pool_retry_is_only_excused_in_on_demand_mode() {
     let pool = |size, last| {
         let twins = (1..size).fold(ping(), |twins, _| twins.connection([Some(5), Some(30)]));
         twins.connection([Some(5), last]).rows([[1, 1], [1, 0]])
@@ -210,20 +214,20 @@ fn only_with_asked_may_a_pool_wait_for_a_neighbour_that_the_node_knows() {
 }
 
 #[test]
-fn only_a_request_with_another_mac_explains_three_probes() {
-    for (frame, requests, wanted) in [
+fn request_from_new_mac_excuses_up_to_three_probes() {
+    for (frame, requests, expected) in [
         ("h2 unicast-request", 3, limited(Limit::OldMacProbes)),
         ("h2 unicast-request", 4, differs(Kind::Requests)),
         ("h1 unicast-request", 1, differs(Kind::Requests)),
         ("h2 announcement", 1, differs(Kind::Requests)),
     ] {
         let twins = Twins::parse(&format!("agent start; stray a4 {frame}")).rows([[1, 1]; 2]);
-        assert_eq!(twins.requests([0, requests]).verdict(), wanted, "{frame}");
+        assert_eq!(twins.requests([0, requests]).verdict(), expected, "{frame}");
     }
 }
 
 #[test]
-fn the_mac_of_a_stray_request_or_a_proxy_is_no_silent_move() {
+fn stray_or_proxy_mac_is_not_treated_as_silent_move() {
     for step in ["stray a4 h1 request-for-node", "proxy a4 h1"] {
         let twins = stale(&format!("agent start; move a4 h2; {step}; ping a4 1"));
         assert_eq!(twins.rows([[1, 0], [1, 1]]).verdict(), differs(Kind::Reach));
@@ -231,7 +235,7 @@ fn the_mac_of_a_stray_request_or_a_proxy_is_no_silent_move() {
 }
 
 #[test]
-fn on_demand_a_follower_may_send_one_request_for_a_row_that_the_fan_out_would_have_brought() {
+fn on_demand_mode_allows_one_request_per_missing_row() {
     let resolved = |requests| {
         let twins = ping().echo([Some(5), Some(30)]).rows([[1, 1], [1, 0]]);
         twins.requests([0, requests])
@@ -242,7 +246,7 @@ fn on_demand_a_follower_may_send_one_request_for_a_row_that_the_fan_out_would_ha
 }
 
 #[test]
-fn a_failover_while_the_agent_is_dead_is_judged_again_once_it_is_back() {
+fn missed_failover_is_not_excused_after_restart() {
     let failover = "agent start; agent kill; move a4 h2; send a4 h2 announcement";
     let dead = stale(&format!("{failover}; ping a4 1"));
     assert_eq!(dead.verdict(), limited(Limit::AgentDead));
@@ -251,7 +255,7 @@ fn a_failover_while_the_agent_is_dead_is_judged_again_once_it_is_back() {
 }
 
 #[test]
-fn without_a_running_agent_a_follower_must_still_resolve_alone() {
+fn follower_must_resolve_without_running_agent() {
     let verdict = |owner| {
         let twins = Twins::parse(&format!(
             "agent start; agent kill; move a4 {owner}; ping a4 1"
@@ -267,7 +271,7 @@ fn without_a_running_agent_a_follower_must_still_resolve_alone() {
 }
 
 #[test]
-fn a_stale_copy_is_a_limit_unless_the_source_knows_better_without_the_agent() {
+fn stale_copy_is_excused_unless_baseline_source_is_correct() {
     let moved = || stale("agent start; move a4 h2; ping a4 1");
     let copied = moved().rows([[1, 0], [1, 1]]);
     assert_eq!(copied.verdict(), limited(Limit::SilentMove));
@@ -279,7 +283,7 @@ fn a_stale_copy_is_a_limit_unless_the_source_knows_better_without_the_agent() {
 }
 
 #[test]
-fn a_static_binding_explains_a_loss_only_while_it_is_stale_and_the_move_is_unannounced() {
+fn stale_static_binding_only_excuses_unannounced_move() {
     let moved = |then| stale(&format!("agent start; move peer4 h3; {then}; ping peer4 1"));
     let verdict = |then, host| moved(then).static_binding(host).verdict();
     assert_eq!(verdict("wait 1", 2), limited(Limit::StaticBinding));
@@ -291,7 +295,7 @@ fn a_static_binding_explains_a_loss_only_while_it_is_stale_and_the_move_is_unann
 }
 
 #[test]
-fn a_stray_mac_in_the_shared_lookup_is_excused_only_while_a_dead_agents_flows_last() {
+fn stray_mac_is_excused_until_orphaned_lookup_expires() {
     let verdict = |then, seconds| {
         let text =
             format!("agent start; move a4 h2; {then}; stray a4 h1 request-for-node; ping a4 1");
@@ -307,7 +311,7 @@ fn a_stray_mac_in_the_shared_lookup_is_excused_only_while_a_dead_agents_flows_la
 }
 
 #[test]
-fn a_return_to_a_replaced_mac_explains_a_loss_only_if_it_is_silent() {
+fn move_back_excuses_loss_only_if_unannounced() {
     let verdict = |then| {
         let history = format!("agent start; move a4 h2; ping a4 1; move a4 h1; {then}; ping a4 1");
         let mut twins = stale(&history).rows([[1, 1], [2, 2]]);
@@ -321,13 +325,13 @@ fn a_return_to_a_replaced_mac_explains_a_loss_only_if_it_is_silent() {
 }
 
 #[test]
-fn a_second_owner_that_has_left_explains_no_loss() {
+fn departed_co_owner_does_not_excuse_loss() {
     let twins = stale("agent start; move a4 h1; share a4 h2; leave a4 h1; ping a4 1");
     assert_eq!(twins.verdict(), differs(Kind::Reach));
 }
 
 #[test]
-fn a_silent_move_explains_a_loss_until_the_row_expires_or_the_source_has_the_new_mac() {
+fn silent_move_is_excused_until_expiry_or_source_update() {
     let moved = |rows| {
         stale("threshold 5; agent start; move a4 h2; ping a4 1")
             .shared_lookup()
@@ -342,9 +346,9 @@ fn a_silent_move_explains_a_loss_until_the_row_expires_or_the_source_has_the_new
 }
 
 #[test]
-fn the_source_may_lose_only_what_it_loses_without_the_agent_and_the_followers_request() {
+fn source_loss_is_judged_against_control_run() {
     let twins = stale("agent start; move a4 h2; ping a4 0,1").shared_lookup();
-    let mut twins = twins.rows([[1, 0]; 2]).on_the_source_too();
+    let mut twins = twins.rows([[1, 0]; 2]).copy_echoes_to_source();
     assert_eq!(twins.verdict().0, [Kind::Reach]);
     let control = judge(&twins.history, &twins.without, &twins.with)
         .control
@@ -362,8 +366,8 @@ fn the_source_may_lose_only_what_it_loses_without_the_agent_and_the_followers_re
 }
 
 #[test]
-fn only_after_the_agent_has_left_may_a_pool_without_a_row_need_one_retry() {
-    for (then, reply, wanted) in [
+fn pool_may_retry_once_after_shared_lookup_is_removed() {
+    for (then, reply, expected) in [
         ("agent pause", 1005, limited(Limit::AgentLeft)),
         ("agent pause", 2005, differs(Kind::Reach)),
         ("agent stop", 1005, differs(Kind::Reach)),
@@ -372,19 +376,19 @@ fn only_after_the_agent_has_left_may_a_pool_without_a_row_need_one_retry() {
         let twins = Twins::parse(&format!("agent start; move a4 h1; {then}; ping a4 1 x5"));
         let twins = (0..4).fold(twins, |twins, _| twins.connection([Some(5); 2]));
         let twins = twins.connection([Some(5), Some(reply)]).shared_lookup();
-        assert_eq!(twins.rows([[1, 1], [1, 0]]).verdict(), wanted, "{then}");
+        assert_eq!(twins.rows([[1, 1], [1, 0]]).verdict(), expected, "{then}");
     }
 }
 
 #[test]
-fn after_a_dispute_no_follower_may_need_a_retry() {
+fn dispute_does_not_excuse_retry() {
     let twins = Twins::parse("agent start; move a4 h2; dispute a4 h1 1; ping a4 1");
     let twins = twins.echo([Some(5), Some(1005)]).rows([[2, 2], [2, 1]]);
     assert_eq!(twins.verdict(), differs(Kind::Reach));
 }
 
 #[test]
-fn a_killed_agents_lease_explains_a_loss_only_while_it_lasts() {
+fn loss_after_kill_is_excused_until_lease_expires() {
     let verdict = |seconds, reply| {
         let twins = Twins::parse("agent start; move a4 h1; agent kill; ping a4 1");
         twins.after(seconds).echo([Some(5), reply]).verdict()
@@ -396,7 +400,7 @@ fn a_killed_agents_lease_explains_a_loss_only_while_it_lasts() {
 }
 
 #[test]
-fn the_probes_of_a_node_explain_a_retry_but_no_loss() {
+fn node_probes_excuse_retry_but_not_loss() {
     let verdict = |reply| {
         let text = "agent start; move peer4 h3; send peer4 h3 announcement; ping peer4 1";
         Twins::parse(text)
@@ -409,7 +413,7 @@ fn the_probes_of_a_node_explain_a_retry_but_no_loss() {
 }
 
 #[test]
-fn a_redirect_explains_a_loss_only_if_the_agent_is_dead_and_the_address_has_moved_since() {
+fn redirect_only_excuses_move_after_agent_died() {
     let verdict = |steps: &str| {
         let twins = Twins::parse(&format!("agent start; move a4 h1; {steps}; ping a4 1"));
         let twins = twins.echo([Some(5), NEVER]).rows([[2, 2]; 2]);
@@ -432,7 +436,7 @@ fn a_redirect_explains_a_loss_only_if_the_agent_is_dead_and_the_address_has_move
 }
 
 #[test]
-fn a_missed_failover_is_excused_only_while_the_lease_of_a_dead_agent_lasts() {
+fn missed_failover_is_excused_until_lease_expires() {
     for (leave, differences) in [
         ("kill", 0),
         ("freeze", 0),
@@ -458,8 +462,8 @@ fn a_missed_failover_is_excused_only_while_the_lease_of_a_dead_agent_lasts() {
 }
 
 #[test]
-fn a_request_that_the_node_answers_only_without_the_agent_is_a_difference() {
-    for (replies, wanted) in [
+fn missing_reply_from_node_is_reported() {
+    for (replies, expected) in [
         ([true, false], differs(Kind::Reach)),
         ([true, true], SAME),
         ([false, false], SAME),
@@ -469,7 +473,7 @@ fn a_request_that_the_node_answers_only_without_the_agent_is_a_difference() {
             twins
                 .last(replies, |seen, reply| seen.has_replied = reply)
                 .verdict(),
-            wanted
+            expected
         );
     }
 }

@@ -1,4 +1,5 @@
-//! `check --from` judges nodes by their database files, as a must-gather, a sosreport or `kubectl cp` delivers them.
+//! Tests `check --from`, which analyses nodes offline using database files from a must-gather, a
+//! sosreport or `kubectl cp`.
 
 mod partial;
 mod verdicts;
@@ -26,18 +27,18 @@ const WORKER_2: &str = "ovnk_database_store/ovnkube-node-b9q4d";
 const WORKER_3: &str = "ovnk_database_store/ovnkube-node-m5t8w";
 const DISAGREEMENT: &str =
     "routers disagree on the next hop 172.18.0.1: 02:42:ac:12:00:01 on 21 networks (";
-const OVER: &str = "|00007|ofproto_dpif_xlate(handler1)|WARN|over 4096 resubmit actions on bridge br-int while processing";
+const RESUBMIT_WARNING: &str = "|00007|ofproto_dpif_xlate(handler1)|WARN|over 4096 resubmit actions on bridge br-int while processing";
 
-/// A folder with the unpacked databases of the sample.
+/// A temporary directory containing the unpacked sample databases.
 struct Case(TempDir);
 
 impl Case {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let packed = fs::File::open(format!("{SAMPLE}/network_logs/ovnk_database_store.tar.gz"));
-        let mut archive = tar::Archive::new(GzDecoder::new(packed.unwrap()));
-        archive.unpack(&folder).unwrap();
-        Self(folder)
+        let dir = tempfile::tempdir().unwrap();
+        let tarball = fs::File::open(format!("{SAMPLE}/network_logs/ovnk_database_store.tar.gz"));
+        let mut archive = tar::Archive::new(GzDecoder::new(tarball.unwrap()));
+        archive.unpack(&dir).unwrap();
+        Self(dir)
     }
 
     fn read(&self, pod: &str, database: &str) -> String {
@@ -50,14 +51,15 @@ impl Case {
         fs::write(path, content).unwrap();
     }
 
-    /// Writes both databases of a node into a folder, with texts replaced.
-    fn copy(&self, pod: &str, folder: &str, changes: &[(&str, &str)]) {
+    /// Copies a node's two databases into `dir`, applying the `(old, new)` replacements in
+    /// `changes`.
+    fn copy(&self, pod: &str, dir: &str, changes: &[(&str, &str)]) {
         for database in ["nb", "sb"] {
             let mut file = self.read(pod, database);
             for (old, new) in changes {
-                file = replaced(&file, old, new);
+                file = replace_in_records(&file, old, new);
             }
-            self.write(&format!("{folder}/a_{database}db"), file);
+            self.write(&format!("{dir}/a_{database}db"), file);
         }
     }
 
@@ -76,8 +78,8 @@ impl Case {
     }
 }
 
-/// Returns a database file with a text replaced in each record.
-fn replaced(file: &str, old: &str, new: &str) -> String {
+/// Replaces `old` with `new` in every record of a database file, and recomputes the headers.
+fn replace_in_records(file: &str, old: &str, new: &str) -> String {
     let records = file.lines().skip(1).step_by(2);
     records
         .map(|json| record(&json.replace(old, new)))
@@ -95,9 +97,9 @@ fn record(json: &str) -> String {
 }
 
 #[test]
-fn the_sample_has_a_small_node_one_that_missed_a_failover_and_one_over_the_limit() {
+fn sample_shows_healthy_stale_and_over_limit_nodes() {
     let case = Case::new();
-    let texts = [
+    let expected = [
         "worker-1 br-ex 5 nothing 5 ~",
         "worker-2 br-ex 46 steer 0 ~",
         "worker-3 br-ex 101 steer 0 >4096",
@@ -106,7 +108,7 @@ fn the_sample_has_a_small_node_one_that_missed_a_failover_and_one_over_the_limit
         DISAGREEMENT,
         "worker-2, worker-3: steer: ",
     ];
-    case.check(SAMPLE).expect(1, &texts);
+    case.check(SAMPLE).expect(1, &expected);
     case.check(". -o wide").expect(
         1,
         &[
@@ -136,9 +138,9 @@ fn the_sample_has_a_small_node_one_that_missed_a_failover_and_one_over_the_limit
 }
 
 #[test]
-fn the_meters_rate_is_that_of_the_database() {
+fn meter_rate_is_read_from_database() {
     let case = Case::new();
-    let faster = replaced(&case.read(WORKER_2, "nb"), r#""rate":25"#, r#""rate":200"#);
+    let faster = replace_in_records(&case.read(WORKER_2, "nb"), r#""rate":25"#, r#""rate":200"#);
     case.write(&format!("{WORKER_2}_nbdb"), faster);
     let report = case.check(". -o json").json();
     let need = &report["nodes"]["worker-2"]["bridges"][0]["need"];
@@ -149,7 +151,7 @@ fn the_meters_rate_is_that_of_the_database() {
 }
 
 #[test]
-fn two_files_are_recognised_by_their_content_and_one_gives_a_part_of_the_answer() {
+fn databases_are_detected_by_content_and_usable_separately() {
     let case = Case::new();
     case.write("north", case.read(WORKER_2, "nb").replace('\n', "\r\n"));
     case.write("south", case.read(WORKER_2, "sb"));
@@ -170,7 +172,7 @@ fn two_files_are_recognised_by_their_content_and_one_gives_a_part_of_the_answer(
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named_and_the_other_nodes_are_judged() {
+fn unreadable_file_is_reported_without_blocking_other_nodes() {
     let case = Case::new();
     let south = case.read(WORKER_2, "sb");
     case.write(&format!("{WORKER_2}_sbdb"), &south[..south.len() - 5]);
@@ -180,7 +182,7 @@ fn a_file_that_cannot_be_read_is_named_and_the_other_nodes_are_judged() {
         .read(WORKER_3, "sb")
         .replace("172.18.0.1", "172.18.0.2");
     case.write(&format!("{WORKER_3}_sbdb"), damaged);
-    let texts = [
+    let expected = [
         "of 2 nodes in need of steering, 0 soon; 3 paths not read",
         "worker-3: MAC bindings are not checked",
         DISAGREEMENT,
@@ -190,7 +192,7 @@ fn a_file_that_cannot_be_read_is_named_and_the_other_nodes_are_judged() {
         "7xk2p_sbdb: it is a clustered database",
         "m5t8w_sbdb: its record 2 is damaged",
     ];
-    case.check(".").expect(1, &texts);
+    case.check(".").expect(1, &expected);
     case.check(&format!("{WORKER_1}_sbdb"))
         .expect(2, &["clustered", "no node can be judged"]);
     fs::create_dir(case.0.path().join("folder")).unwrap();
@@ -200,7 +202,7 @@ fn a_file_that_cannot_be_read_is_named_and_the_other_nodes_are_judged() {
 }
 
 #[test]
-fn a_file_that_ends_in_zeros_counts_as_cut_off() {
+fn trailing_zeros_are_treated_as_truncation() {
     let case = Case::new();
     case.write("south", case.read(WORKER_2, "sb") + &"\0".repeat(100));
     case.check("south")
@@ -208,22 +210,22 @@ fn a_file_that_ends_in_zeros_counts_as_cut_off() {
 }
 
 #[test]
-fn of_two_copies_of_a_database_the_newer_one_counts() {
+fn newer_database_copy_wins() {
     let case = Case::new();
-    let older = replaced(&case.read(WORKER_2, "sb"), r#""_date":17"#, r#""_date":16"#);
+    let older = replace_in_records(&case.read(WORKER_2, "sb"), r#""_date":17"#, r#""_date":16"#);
     case.write(
         "a.backup",
-        replaced(&older, "02:aa:00:00:00:02", "02:42:ac:12:00:01"),
+        replace_in_records(&older, "02:aa:00:00:00:02", "02:42:ac:12:00:01"),
     );
     case.check(".")
         .expect(1, &["of 3 nodes", DISAGREEMENT, "a.backup is ignored"]);
 }
 
 #[test]
-fn a_sosreport_adds_its_log_and_its_flows() {
+fn sosreport_logs_and_flows_are_used() {
     let case = Case::new();
     let log = format!(
-        "2026-01-01T09:00:00.000Z{OVER} arp,in_port=1\n2026-01-01T09:00:01.000Z{OVER} udp,in_port=1\n"
+        "2026-01-01T09:00:00.000Z{RESUBMIT_WARNING} arp,in_port=1\n2026-01-01T09:00:01.000Z{RESUBMIT_WARNING} udp,in_port=1\n"
     );
     let flows = "NXST_FLOW reply (xid=0x4):\n cookie=0x0, duration=9.1s, table=0, n_packets=0, n_bytes=0, idle_age=9, \
                  priority=52,arp,in_port=1 actions=output:2,NORMAL\n";
@@ -248,13 +250,13 @@ fn a_sosreport_adds_its_log_and_its_flows() {
         "sos.tar.xz",
         [&xz[..], b"\nRemoving debug pod ...\n"].concat(),
     );
-    let texts = [
+    let expected = [
         "worker-3 br-ex 101 steered - - -",
         "worker-3: 1 line \"over 4096 resubmit actions\" for ARP or NDP in sos.tar.xz/sosreport/var/log/",
         "the lines may be older than the verdict",
         "for other frames",
     ];
-    case.check("sos.tar.xz").expect(1, &texts);
+    case.check("sos.tar.xz").expect(1, &expected);
     let program = neighsteer_tests::lab::binary().unwrap();
     let audit = case
         .command(program, "audit --from sos.tar.xz")
@@ -273,11 +275,11 @@ fn a_sosreport_adds_its_log_and_its_flows() {
 }
 
 #[test]
-fn a_journals_lines_belong_to_the_host_that_they_name() {
+fn journal_lines_are_attributed_by_hostname() {
     let case = Case::new();
     let line = |host| {
         format!(
-            "Jan 01 09:00:00 {host} ovs-vswitchd[9]: ovs{OVER} icmp6,icmp_type=136,icmp_code=0\n"
+            "Jan 01 09:00:00 {host} ovs-vswitchd[9]: ovs{RESUBMIT_WARNING} icmp6,icmp_type=136,icmp_code=0\n"
         )
     };
     case.write(
@@ -286,16 +288,16 @@ fn a_journals_lines_belong_to_the_host_that_they_name() {
             .map(line)
             .concat(),
     );
-    let texts = [
+    let expected = [
         "worker-3: 2 lines \"over 4096",
         "in other logs:\n master-0: 1 line",
         "up to Jan 01 09:00:00",
     ];
-    case.check(".").expect(1, &texts);
+    case.check(".").expect(1, &expected);
 }
 
 #[test]
-fn a_bundle_is_judged_like_the_databases() {
+fn bundle_is_accepted_as_input() {
     let case = Case::new();
     let bundle = include_bytes!("../../bundles/format-1.tar.gz");
     case.write("bundle.tar.gz", bundle);
@@ -307,21 +309,22 @@ fn a_bundle_is_judged_like_the_databases() {
 }
 
 #[test]
-fn ten_times_the_nodes_take_about_ten_times_as_long_in_the_same_memory() {
+fn check_runs_in_linear_time_and_constant_memory() {
     let case = Case::new();
     let measure = |nodes: usize| {
         for database in ["nb", "sb"] {
             let file = case.read(WORKER_2, database);
             for node in 0..nodes {
-                let file = replaced(&file, "worker-2", &format!("node-{node}"));
+                let file = replace_in_records(&file, "worker-2", &format!("node-{node}"));
                 case.write(&format!("{nodes}/{node}_{database}db"), file);
             }
         }
         let mut command = case.command(binary(), &format!("check --from {nodes}"));
         let child = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut bytes = 0;
-        // A process that has ended has no memory, but keeps its CPU time until it is reaped.
-        wait_until(Duration::from_secs(300), "the plugin to end", || {
+        // Memory statistics disappear when the process exits, but its CPU time is readable until it
+        // is reaped.
+        wait_until(Duration::from_secs(300), "the plugin to exit", || {
             bytes = match memory_bytes(child.id(), "VmHWM") {
                 Ok(peak) => peak,
                 Err(_) => return Ok(()),

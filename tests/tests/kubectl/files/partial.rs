@@ -1,12 +1,13 @@
-//! Partial input gives no all-clear, and files that are not needed change nothing.
+//! Tests `check --from` with incomplete or damaged input. Missing data must never produce a clean
+//! result, and irrelevant files must not affect the verdict.
 
-use super::{Case, OVER, WORKER_1, WORKER_3, record, replaced};
+use super::{Case, RESUBMIT_WARNING, WORKER_1, WORKER_3, record, replace_in_records};
 
-const CLEAR: &str = "worker-1 br-ex 5 nothing";
-const UNKNOWN: &str = "worker-1 br-ex 5 unknown";
+const HEALTHY_ROW: &str = "worker-1 br-ex 5 nothing";
+const UNKNOWN_ROW: &str = "worker-1 br-ex 5 unknown";
 
 #[test]
-fn a_northbound_file_with_fewer_routers_than_the_southbound_one_is_an_error() {
+fn router_count_mismatch_is_an_error() {
     let case = Case::new();
     case.copy(
         WORKER_1,
@@ -24,21 +25,23 @@ fn a_northbound_file_with_fewer_routers_than_the_southbound_one_is_an_error() {
 }
 
 #[test]
-fn a_damaged_or_missing_database_of_a_chosen_node_is_an_error() {
+fn damaged_or_missing_database_fails_selected_node() {
     let case = Case::new();
     case.write(&format!("{WORKER_1}_nbdb"), "");
-    case.check(". --node worker-1")
-        .expect(1, &[UNKNOWN, "<unread> - - unknown", "nbdb: it is empty"]);
+    case.check(". --node worker-1").expect(
+        1,
+        &[UNKNOWN_ROW, "<unread> - - unknown", "nbdb: it is empty"],
+    );
     case.check(&format!("{WORKER_1}_sbdb"))
-        .expect(1, &[UNKNOWN, "1 not judged"]);
+        .expect(1, &[UNKNOWN_ROW, "1 not judged"]);
 }
 
 #[test]
-fn a_node_does_not_hide_another_of_its_name() {
+fn duplicate_node_name_is_reported() {
     let case = Case::new();
     case.copy(WORKER_1, "n/one", &[]);
     case.copy(WORKER_1, "n/two", &[]);
-    case.check("n").expect(0, &[CLEAR]);
+    case.check("n").expect(0, &[HEALTHY_ROW]);
     case.copy(WORKER_3, "n/two", &[("worker-3", "worker-1")]);
     case.check("n").expect(
         1,
@@ -47,7 +50,7 @@ fn a_node_does_not_hide_another_of_its_name() {
 }
 
 #[test]
-fn unrelated_files_and_a_lost_last_record_change_nothing_but_a_listed_node_without_files_does() {
+fn harmless_damage_is_ignored_but_missing_node_is_reported() {
     let case = Case::new();
     let north = case.read(WORKER_1, "nb");
     case.copy(WORKER_1, "n/network_logs", &[]);
@@ -65,13 +68,14 @@ fn unrelated_files_and_a_lost_last_record_change_nothing_but_a_listed_node_witho
         &format!("{nodes}/win.yaml"),
         "    kubernetes.io/os: windows\n",
     );
-    case.check("n").expect(0, &[CLEAR]);
+    case.check("n").expect(0, &[HEALTHY_ROW]);
     case.write(&format!("{nodes}/worker-9.yaml"), "kind: Node");
-    case.check("n").expect(1, &[CLEAR, "worker-9 - - unknown"]);
+    case.check("n")
+        .expect(1, &[HEALTHY_ROW, "worker-9 - - unknown"]);
 }
 
 #[test]
-fn an_obfuscated_file_and_the_end_of_a_file_are_named_as_such() {
+fn obfuscated_and_headless_files_are_recognised() {
     let case = Case::new();
     let north = case.read(WORKER_1, "nb");
     case.write(
@@ -85,7 +89,7 @@ fn an_obfuscated_file_and_the_end_of_a_file_are_named_as_such() {
 }
 
 #[test]
-fn a_database_and_a_log_in_utf_16_are_read_and_the_verdict_does_not_contradict_the_log() {
+fn utf16_database_and_log_are_used_for_verdict() {
     let case = Case::new();
     let utf16 = |text: String| -> Vec<u8> {
         format!("\u{feff}{text}")
@@ -96,15 +100,23 @@ fn a_database_and_a_log_in_utf_16_are_read_and_the_verdict_does_not_contradict_t
     case.copy(WORKER_1, "n", &[]);
     case.write(
         "n/a_nbdb",
-        utf16(replaced(&case.read(WORKER_1, "nb"), "layer3", "läyer3")),
+        utf16(replace_in_records(
+            &case.read(WORKER_1, "nb"),
+            "layer3",
+            "läyer3",
+        )),
     );
-    case.check("n").expect(0, &[CLEAR]);
-    case.write("n/log", utf16(format!("2026{OVER} arp,in_port=1\r\n")));
-    case.check("n").expect(1, &[UNKNOWN, "1 line \"over 4096"]);
+    case.check("n").expect(0, &[HEALTHY_ROW]);
+    case.write(
+        "n/log",
+        utf16(format!("2026{RESUBMIT_WARNING} arp,in_port=1\r\n")),
+    );
+    case.check("n")
+        .expect(1, &[UNKNOWN_ROW, "1 line \"over 4096"]);
 }
 
 #[test]
-fn a_database_that_ends_before_its_routers_is_called_cut_off() {
+fn database_truncated_before_routers_is_reported() {
     let case = Case::new();
     let schema = record(case.read(WORKER_1, "sb").lines().nth(1).unwrap());
     case.write("south", schema + &record("{}") + "OVSDB JSON 900 0\n{");
@@ -112,33 +124,33 @@ fn a_database_that_ends_before_its_routers_is_called_cut_off() {
 }
 
 #[test]
-fn a_namesake_with_only_a_southbound_file_is_not_an_older_copy() {
+fn same_named_node_is_not_mistaken_for_older_copy() {
     let case = Case::new();
     case.copy(WORKER_1, "n", &[]);
-    let twin = replaced(&case.read(WORKER_3, "sb"), "worker-3", "worker-1");
+    let twin = replace_in_records(&case.read(WORKER_3, "sb"), "worker-3", "worker-1");
     case.write(
         "n/b_sbdb",
-        replaced(&twin, r#""_date":17"#, r#""_date":16"#),
+        replace_in_records(&twin, r#""_date":17"#, r#""_date":16"#),
     );
     case.check("n")
-        .expect(1, &[UNKNOWN, "two nodes have this name"]);
+        .expect(1, &[UNKNOWN_ROW, "two nodes have this name"]);
     assert!(case.check("n").check(1, &["copy is newer"]).is_err());
 }
 
 #[test]
-fn databases_with_equally_many_routers_say_how_many_differ() {
+fn router_mismatch_is_reported_when_counts_are_equal() {
     let case = Case::new();
     case.copy(WORKER_1, "n", &[]);
     case.write(
         "n/a_sbdb",
-        replaced(&case.read(WORKER_1, "sb"), "GR_u1", "GR_u9"),
+        replace_in_records(&case.read(WORKER_1, "sb"), "GR_u1", "GR_u9"),
     );
     case.check("n")
         .expect(1, &["each has 1 that the other lacks"]);
 }
 
-/// Builds a tar file with the databases of worker-1, and then 9,000 bytes of a log.
-fn packed(case: &Case) -> Vec<u8> {
+/// Builds a tar file containing worker-1's databases followed by a 9,000-byte log.
+fn build_tar(case: &Case) -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     for (path, content) in [
         ("a_nbdb", case.read(WORKER_1, "nb")),
@@ -154,10 +166,10 @@ fn packed(case: &Case) -> Vec<u8> {
 }
 
 #[test]
-fn an_unreadable_file_of_a_second_node_is_an_error_under_any_usual_name() {
+fn unreadable_databases_and_archives_are_errors() {
     let case = Case::new();
     let north = case.read(WORKER_3, "nb");
-    let tar = packed(&case);
+    let tar = build_tar(&case);
     let files: [(&str, &[u8]); 7] = [
         ("ovnnb_db-worker-3.db", b""),
         ("north", &north.as_bytes()[..8_192]),
@@ -167,37 +179,37 @@ fn an_unreadable_file_of_a_second_node_is_an_error_under_any_usual_name() {
         ("download", &tar[..600]),
         ("m/network_logs/infra-0.tar.gz", b""),
     ];
-    for (folder, (name, content)) in files.into_iter().enumerate() {
-        case.copy(WORKER_1, &format!("{folder}/m/network_logs"), &[]);
-        case.write(&format!("{folder}/{name}"), content);
-        case.check(&folder.to_string())
-            .expect(1, &[CLEAR, "<unread>", name]);
+    for (dir, (name, content)) in files.into_iter().enumerate() {
+        case.copy(WORKER_1, &format!("{dir}/m/network_logs"), &[]);
+        case.write(&format!("{dir}/{name}"), content);
+        case.check(&dir.to_string())
+            .expect(1, &[HEALTHY_ROW, "<unread>", name]);
     }
 }
 
 #[test]
-fn attachments_and_databases_out_of_use_change_nothing_unless_they_are_named() {
+fn irrelevant_files_are_ignored_unless_passed_explicitly() {
     let case = Case::new();
     case.copy(WORKER_1, "n/sos/var/lib/ovn-ic/etc", &[]);
     case.write("n/sos/var/lib/ovn/etc/ovnnb_db.db", "OVSDB CLUSTER 2 0\n{}");
     for name in ["screenshots.7z", "sos/tsdb.tar.gz", "sos.tar.xz.sha256"] {
         case.write(&format!("n/{name}"), "");
     }
-    case.check("n").expect(0, &[CLEAR]);
+    case.check("n").expect(0, &[HEALTHY_ROW]);
     case.check("n/sos --from n/screenshots.7z")
         .expect(1, &["<unread>"]);
 }
 
 #[test]
-fn the_advice_for_an_archive_that_a_terminal_has_changed_names_the_flag() {
+fn tty_mangled_archive_error_mentions_tty_flag() {
     let case = Case::new();
-    let tar = String::from_utf8(packed(&case)).unwrap();
+    let tar = String::from_utf8(build_tar(&case)).unwrap();
     case.write("n.tar", tar.replace('\n', "\r\n"));
     case.check("n.tar").expect(1, &["or ssh no -t"]);
 }
 
 #[test]
-fn a_link_that_may_hide_a_node_is_an_error_except_in_a_sosreport() {
+fn unfollowed_symlink_is_an_error_outside_sosreports() {
     let case = Case::new();
     let link = |target, path| std::os::unix::fs::symlink(target, case.0.path().join(path));
     case.copy(WORKER_1, "n", &[]);
@@ -209,31 +221,34 @@ fn a_link_that_may_hide_a_node_is_an_error_except_in_a_sosreport() {
     case.check("n --from other")
         .expect(1, &["n/c_nbdb: it is a link"]);
     case.write("n/sos_commands/date", "");
-    case.check("n").expect(0, &[CLEAR]);
+    case.check("n").expect(0, &[HEALTHY_ROW]);
 }
 
 #[test]
-fn a_log_in_another_folder_counts_for_the_nodes_that_it_may_be_from() {
+fn log_in_other_directory_applies_to_candidate_nodes() {
     let case = Case::new();
     case.copy(WORKER_1, "n", &[]);
-    case.write("n/logs/log", format!("2026{OVER} arp,in_port=1\n"));
-    case.check("n --node worker-1").expect(1, &[UNKNOWN]);
+    case.write(
+        "n/logs/log",
+        format!("2026{RESUBMIT_WARNING} arp,in_port=1\n"),
+    );
+    case.check("n --node worker-1").expect(1, &[UNKNOWN_ROW]);
     case.copy(WORKER_3, "n/3", &[]);
     case.check("n --node worker-1")
         .expect(1, &["in other logs"]);
 }
 
 #[test]
-fn choosing_a_node_does_not_hide_that_its_archive_is_cut_off() {
+fn node_filter_does_not_hide_truncated_archive() {
     let case = Case::new();
-    let tar = packed(&case);
+    let tar = build_tar(&case);
     case.write("n.tar", &tar[..tar.len() - 5_000]);
     case.check("n.tar --node worker-1")
         .expect(1, &["n.tar: it is damaged or cut off"]);
 }
 
 #[test]
-fn only_the_wide_output_lists_all_files_that_are_not_searched() {
+fn only_wide_output_lists_all_skipped_files() {
     let case = Case::new();
     case.copy(WORKER_1, "n/network_logs", &[]);
     for number in 1..=9 {

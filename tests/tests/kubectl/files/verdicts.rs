@@ -1,4 +1,5 @@
-//! The verdict of `check --from` depends on the gateway mode, the IP families and the other nodes.
+//! Tests how the gateway mode, the IP families and the other nodes affect the verdict from
+//! `check --from`.
 
 use std::fs;
 
@@ -9,7 +10,7 @@ use super::{Case, WORKER_1, WORKER_2, record};
 use crate::plugin::PluginOutput;
 
 #[test]
-fn in_local_gateway_mode_only_egress_ips_depend_on_the_meter() {
+fn meter_only_affects_egress_ips_in_local_gateway_mode() {
     let case = Case::new();
     case.copy(WORKER_2, "n", &[("02:aa:00:00:00:02", "02:42:ac:12:00:01")]);
     let route = json!({"ip_prefix": "10.244.0.0/24", "nexthop": "10.244.0.2", "policy": "src-ip"});
@@ -31,18 +32,22 @@ fn in_local_gateway_mode_only_egress_ips_depend_on_the_meter() {
 }
 
 #[test]
-fn the_meter_for_arp_does_not_apply_to_a_node_without_ipv4() {
+fn arp_meter_does_not_apply_to_ipv6_only_node() {
     let case = Case::new();
-    let slow = (r#""rate":25"#, r#""rate":2"#);
-    case.copy(WORKER_1, "dual", &[slow]);
+    let low_rate = (r#""rate":25"#, r#""rate":2"#);
+    case.copy(WORKER_1, "dual", &[low_rate]);
     case.check("dual").expect(1, &["worker-1 br-ex 5 steer"]);
-    case.copy(WORKER_1, "ipv6", &[slow, ("172.18.0.3/16", "fd00:9::3/64")]);
+    case.copy(
+        WORKER_1,
+        "ipv6",
+        &[low_rate, ("172.18.0.3/16", "fd00:9::3/64")],
+    );
     case.check("ipv6")
         .expect(0, &["worker-1 br-ex 5 nothing -"]);
 }
 
 #[test]
-fn nodes_with_different_macs_for_a_gateway_get_a_warning_if_they_share_a_subnet() {
+fn gateway_mac_mismatch_only_warns_within_subnet() {
     let case = Case::new();
     let changes = [
         ("worker-1", "worker-4"),
@@ -66,7 +71,7 @@ fn nodes_with_different_macs_for_a_gateway_get_a_warning_if_they_share_a_subnet(
 }
 
 #[test]
-fn nodes_with_different_figures_share_their_sentences() {
+fn explanations_are_grouped_despite_different_numbers() {
     let case = Case::new();
     for rate in 1..=30 {
         let node = format!("node-{rate}");
@@ -86,19 +91,14 @@ fn nodes_with_different_figures_share_their_sentences() {
 }
 
 #[test]
-fn a_bundle_without_the_meter_is_judged_by_the_rate_of_ovn_kubernetes() {
+fn bundle_without_meter_assumes_default_rate() {
     let case = Case::new();
-    let folder = case.0.path().join("n");
-    let packed = include_bytes!("../../bundles/format-1.tar.gz");
-    tar::Archive::new(GzDecoder::new(&packed[..]))
-        .unpack(&folder)
+    let dir = case.0.path().join("n");
+    let tarball = include_bytes!("../../bundles/format-1.tar.gz");
+    tar::Archive::new(GzDecoder::new(&tarball[..]))
+        .unpack(&dir)
         .unwrap();
-    let bundle = fs::read_dir(folder)
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap()
-        .path();
+    let bundle = fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
     fs::write(
         bundle.join("switch/br-ex.flows"),
         "priority=0 actions=NORMAL\n",
