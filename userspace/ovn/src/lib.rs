@@ -1,13 +1,13 @@
-//! The agent's logic. It takes database rows, frames, Kubernetes objects and the time, and returns the flows, port
-//! flags and rows to write.
+//! The agent's core logic. Given database rows, frames, Kubernetes objects and the current time, it
+//! computes the flows, port flags and rows to write.
 //!
-//! This crate does no I/O, reads no clock and starts no task. It has one folder for each part of the product, and a
-//! folder uses only those below it in this table:
+//! This crate is sans-I/O: it never performs I/O, reads the clock or spawns tasks. It is organised
+//! into layers, one per directory, and each may only depend on the layers listed below it:
 //!
-//! | folder | modules |
+//! | directory | modules |
 //! | --- | --- |
 //! | `diagnosis` | [`incidents`], [`why`], [`audit`] |
-//! | `healing` | the prober, and the healing of stale MACs |
+//! | `healing` | the prober, stale MAC healing |
 //! | `resolving` | the resolver, [`scans`] |
 //! | `mirroring` | [`mirror`], the shared lookup, [`statics`], [`writer`] |
 //! | `steering` | [`plan`], [`redirect`], [`stand_down`] |

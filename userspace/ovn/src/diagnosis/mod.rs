@@ -1,4 +1,5 @@
-//! Diagnosis: incidents, `why` and `audit`. It only reads, and no other module depends on it.
+//! Read-only diagnostics: incident detection and the logic behind `why` and `audit`. No other
+//! module depends on this one.
 
 pub mod audit;
 mod evidence;

@@ -1,47 +1,51 @@
-//! The limits and names of OVN and OVN-Kubernetes that several parts of the agent depend on.
+//! Limits and naming conventions defined by OVN and OVN-Kubernetes and used throughout the agent.
 //!
-//! The masquerade addresses are in [`Masquerade`](super::masquerade::Masquerade), the cookies of flows in
-//! [`plan`](crate::steering::plan), and the names of tables in [`Table`](super::rows::Table).
+//! See also [`Masquerade`](super::masquerade::Masquerade) for masquerade addresses,
+//! [`plan`](crate::steering::plan) for flow cookies and [`Table`](super::rows::Table) for table
+//! names.
 
-/// For how long OVN buffers a packet that waits for a MAC binding, ms.
+/// How long OVN buffers a packet while waiting for a MAC binding.
 pub(crate) const BUFFER_TIMEOUT_MS: u64 = 10_000;
 
-/// The packets per second that each of OVN-Kubernetes' control-plane meters lets pass, for all routers of a node together.
+/// Packets per second allowed by each OVN-Kubernetes control-plane meter. The limit is shared by
+/// all routers on a node.
 pub(crate) const METER_RATE: usize = 25;
 
-/// ovn-controller probes a MAC binding at most once in this many sixteenths of its age threshold.
+/// Minimum interval at which ovn-controller probes a MAC binding, in sixteenths of the age
+/// threshold.
 pub(crate) const PROBE_INTERVAL_SIXTEENTHS: u8 = 3;
 
-/// The key in `Copp.meters` for the routers' ARP requests. The name of OVN-Kubernetes' meter for them starts with it.
+/// The `Copp.meters` key for ARP requests sent by routers. OVN-Kubernetes also uses it as the
+/// prefix for the meter's name.
 pub(crate) const ARP_RESOLVE: &str = "arp-resolve";
 
-/// The start of each gateway router's name.
+/// Name prefix for gateway routers.
 pub(crate) const GATEWAY_ROUTER_PREFIX: &str = "GR_";
 
-/// A gateway router's external port is named like the router, with this prefix.
+/// Prepended to a gateway router's name to form its external port name.
 pub(crate) const EXTERNAL_PORT_PREFIX: &str = "rtoe-";
 
-/// The key in `external_ids` of northbound rows that names their network.
+/// The `external_ids` key that identifies which network a northbound row belongs to.
 pub(crate) const NETWORK_KEY: &str = "k8s.ovn.org/network";
 
-/// The key in `external_ids` of a patch port that names its localnet port.
+/// The `external_ids` key that links a patch port to its localnet port.
 pub(crate) const LOCALNET_PORT_KEY: &str = "ovn-localnet-port";
 
-/// The key in Open vSwitch's `external_ids` that holds the name of this node's chassis.
+/// The Open vSwitch `external_ids` key that holds the local chassis name.
 pub const SYSTEM_ID_KEY: &str = "system-id";
 
-/// The option of a logical router that sets the age at which its MAC bindings expire.
+/// The logical router option that controls MAC binding expiry.
 pub(crate) const AGE_THRESHOLD_OPTION: &str = "mac_binding_age_threshold";
 
-/// The name of OVN's integration bridge, unless `external_ids:ovn-bridge` sets another.
+/// Default name for OVN's integration bridge. Can be overridden with `external_ids:ovn-bridge`.
 pub const DEFAULT_INTEGRATION_BRIDGE: &str = "br-int";
 
-/// Whether a router port has the name of a gateway router's first external port, `rtoe-GR_…`.
+/// Returns `true` if `name` denotes a gateway router's primary external port (`rtoe-GR_…`).
 #[must_use]
 pub fn is_external_port(name: &str) -> bool {
     let router = name.strip_prefix(EXTERNAL_PORT_PREFIX);
     router.is_some_and(|router| router.starts_with(GATEWAY_ROUTER_PREFIX))
 }
 
-/// The age at which OVN removes a `MAC_Binding` row of OVN-Kubernetes' gateway routers, in ms.
+/// Age at which `MAC_Binding` rows expire on OVN-Kubernetes gateway routers.
 pub(crate) const BINDING_AGE_MS: u64 = 300_000;

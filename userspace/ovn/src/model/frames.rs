@@ -1,4 +1,4 @@
-//! Builds ARP (RFC 826) and NDP (RFC 4861) frames as a well-behaved neighbour sends them.
+//! Builds the ARP (RFC 826) and NDP (RFC 4861) frames that a well-behaved neighbour would send.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -23,13 +23,13 @@ pub enum Message {
     ArpRequest,
     /// An NS to the target's solicited-node group.
     NeighborSolicitation,
-    /// An NA, solicited or to all nodes.
+    /// An NA, either solicited or sent to all nodes.
     NeighborAdvertisement,
-    /// An RA, to all nodes or to one.
+    /// An RA, either unicast or sent to all nodes.
     RouterAdvertisement,
 }
 
-/// The fields from which `to_frame` builds an ARP or NDP frame.
+/// Parameters for building an ARP or NDP frame with `to_frame`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Neighbour {
     /// The kind of message.
@@ -38,15 +38,15 @@ pub struct Neighbour {
     pub mac: Mac,
     /// The sender's IP address.
     pub ip: IpAddr,
-    /// The node's MAC. It is the destination, unless the frame is broadcast or multicast.
+    /// The node's MAC, used as the destination for unicast frames.
     pub node_mac: Mac,
     /// The receiver's address, or the target of a request.
     pub to: IpAddr,
-    /// The ID in the frame's VLAN tag, if it has one.
+    /// The VLAN ID, if the frame is tagged.
     pub vlan: Option<u16>,
 }
 
-/// An address of the wrong IP family for a message.
+/// Error returned when an address doesn't match the message's IP family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// ARP with an IPv6 address.
@@ -58,8 +58,8 @@ pub enum FrameError {
 }
 
 impl Neighbour {
-    /// The ARP reply or NA by which the neighbour `ip` at `mac` answers a gateway router of the
-    /// group.
+    /// Creates the ARP reply or NA that the neighbour at `ip` and `mac` would send to a router in
+    /// `group`.
     #[must_use]
     pub fn answer(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Self {
         Self {
@@ -75,7 +75,8 @@ impl Neighbour {
         }
     }
 
-    /// The node's ARP request or NS for `ip`, as a frame to `mac` alone; `None` if the node has no address of that family.
+    /// Builds an ARP request or NS for `ip`, unicast from this node to `mac`. Returns `None` if the
+    /// node lacks an address in that family.
     #[doc(hidden)]
     #[must_use]
     pub fn probe(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Vec<u8>> {
@@ -84,7 +85,8 @@ impl Neighbour {
         Some(frame)
     }
 
-    /// The node's ARP request or NS for `ip`; `None` if the node has no address of that family.
+    /// Creates an ARP request or NS for `ip` from this node. Returns `None` if the node lacks an
+    /// address in that family.
     pub(crate) fn request(group: &BridgeGroup, ip: IpAddr) -> Option<Self> {
         Some(Self {
             message: match ip {
@@ -99,11 +101,11 @@ impl Neighbour {
         })
     }
 
-    /// The frame with `mac` as its only receiver. An NS then goes to its target's address, as in neighbour
-    /// unreachability detection.
+    /// Encodes the message as a unicast frame to `mac`. An NS is addressed directly to its target,
+    /// as in neighbour unreachability detection.
     ///
     /// # Errors
-    /// As [`to_frame`](Self::to_frame).
+    /// See [`to_frame`](Self::to_frame).
     #[doc(hidden)]
     pub fn to_unicast_frame(self, mac: Mac) -> Result<Vec<u8>, FrameError> {
         let mut frame = match (self.message, self.ip, self.to) {
@@ -117,10 +119,10 @@ impl Neighbour {
         Ok(frame)
     }
 
-    /// The Ethernet frame, without padding and frame check sequence.
+    /// Encodes the message as an Ethernet frame, without padding or a frame check sequence.
     ///
     /// # Errors
-    /// If an ARP message has an IPv6 address, or an NDP message an IPv4 address.
+    /// Fails if ARP is used with an IPv6 address, or NDP with an IPv4 address.
     pub fn to_frame(self) -> Result<Vec<u8>, FrameError> {
         let is_arp = matches!(self.message, Message::ArpReply | Message::ArpRequest);
         match (is_arp, self.ip, self.to) {
@@ -143,7 +145,7 @@ impl Neighbour {
             (2, self.node_mac, self.node_mac)
         };
         let mut frame = self.header(destination, TYPE_ARP);
-        // Ethernet and IPv4, with addresses of six and four bytes.
+        // Hardware type (Ethernet), protocol type (IPv4), address lengths and opcode.
         frame.extend([0, 1, 8, 0, 6, 4, 0, operation]);
         frame.extend(self.mac.0);
         frame.extend(from.octets());
@@ -169,7 +171,7 @@ impl Neighbour {
                 (to, body)
             }
             _ => {
-                // The flag Override, and for a unicast NA also Solicited.
+                // Always set Override (0x20). Unicast NAs also set Solicited (0x40).
                 let flags = if to == ALL_NODES { 0x20 } else { 0x60 };
                 let body = self.ndp_message(NEIGHBOR_ADVERTISEMENT, flags, from, OPTION_TARGET_MAC);
                 (to, body)
@@ -193,7 +195,7 @@ impl Neighbour {
         frame
     }
 
-    /// The ICMPv6 message of an NS or NA, with the sender's MAC in a link-layer option of type
+    /// Builds the ICMPv6 body for an NS or NA, with the sender's MAC in a link-layer option of type
     /// `option`.
     fn ndp_message(self, kind: u8, flags: u8, target: Ipv6Addr, option: u8) -> Vec<u8> {
         let mut body = vec![kind, 0, 0, 0, flags, 0, 0, 0];
@@ -216,10 +218,10 @@ impl Neighbour {
     }
 }
 
-/// Fills in the ICMPv6 checksum (RFC 4443, 2.3). Its two bytes in `body` must be zero.
+/// Fills in the ICMPv6 checksum (RFC 4443, 2.3). The checksum field in `body` must be zeroed.
 fn with_checksum(mut body: Vec<u8>, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
     let length = u32::try_from(body.len()).unwrap_or_default();
-    // Each message has a multiple of eight bytes.
+    // No padding is needed because message lengths are always a multiple of eight.
     let bytes = [&from.octets()[..], &to.octets(), &body].concat();
     let pairs = bytes.as_chunks().0.iter();
     let words = pairs.map(|pair| u32::from(u16::from_be_bytes(*pair)));

@@ -1,29 +1,32 @@
-//! The gateway's masquerade addresses. Their static bindings belong to the gateway.
+//! Recognises OVN-Kubernetes masquerade addresses. The gateway owns the static bindings for these,
+//! so the agent must not touch them.
 
 use std::net::IpAddr;
 
 use crate::model::prefix::Prefix;
 
-/// The subnets that OVN-Kubernetes has by default, with and without user-defined networks
-/// (`fd69::/125` is inside the larger one).
+/// The default OVN-Kubernetes subnets, with and without user-defined networks. `fd69::/125` is
+/// omitted because `fd69::/112` covers it.
 const DEFAULTS: [&str; 3] = ["169.254.0.0/17", "169.254.169.0/29", "fd69::/112"];
 
-/// OVN-Kubernetes' masquerade addresses: those of the configured subnets and of the default ones.
+/// The set of masquerade addresses, covering both configured and default subnets.
 ///
-/// OVN-Kubernetes counts them from the address of the configured subnet: 1 to 9 for itself (its rows are
-/// those of 2, the host, and of 4, the dummy next hop), then two for each user-defined network. The agent
-/// spares all addresses from the first to the subnet's end, the networks' own included. No node has an
-/// address there, so no row there is ours. If the agent deleted a row of the gateway, OVN-Kubernetes would
-/// write it again and again.
+/// OVN-Kubernetes allocates addresses as offsets from the subnet's configured address. It reserves
+/// offsets 1 to 9, writing rows for 2 (the host) and 4 (the dummy next hop), then uses two per
+/// user-defined network.
 ///
-/// The default subnets are always spared, since rows from before a change of the subnet stay.
+/// We protect everything from offset 1 to the end of the subnet. Nodes never have addresses in this
+/// range, so none of its rows can be ours, and OVN-Kubernetes would keep recreating any that we
+/// deleted.
+///
+/// The defaults are always included because old rows remain after the subnet is reconfigured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Masquerade {
     subnets: Vec<Prefix>,
 }
 
 impl Masquerade {
-    /// The masquerade addresses of these subnets and of the default ones.
+    /// Creates a set covering `subnets` and the defaults.
     #[must_use]
     pub fn new(subnets: impl IntoIterator<Item = Prefix>) -> Self {
         let defaults = DEFAULTS.iter().filter_map(|text| text.parse().ok());
@@ -33,23 +36,23 @@ impl Masquerade {
         Self { subnets }
     }
 
-    /// A copy that also covers these subnets.
+    /// Returns a copy that also covers `subnets`.
     #[must_use]
     pub fn with(&self, subnets: impl IntoIterator<Item = Prefix>) -> Self {
         Self::new(self.subnets.iter().copied().chain(subnets))
     }
 
-    /// The route's prefix, if the route looks like OVN-Kubernetes' for the masquerade subnet: it is no default route,
-    /// and its next hop is the prefix's address plus 4.
+    /// Returns the prefix if this looks like the OVN-Kubernetes masquerade route: a non-default
+    /// route with its next hop at offset 4 in the prefix.
     #[must_use]
     pub fn of_route(prefix: &str, next_hop: &str) -> Option<Prefix> {
         let subnet: Prefix = prefix.parse().ok()?;
         let next_hop: IpAddr = next_hop.parse().ok()?;
-        let fourth = match subnet.address {
+        let dummy_next_hop = match subnet.address {
             IpAddr::V4(ip) => IpAddr::V4(ip.to_bits().checked_add(4)?.into()),
             IpAddr::V6(ip) => IpAddr::V6(ip.to_bits().checked_add(4)?.into()),
         };
-        if next_hop == fourth && subnet.length > 0 {
+        if next_hop == dummy_next_hop && subnet.length > 0 {
             Some(subnet)
         } else {
             None
@@ -75,13 +78,13 @@ impl Default for Masquerade {
 mod tests {
     use super::*;
 
-    fn spared(subnets: &[&str], ip: &str) -> bool {
+    fn is_protected(subnets: &[&str], ip: &str) -> bool {
         let subnets = subnets.iter().map(|subnet| subnet.parse().unwrap());
         Masquerade::new(subnets).contains(ip.parse().unwrap())
     }
 
     #[test]
-    fn the_default_subnets_are_spared_whatever_is_configured() {
+    fn default_subnets_are_always_protected() {
         let defaults = [
             "169.254.0.2",
             "169.254.0.4",
@@ -93,7 +96,10 @@ mod tests {
             "fd69::c",
         ];
         for ip in defaults {
-            assert!(spared(&[], ip) && spared(&["100.64.0.0/17"], ip), "{ip}");
+            assert!(
+                is_protected(&[], ip) && is_protected(&["100.64.0.0/17"], ip),
+                "{ip}"
+            );
         }
         for ip in [
             "169.254.169.8",
@@ -103,12 +109,12 @@ mod tests {
             "fd00::2",
             "fd69:0:0:1::2",
         ] {
-            assert!(!spared(&[], ip), "{ip}");
+            assert!(!is_protected(&[], ip), "{ip}");
         }
     }
 
     #[test]
-    fn a_route_names_the_subnet_if_it_leads_to_the_made_up_next_hop() {
+    fn masquerade_route_is_detected_by_dummy_next_hop() {
         for (prefix, next_hop, is_masquerade) in [
             ("100.254.0.0/17", "100.254.0.4", true),
             ("fd99::/112", "fd99::4", true),
@@ -122,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_count_from_the_one_that_is_configured() {
+    fn range_starts_after_configured_address() {
         let subnets = ["100.64.3.8/17", "fd99::10/112"];
         for ip in [
             "100.64.3.10",
@@ -131,7 +137,7 @@ mod tests {
             "fd99::12",
             "fd99::14",
         ] {
-            assert!(spared(&subnets, ip), "{ip}");
+            assert!(is_protected(&subnets, ip), "{ip}");
         }
         for ip in [
             "100.64.3.8",
@@ -140,7 +146,7 @@ mod tests {
             "fd99::2",
             "::ffff:100.64.3.10",
         ] {
-            assert!(!spared(&subnets, ip), "{ip}");
+            assert!(!is_protected(&subnets, ip), "{ip}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The model of the node: OVN's rows, the bridges and their gateway routers, routes, and the cluster's nodes.
+//! The agent's in-memory model of its environment: OVN database rows, bridges and their gateway
+//! routers, routes, and cluster nodes.
 
 #[doc(hidden)]
 pub mod constants;

@@ -1,13 +1,13 @@
-//! Addresses with a prefix length.
+//! Parsing and subnet arithmetic for IPv4 and IPv6 addresses in CIDR notation.
 
 use std::{fmt, net::IpAddr, str::FromStr};
 
-/// An address with a prefix length, such as `172.18.0.3/16`; the host bits are kept.
+/// An address with a prefix length, such as `172.18.0.3/16`. Host bits are preserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Prefix {
     /// The address.
     pub address: IpAddr,
-    /// The prefix length: how many leading bits of the address name the network.
+    /// The prefix length in bits.
     pub length: u8,
 }
 
@@ -18,7 +18,7 @@ impl Prefix {
         self.length == bits(self.address).1
     }
 
-    /// This prefix with its host bits cleared.
+    /// Returns this prefix with the host bits cleared.
     #[must_use]
     pub fn network(self) -> Self {
         let (bits, width) = bits(self.address);
@@ -33,9 +33,10 @@ impl Prefix {
     /// Whether an address is in the network.
     #[must_use]
     pub fn contains(self, address: IpAddr) -> bool {
-        let (own, width) = bits(self.address);
-        let (other, _) = bits(address);
-        self.address.is_ipv4() == address.is_ipv4() && (own ^ other) & !self.host_mask(width) == 0
+        let (prefix_bits, width) = bits(self.address);
+        let (address_bits, _) = bits(address);
+        self.address.is_ipv4() == address.is_ipv4()
+            && (prefix_bits ^ address_bits) & !self.host_mask(width) == 0
     }
 
     /// Whether `address` is this network's first address (IPv6: subnet-router anycast, RFC 4291) or its IPv4 broadcast
@@ -45,18 +46,18 @@ impl Prefix {
         let (bits, width) = bits(address);
         let mask = self.host_mask(width);
         let host = bits & mask;
-        // A network of one or two addresses reserves none.
+        // Networks with only one or two addresses don't reserve any.
         mask > 1 && self.contains(address) && (host == 0 || (address.is_ipv4() && host == mask))
     }
 
-    /// The mask of the host bits, for an address of `width` bits.
+    /// Returns the host mask for a `width`-bit address.
     fn host_mask(self, width: u8) -> u128 {
         let host_bits = u32::from(width.saturating_sub(self.length));
         !u128::MAX.checked_shl(host_bits).unwrap_or(0)
     }
 }
 
-/// An address as a number, and how many bits it has.
+/// Returns the address as an integer, along with its width in bits.
 const fn bits(address: IpAddr) -> (u128, u8) {
     match address {
         IpAddr::V4(address) => (address.to_bits() as u128, 32),
@@ -70,7 +71,7 @@ impl fmt::Display for Prefix {
     }
 }
 
-/// A text that is no address with a prefix length.
+/// Error returned when a string isn't a valid [`Prefix`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is no address with a prefix length, such as 172.18.0.3/16")]
 pub struct ParsePrefixError(pub String);
@@ -78,9 +79,9 @@ pub struct ParsePrefixError(pub String);
 impl FromStr for Prefix {
     type Err = ParsePrefixError;
 
-    /// Parses `ADDRESS/LENGTH`, or `ADDRESS` alone as a host prefix.
+    /// Parses `ADDRESS/LENGTH`. A bare `ADDRESS` is treated as a host prefix.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let read = || {
+        let try_parse = || {
             let (address, length) = match text.split_once('/') {
                 Some((address, length)) => (address, Some(length)),
                 None => (text, None),
@@ -94,7 +95,7 @@ impl FromStr for Prefix {
                 None
             }
         };
-        read().ok_or_else(|| ParsePrefixError(text.to_owned()))
+        try_parse().ok_or_else(|| ParsePrefixError(text.to_owned()))
     }
 }
 
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_that_no_host_can_have_are_recognised() {
+    fn detects_reserved_addresses() {
         let reserved = |prefix: &str, address: &str| {
             let prefix: Prefix = prefix.parse().unwrap();
             prefix.is_reserved(address.parse().unwrap())

@@ -1,4 +1,4 @@
-//! A static route of a logical router, parsed from its row.
+//! Parses `Logical_Router_Static_Route` rows into typed routes.
 
 use std::{fmt, net::IpAddr, sync::Arc};
 
@@ -7,24 +7,24 @@ use crate::ovsdb::Uuid;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
-    /// The addresses that the route matches; `None` if they cannot be parsed, as with a netmask.
+    /// The prefix to match, or `None` if we can't parse it (e.g. netmask notation).
     pub(crate) prefix: Option<Prefix>,
     pub(crate) is_ipv4: bool,
     pub(crate) is_by_source: bool,
     pub(crate) discards: bool,
-    /// The next hop; `None` for a discard route, and if the router resolves each destination itself.
+    /// `None` for discard routes and for routes that resolve each destination directly.
     pub(crate) next_hop: Option<IpAddr>,
     pub(crate) output_port: Option<Arc<str>>,
     /// The name of the routing table; empty for the main table.
     pub(crate) table: Arc<str>,
-    /// The masquerade subnet, if this is OVN-Kubernetes' route for that subnet.
+    /// Set if this is the OVN-Kubernetes route for the masquerade subnet.
     pub(crate) masquerade: Option<Prefix>,
     pub(crate) bfd: Option<Uuid>,
 }
 
 impl Route {
-    /// Parses a row as a route of the main table, without BFD. `None` if the next hop is invalid: northd ignores such a
-    /// route too.
+    /// Parses a row, assuming the main routing table and no BFD. Returns `None` if the next hop is
+    /// invalid, since northd ignores such routes.
     pub(crate) fn of(row: &StaticRoute) -> Option<Self> {
         let next_hop = match &*row.next_hop {
             "" | "discard" => None,

@@ -1,38 +1,38 @@
-//! Decides when the monitor may read from ovs-vswitchd, whose main thread also serves OVN's
-//! packet-ins and flow changes.
+//! Rate-limits the monitor's queries to ovs-vswitchd, whose main thread also handles OVN's
+//! packet-ins and flow updates.
 //!
-//! On its timer, each kind of read gets a fixed share of that thread's time, so a larger node is
-//! read less often. Reads that cannot wait for their timer draw on one common reserve.
+//! Each kind of periodic read is allotted a fixed share of that thread's time, so larger nodes are
+//! polled less often. Urgent reads can run early by drawing on a shared reserve.
 
 use std::{collections::BTreeMap, ops::AddAssign};
 
 use super::Daemon;
 use crate::base::time::Millis;
 
-/// The size of the reserve, in ms of the main thread.
+/// Capacity of the reserve, in milliseconds of main-thread time.
 const RESERVE_MS: u64 = 5_000;
-/// The reserve regains 1 ms in this many ms, which is 0.5 % of a core.
-const REFILL: u64 = 200;
+/// Milliseconds needed to refill the reserve by 1 ms. This works out to 0.5% of a core.
+const REFILL_RATIO: u64 = 200;
 
 /// A kind of read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Read {
     /// `fdb/show`.
     Fdb,
-    /// The statistics of ovn-controller's meters.
+    /// Meter statistics for ovn-controller.
     Meters,
-    /// The flows of service addresses.
+    /// Flows for service addresses.
     Services,
     /// A daemon's state.
     Daemon(Daemon),
-    /// The ports, and the flows that all routers need.
+    /// Ports, plus the flows shared by all routers.
     Flows,
-    /// The traces and the followers whose turn it is.
+    /// The next round-robin batch of traces and followers.
     Traces,
 }
 
 impl Read {
-    /// The timer's period for a read of this cost: 0.125 % of a core for traces, else 0.04 %.
+    /// Returns the polling interval that limits this read to 0.04% of a core (0.125% for traces).
     const fn period_ms(self, cost_us: u64) -> u64 {
         let factor = match self {
             Self::Traces => 800,
@@ -42,35 +42,37 @@ impl Read {
     }
 }
 
-/// Why a read is wanted.
+/// How urgently a read is needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// Nothing has happened, so the read waits for its timer.
+    /// Routine polling. The read waits for its timer.
     #[default]
     Timer,
-    /// A known fault may have been repaired. Faults can last, so they get only half of the reserve.
+    /// Rechecking a known fault. Faults can persist, so these reads may only use half the reserve.
     Fault,
     /// Something has changed. The read may use the whole reserve.
     Change,
-    /// The read decides whether an incident opens. It never waits, or the incident could be false.
+    /// The result determines whether an incident is opened. These reads are never delayed, since
+    /// that could cause a false alarm.
     Evidence,
 }
 
-/// What a read has made ovs-vswitchd do.
+/// The work ovs-vswitchd performed to serve a read.
 ///
-/// The cost is counted, not timed: on a busy node, most of a reply's delay is other work.
+/// We count operations instead of measuring latency, which on a busy node is dominated by unrelated
+/// work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
     /// Iterations of the main loop, each of which visits every port.
     pub turns: usize,
-    /// Listed flows, ports and FDB entries.
+    /// Number of flows, ports and FDB entries dumped.
     pub entries: usize,
     /// Traced resubmits.
     pub resubmits: usize,
 }
 
 impl Cost {
-    /// One request on a new connection, whose reply has this many entries.
+    /// Returns the cost of opening a connection and dumping `entries` entries.
     #[must_use]
     pub const fn of_dump(entries: usize) -> Self {
         Self {
@@ -80,7 +82,7 @@ impl Cost {
         }
     }
 
-    /// One trace on an open connection.
+    /// Returns the cost of running one trace over an existing connection.
     #[must_use]
     pub const fn of_trace(resubmits: usize) -> Self {
         Self {
@@ -105,27 +107,27 @@ impl AddAssign for Cost {
     }
 }
 
-/// The timers of all reads, and the reserve.
+/// Tracks the per-read timers and the shared reserve.
 #[derive(Clone, Debug, Default)]
 pub struct Budget {
     /// The number of ports on all bridges.
     pub ports: usize,
     timers: BTreeMap<Read, Millis>,
-    /// When the reserve is full again.
-    refilled: Millis,
+    /// When the reserve will be full again.
+    full_at: Millis,
 }
 
 impl Budget {
-    /// Whether a read may begin.
+    /// Returns `true` if `read` may start now.
     #[must_use]
     pub fn allows(&self, read: Read, urgency: Urgency, now: Millis) -> bool {
         self.timers.get(&read).is_none_or(|due| now >= *due) || self.has_reserve(urgency, now)
     }
 
-    /// Whether a read may begin before its timer.
+    /// Returns `true` if enough reserve remains to start a read ahead of its timer.
     #[must_use]
     pub fn has_reserve(&self, urgency: Urgency, now: Millis) -> bool {
-        let used_ms = self.refilled.since(now) / REFILL;
+        let used_ms = self.full_at.since(now) / REFILL_RATIO;
         match urgency {
             Urgency::Timer => false,
             Urgency::Fault => used_ms < RESERVE_MS / 2,
@@ -134,20 +136,28 @@ impl Budget {
         }
     }
 
-    /// Restarts the timer of a finished read. The reserve pays if the read began early.
-    pub fn charge(&mut self, read: Read, cost: Cost, began: Millis) {
-        let due = began.after(read.period_ms(cost.micros(self.ports)));
-        if self.timers.insert(read, due).is_some_and(|due| began < due) {
-            self.charge_reserve(cost, began);
+    /// Records a completed read and resets its timer. Early reads are charged to the reserve.
+    pub fn charge(&mut self, read: Read, cost: Cost, started_at: Millis) {
+        let due = started_at.after(read.period_ms(cost.micros(self.ports)));
+        if self
+            .timers
+            .insert(read, due)
+            .is_some_and(|due| started_at < due)
+        {
+            self.charge_reserve(cost, started_at);
         }
     }
 
-    /// Pays for work that has no timer.
-    pub fn charge_reserve(&mut self, cost: Cost, began: Millis) {
-        let refill_ms = cost.micros(self.ports) * REFILL / 1_000;
-        // Evidence is read without a reserve too. That debt must not delay changes for hours.
-        let debt_ms = self.refilled.since(began).min(RESERVE_MS * REFILL);
-        self.refilled = began.after(debt_ms + refill_ms);
+    /// Charges unscheduled work directly to the reserve.
+    pub fn charge_reserve(&mut self, cost: Cost, started_at: Millis) {
+        let refill_ms = cost.micros(self.ports) * REFILL_RATIO / 1_000;
+        // `Evidence` reads run even when the reserve is empty. Cap the debt so that it can't block
+        // `Change` reads for hours.
+        let debt_ms = self
+            .full_at
+            .since(started_at)
+            .min(RESERVE_MS * REFILL_RATIO);
+        self.full_at = started_at.after(debt_ms + refill_ms);
     }
 }
 
@@ -158,20 +168,21 @@ mod tests {
     const DAY: Millis = Millis(86_400_000);
     const FAN_OUT: Cost = Cost::of_trace(4_096);
 
-    /// Traces whenever the budget allows it for a day. Returns the µs used in each second.
-    fn use_for_a_day(budget: &mut Budget, urgency: Urgency) -> u64 {
-        let mut used = 0;
+    /// Simulates a day of tracing as often as the budget allows. Returns the average cost in µs per
+    /// second.
+    fn simulate_day(budget: &mut Budget, urgency: Urgency) -> u64 {
+        let mut used_us = 0;
         for now in (0..DAY.0).step_by(2_000).map(Millis) {
             if budget.allows(Read::Traces, urgency, now) {
                 budget.charge(Read::Traces, FAN_OUT, now);
-                used += FAN_OUT.micros(budget.ports);
+                used_us += FAN_OUT.micros(budget.ports);
             }
         }
-        used * 1_000 / DAY.0
+        used_us * 1_000 / DAY.0
     }
 
     #[test]
-    fn timers_and_endless_changes_take_a_fixed_share_at_any_size() {
+    fn cpu_share_is_independent_of_port_count() {
         for ports in [10, 1_000, 10_000] {
             for (urgency, share) in [
                 (Urgency::Timer, 1_200..1_260),
@@ -181,16 +192,16 @@ mod tests {
                     ports,
                     ..Budget::default()
                 };
-                let used = use_for_a_day(&mut budget, urgency);
-                assert!(share.contains(&used), "{ports}, {urgency:?}: {used}");
+                let used_us = simulate_day(&mut budget, urgency);
+                assert!(share.contains(&used_us), "{ports}, {urgency:?}: {used_us}");
             }
         }
     }
 
     #[test]
-    fn a_lasting_fault_leaves_a_reserve_for_changes() {
+    fn persistent_fault_leaves_reserve_for_changes() {
         let mut budget = Budget::default();
-        use_for_a_day(&mut budget, Urgency::Fault);
+        simulate_day(&mut budget, Urgency::Fault);
         for _ in 0..30 {
             assert!(budget.allows(Read::Traces, Urgency::Change, DAY));
             budget.charge(Read::Traces, FAN_OUT, DAY);
@@ -198,10 +209,10 @@ mod tests {
     }
 
     #[test]
-    fn evidence_is_always_read_and_leaves_no_lasting_debt() {
+    fn evidence_reads_bypass_budget_with_bounded_debt() {
         let mut budget = Budget::default();
         assert_eq!(
-            use_for_a_day(&mut budget, Urgency::Evidence),
+            simulate_day(&mut budget, Urgency::Evidence),
             FAN_OUT.micros(0) / 2
         );
         assert!(!budget.has_reserve(Urgency::Change, DAY));

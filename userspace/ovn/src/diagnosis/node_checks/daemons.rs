@@ -1,4 +1,5 @@
-//! `daemon-down`: a daemon that each first packet needs does not work.
+//! Health checks for the OVS and OVN daemons involved in neighbour resolution. Failures are
+//! reported as `daemon-down`.
 
 use super::{Fault, fault::Nature};
 use crate::diagnosis::incidents::Cause;
@@ -10,26 +11,26 @@ pub enum Daemon {
     Switch,
     /// ovn-controller.
     Controller,
-    /// The ovsdb-server of the southbound database, in which ovn-controller stores each MAC binding.
+    /// The southbound ovsdb-server, where ovn-controller stores MAC bindings.
     Southbound,
-    /// The ovsdb-server of Open vSwitch, for which ovn-controller may wait.
+    /// Open vSwitch's own ovsdb-server. ovn-controller can block on it.
     SwitchDatabase,
 }
 
-/// What a daemon's control socket shows.
+/// A daemon's health, as observed through its control socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DaemonState {
-    /// The daemon answers, and reports no fault.
+    /// The daemon is responsive and reports no problems.
     Works,
     /// This process cannot see or open the socket.
     Unknown,
-    /// No process listens.
+    /// Nothing is listening on the socket.
     Gone,
-    /// A process listens, and does not answer in time.
+    /// The daemon is listening but did not respond in time.
     Stalled,
     /// `debug/pause` has stopped ovn-controller's main loop.
     Paused,
-    /// ovn-controller has no connection to the southbound database.
+    /// ovn-controller is disconnected from the southbound database.
     Disconnected,
 }
 
@@ -42,7 +43,8 @@ impl Daemon {
         Self::SwitchDatabase,
     ];
 
-    /// The name of the database, or of the program and its pid file.
+    /// Returns the database name for database servers. Otherwise returns the program name, which is
+    /// also used for the pid file.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -53,13 +55,13 @@ impl Daemon {
         }
     }
 
-    /// Whether the daemon is queried on a database's socket, and not on a control socket.
+    /// Returns `true` if the daemon is queried over a database socket rather than a control socket.
     #[must_use]
     pub const fn is_database(self) -> bool {
         matches!(self, Self::Southbound | Self::SwitchDatabase)
     }
 
-    /// The read-only JSON-RPC methods whose replies show the daemon's state.
+    /// Returns the read-only JSON-RPC methods used to query the daemon's state.
     #[must_use]
     pub const fn commands(self) -> &'static [&'static str] {
         match self {
@@ -69,7 +71,7 @@ impl Daemon {
         }
     }
 
-    /// The fault of a database server that has answered a transaction with an error of its storage.
+    /// Builds the fault to report when a database server fails a transaction with a storage error.
     #[must_use]
     pub fn cannot_write(self, error: &str) -> Fault {
         let fault = self.fault(DaemonState::Stalled).unwrap_or_default();
@@ -83,7 +85,7 @@ impl Daemon {
         }
     }
 
-    /// The fault that this state is, if any.
+    /// Returns the fault to report for `state`, if any.
     #[must_use]
     pub fn fault(self, state: DaemonState) -> Option<Fault> {
         let name = self.name();
@@ -130,7 +132,7 @@ impl Daemon {
 }
 
 impl DaemonState {
-    /// The state that a reply to one of [`Daemon::commands`] shows.
+    /// Parses the reply to one of [`Daemon::commands`].
     #[must_use]
     pub fn of_reply(reply: &str) -> Self {
         match reply.trim() {

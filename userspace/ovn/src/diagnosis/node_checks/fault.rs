@@ -1,4 +1,5 @@
-//! A fault of the node itself.
+//! Defines [`Fault`], the result of a failed node check, and its conversions to findings and from
+//! incidents.
 
 use std::{fmt::Display, net::IpAddr, sync::Arc};
 
@@ -16,16 +17,16 @@ use crate::{
     },
 };
 
-/// The subjects of `frames-dropped` for replies.
+/// Subjects used for `frames-dropped` when the dropped frames are replies.
 pub(super) const ARP_REPLIES: &str = "ARP replies";
 pub(super) const ADVERTISEMENTS: &str = "neighbour advertisements";
 
-/// A fault of the node itself, at one moment.
+/// A problem detected on the local node by a single check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "finding", rename = "node-fault")]
 #[error("{what}; {effect}; to do: {advice}")]
 pub struct Fault {
-    /// The cause of the incident that the fault becomes.
+    /// The cause to report if this fault is promoted to an incident.
     pub cause: Cause,
     /// The affected bridge; `None` for all bridges.
     #[serde(skip)]
@@ -38,29 +39,30 @@ pub struct Fault {
     pub effect: String,
     /// How to repair the fault.
     pub advice: String,
-    /// The affected networks by their names in Kubernetes; empty if the fault is not limited to some.
+    /// Kubernetes names of the affected networks. Empty if the fault isn't network-specific.
     pub networks: Vec<String>,
-    /// The affected neighbours; empty if the fault is not limited to some.
+    /// The affected neighbours. Empty if the fault isn't neighbour-specific.
     #[serde(skip)]
     pub(super) neighbours: Vec<String>,
     #[serde(skip)]
     pub(super) nature: Nature,
 }
 
-/// How a fault relates to the restarts of a healthy node. That decides how long it must last to become an incident.
+/// Whether a routine restart could explain a fault. This determines how long the fault must persist
+/// before it becomes an incident.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Nature {
-    /// A restart looks the same for some seconds.
+    /// A restart produces the same symptom for a few seconds.
     #[default]
     LikeRestart,
-    /// No restart causes the fault.
+    /// The fault cannot be explained by a restart.
     Certain,
-    /// ovnkube-node causes the fault on purpose while it starts.
+    /// ovnkube-node deliberately causes this condition during startup.
     Startup,
 }
 
 impl Fault {
-    /// The advice of each fault that belongs to a start of ovnkube-node.
+    /// Advice for faults that are expected while ovnkube-node is starting.
     pub const STARTUP_ADVICE: &str =
         "wait; if it takes more than a few minutes, read the log of ovnkube-node";
 
@@ -80,7 +82,7 @@ impl Fault {
         let networks = networks_of(flagged);
         Self {
             what: flags.trouble(),
-            effect: format!("this affects {}", listed(&networks)),
+            effect: format!("this affects {}", format_networks(&networks)),
             advice: flags.advice(),
             networks,
             ..Self::on(&group.bridge, Cause::NoFlood, "followers")
@@ -93,7 +95,7 @@ impl Fault {
         self.cause == cause
     }
 
-    /// Whether the fault loses the replies of this neighbour's IP family.
+    /// Returns `true` if this fault drops replies in the same IP family as `neighbour`.
     #[must_use]
     pub fn loses_replies_of(&self, neighbour: IpAddr) -> bool {
         let replies = if neighbour.is_ipv4() {
@@ -104,7 +106,7 @@ impl Fault {
         self.subject == replies
     }
 
-    /// Whether the fault concerns this router's network.
+    /// Returns `true` if this fault applies to the router's network.
     #[must_use]
     pub fn affects(&self, router: &GatewayRouter) -> bool {
         self.networks.is_empty()
@@ -162,8 +164,8 @@ pub(super) fn networks_of<'a>(routers: impl IntoIterator<Item = &'a GatewayRoute
         .collect()
 }
 
-/// Formats a list as «network blue» or «networks blue, red».
-pub(super) fn listed(networks: &[String]) -> String {
+/// Formats a list as "network blue" or "networks blue, red".
+pub(super) fn format_networks(networks: &[String]) -> String {
     let plural = if networks.len() == 1 { "" } else { "s" };
     format!("network{plural} {}", names(networks))
 }

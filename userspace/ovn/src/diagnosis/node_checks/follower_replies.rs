@@ -1,4 +1,6 @@
-//! `frames-dropped` behind a follower's patch port. On a steered bridge, no trace from the uplink enters a follower.
+//! Detects replies that are dropped after crossing a follower's patch port (`frames-dropped`). On a
+//! steered bridge, traces from the uplink never reach a follower, so followers are traced
+//! separately from the integration bridge.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,9 +14,10 @@ use crate::{
     model::topology::{BridgeGroup, GatewayRouter},
 };
 
-/// Maximum number of followers that one check traces in round-robin order. Each trace takes an iteration of ovs-vswitchd's main loop.
+/// Number of followers in each round-robin batch. Every trace costs ovs-vswitchd one main loop
+/// iteration.
 const MAX_TRACED: usize = 8;
-/// Maximum number of followers with a lost reply. Each check traces all of them again.
+/// Maximum number of failing followers to track. These are retraced on every check.
 const MAX_LOST: usize = 32;
 
 /// A reply to trace from the other end of a follower's patch port.
@@ -24,23 +27,25 @@ pub struct FollowerReply {
     pub bridge: Arc<str>,
     /// The patch port on that bridge.
     pub port: OfPort,
-    /// The reply in each IP family. The second is traced only if the first is lost.
+    /// One reply frame per IP family. The second is only traced if the first is lost.
     pub frames: Vec<(TrafficKind, Fields)>,
     router: Arc<str>,
 }
 
-/// The followers whose last traced reply caused no packet-in.
+/// Tracks followers that lose replies, meaning that their latest trace did not produce a packet-in.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FollowerReplies {
     lost: BTreeMap<Arc<str>, BTreeSet<TrafficKind>>,
-    /// The replies that were traced since the first of these losses, or else in the last check.
+    /// Replies traced since the first loss was detected. If there are no losses, this only covers
+    /// the latest check.
     traced: BTreeMap<Arc<str>, BTreeSet<TrafficKind>>,
-    /// The index of the follower whose turn is next.
+    /// Index of the first follower in the next batch.
     next: usize,
 }
 
 impl FollowerReplies {
-    /// Starts a check, and returns its replies: those that were lost, then those of other followers in turn.
+    /// Starts a check and returns the replies to trace: any that were previously lost, plus the
+    /// next round-robin batch.
     pub(super) fn start(&mut self, subject: &Subject) -> Vec<FollowerReply> {
         let followers = &subject.group.followers;
         let lost = &self.lost;
@@ -78,7 +83,8 @@ impl FollowerReplies {
             })
             .collect();
 
-        // A trace can fail, so a reply stays lost until a trace shows the repair, or it is no longer traced.
+        // Tracing can fail, so keep a reply marked as lost until a trace shows it arriving or we
+        // stop tracing it.
         self.lost.retain(|router, kinds| {
             kinds.retain(|kind| frames.iter().any(|(traced, _)| traced == kind));
             !kinds.is_empty() && replies.iter().any(|reply| reply.router == *router)
@@ -86,7 +92,7 @@ impl FollowerReplies {
         replies
     }
 
-    /// Stores the trace of one reply, and returns whether the reply is lost.
+    /// Records a trace result and returns `true` if the reply was lost.
     pub(super) fn insert(
         &mut self,
         reply: &FollowerReply,
@@ -95,7 +101,8 @@ impl FollowerReplies {
     ) -> bool {
         let traced = self.traced.entry(Arc::clone(&reply.router));
         traced.or_default().insert(kind);
-        // After conntrack, a trace only guesses the state.
+        // Traces that pass through conntrack are unreliable because they have to guess the
+        // connection state.
         let is_certain = translation.datapath_actions.len() == 1 && translation.failures.is_empty();
         let is_lost = is_certain
             && translation
@@ -104,7 +111,8 @@ impl FollowerReplies {
                 .all(|visit| visit.to_controller == 0);
 
         let mut kinds = self.lost.remove(&reply.router).unwrap_or_default();
-        // After a reply that arrives, a further one may not be traced.
+        // Once a reply gets through, the remaining kinds may be skipped, so only keep losses for
+        // earlier kinds.
         let earlier = reply.frames.iter().map(|(other, _)| *other);
         let earlier: Vec<_> = earlier.take_while(|other| *other != kind).collect();
         if is_lost {
@@ -122,7 +130,8 @@ impl FollowerReplies {
         !self.lost.is_empty()
     }
 
-    /// Whether no follower but those that are known can have lost this kind of reply.
+    /// Returns `true` if `kind` has been traced for every follower, so the list of losses is
+    /// complete.
     pub(super) fn has_traced_all(&self, group: &BridgeGroup, kind: TrafficKind) -> bool {
         group.followers.iter().all(|router| {
             let kinds = self.traced.get(&router.name);
@@ -130,7 +139,7 @@ impl FollowerReplies {
         })
     }
 
-    /// The number of followers for which a reply was traced.
+    /// Returns the number of followers traced so far.
     pub(super) fn count_traced(&self) -> usize {
         self.traced.len()
     }
@@ -149,7 +158,7 @@ mod tests {
         diagnosis::node_checks::Traces, fixtures::Recorded, steering::plan::STEERING_PRIORITY,
     };
 
-    /// A recorded node, whose first follower is repeated under 20 names.
+    /// Builds a bridge with 20 followers by cloning the first follower on a recorded node.
     fn subject() -> Subject {
         let mut group = Recorded::STEERED.topology().groups[0].clone();
         group.followers = (0..20)
@@ -162,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn each_check_traces_eight_followers_until_all_have_had_their_turn() {
+    fn followers_are_traced_round_robin_in_batches_of_eight() {
         let subject = subject();
         let mut replies = FollowerReplies::default();
         for expected in [0..8, 8..16, 16..20, 0..8] {
@@ -173,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_names_at_least_the_followers_so_far_and_then_all() {
+    fn loss_report_is_partial_until_all_followers_are_traced() {
         let subject = subject();
         let mut traces = Traces::default();
         let dropped = Translation::parse("Datapath actions: drop\n");
@@ -191,7 +200,7 @@ mod tests {
         }
     }
 
-    /// The traces of one check, if a steering flow outputs ARP replies to the source, and br-int drops all of them.
+    /// Simulates a check in which ARP replies are steered to the source and br-int drops them all.
     fn with_all_replies_dropped(subject: &Subject) -> Traces {
         let bridge = &subject.group.bridge;
         let port = &subject.group.source.patch_port;
@@ -211,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_at_the_source_also_names_the_followers_that_have_it() {
+    fn source_loss_report_includes_affected_followers() {
         for (followers, expected) in [(3, (4, false)), (20, (9, true))] {
             let mut subject = subject();
             let mut faults = Vec::new();
@@ -224,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn one_check_reports_how_many_followers_it_has_left_out() {
+    fn single_check_reports_untraced_followers() {
         let mut subject = subject();
         let note = with_all_replies_dropped(&subject).untraced_followers(&subject.group);
         assert!(note.unwrap().contains("only 8 of 20 followers"));
@@ -235,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_stays_lost_through_failed_checks_until_a_trace_differs() {
+    fn loss_persists_until_cleared_by_new_trace() {
         let subject = subject();
         let mut replies = FollowerReplies::default();
         let reply = replies.start(&subject).remove(0);

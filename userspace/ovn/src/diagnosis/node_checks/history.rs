@@ -1,4 +1,5 @@
-//! Decides when a fault of the node becomes an incident, and which other findings it explains.
+//! Tracks node faults over time. Faults that outlast a grace period become incidents, and findings
+//! that are merely symptoms of a fault are suppressed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,18 +12,21 @@ use crate::{
     diagnosis::incidents::{Cause, Finding, Incidents, Scope},
 };
 
-/// How long a fault must last, in ms: longer than a daemon's restart, and than the 15 s between ovnkube-node's syncs.
+/// How long a fault must persist before it is reported. This covers a daemon restart as well as
+/// ovnkube-node's 15 s sync interval.
 pub(super) const GRACE_MS: u64 = 15_500;
-/// The grace period while ovnkube-node starts, and for a network in a backlog. ovnkube-node and ovn-controller add and delete networks at different rates.
+/// Extended grace period, used while ovnkube-node is starting or networks are backlogged. Backlogs
+/// arise because ovnkube-node and ovn-controller add and delete networks at different rates.
 const BACKLOG_GRACE_MS: u64 = 300_000;
-/// For how long a repaired fault still explains lost packets, in ms. `silent-host` counts attempts for 15 s.
+/// How long packet loss is still attributed to a fault after it clears. `silent-host` counts
+/// attempts over a 15 s window.
 const AFTERMATH_MS: u64 = 16_000;
-/// An incident that opened this long before a fault was first found is not its effect, in ms.
-const EARLIER_MS: i64 = 10_000;
+/// Incidents opened more than this long before a fault was detected are considered unrelated to it.
+const UNRELATED_INCIDENT_AGE_MS: i64 = 10_000;
 
-/// The effects of routers that cannot learn.
+/// Symptoms expected when routers cannot learn MACs.
 const NOT_LEARNING: [Cause; 3] = [Cause::AnswerLost, Cause::OldMac, Cause::RateLimit];
-/// The further effects of a bridge that does not forward.
+/// Additional symptoms expected when a bridge stops forwarding.
 const NOT_FORWARDING: [Cause; 4] = [
     Cause::NoAnswer,
     Cause::SilentHost,
@@ -30,7 +34,7 @@ const NOT_FORWARDING: [Cause; 4] = [
     Cause::NotLearnt,
 ];
 
-/// A check whose result replaces its last one.
+/// Identifies a recurring check. Each run replaces the previous result.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
     /// A daemon's control socket.
@@ -44,19 +48,21 @@ pub enum Check {
 #[derive(Clone, Debug)]
 struct Entry {
     fault: Fault,
-    /// Since when each network or neighbour has been affected. While networks are created, some always lack their flows.
+    /// When each network or neighbour was first affected. These are timed separately because, while
+    /// networks are being created, some are always waiting for flows.
     parts: BTreeMap<String, Millis>,
     since: Millis,
-    /// When the last check that found the fault began.
-    checked: Millis,
-    /// The last check at which a network had recovered that several checks had found.
-    progressed: Option<Millis>,
+    /// Start time of the latest check that detected the fault.
+    last_checked: Millis,
+    /// When a network last recovered after failing several checks.
+    last_progress: Option<Millis>,
     is_confirmed: bool,
-    repaired: Option<Millis>,
+    repaired_at: Option<Millis>,
 }
 
 impl Entry {
-    /// The last progress of a backlog of networks, given the fault as of `now`. Progress ends no incident.
+    /// Returns when the network backlog last made progress, taking the latest `fault` into account.
+    /// Progress is ignored once an incident has opened.
     fn progress(&self, fault: &Fault, now: Millis) -> Option<Millis> {
         if self.is_confirmed || fault.networks.is_empty() || !fault.neighbours.is_empty() {
             return None;
@@ -64,11 +70,11 @@ impl Entry {
         let waiting: BTreeSet<_> = fault.networks.iter().collect();
         let mut parts = self.parts.iter();
         let has_progressed =
-            parts.any(|(part, since)| *since < self.checked && !waiting.contains(part));
+            parts.any(|(part, since)| *since < self.last_checked && !waiting.contains(part));
         if has_progressed {
             Some(now)
         } else {
-            self.progressed
+            self.last_progress
         }
     }
 
@@ -92,7 +98,7 @@ impl Entry {
 
 type Key = (Check, Cause, Option<Arc<str>>, String);
 
-/// The current faults of the node, and those that were just repaired.
+/// Active and recently cleared faults on this node.
 #[derive(Clone, Debug, Default)]
 pub struct FaultHistory(BTreeMap<Key, Entry>);
 
@@ -108,7 +114,8 @@ impl FaultHistory {
         self.update_partly(check, faults, |_| false, [began, ended]);
     }
 
-    /// Like [`update`](Self::update) for a check that has failed in part. A lasting fault stays if it `is_unchecked`.
+    /// Like [`update`](Self::update), but for a check that only partly succeeded. Confirmed faults
+    /// are retained if `is_unchecked` returns `true` for them.
     pub fn update_partly(
         &mut self,
         check: &Check,
@@ -125,7 +132,9 @@ impl FaultHistory {
                 fault.bridge.clone(),
                 fault.subject.clone(),
             );
-            let old = previous.remove(&key).filter(|old| old.repaired.is_none());
+            let old = previous
+                .remove(&key)
+                .filter(|old| old.repaired_at.is_none());
             let parts = if !fault.neighbours.is_empty() {
                 fault.neighbours.clone()
             } else if !fault.networks.is_empty() {
@@ -135,8 +144,8 @@ impl FaultHistory {
             };
 
             let since = |part: &String| old.as_ref()?.parts.get(part).copied();
-            let progressed = old.as_ref().and_then(|old| old.progress(&fault, ended));
-            let grace = match progressed {
+            let last_progress = old.as_ref().and_then(|old| old.progress(&fault, ended));
+            let grace = match last_progress {
                 Some(at) if ended.since(at) < GRACE_MS => BACKLOG_GRACE_MS,
                 _ if fault.nature == Nature::Startup => BACKLOG_GRACE_MS,
                 _ => GRACE_MS,
@@ -153,36 +162,36 @@ impl FaultHistory {
                     .map(|part| (part.clone(), since(part).unwrap_or(began)))
                     .collect(),
                 since: old.as_ref().map_or(began, |old| old.since),
-                checked: began,
-                progressed,
-                repaired: None,
+                last_checked: began,
+                last_progress,
+                repaired_at: None,
                 fault,
             };
             self.0.insert(key, entry);
         }
 
         for (key, mut entry) in previous {
-            if entry.is_confirmed && entry.repaired.is_none() && is_unchecked(&entry.fault) {
+            if entry.is_confirmed && entry.repaired_at.is_none() && is_unchecked(&entry.fault) {
                 self.0.insert(key, entry);
                 continue;
             }
-            let repaired = *entry.repaired.get_or_insert(ended);
-            if ended.since(repaired) < repaired.since(entry.since).min(AFTERMATH_MS) {
+            let repaired_at = *entry.repaired_at.get_or_insert(ended);
+            if ended.since(repaired_at) < repaired_at.since(entry.since).min(AFTERMATH_MS) {
                 self.0.insert(key, entry);
             }
         }
     }
 
-    /// How soon the faults of a check need its next result.
+    /// Returns how urgently `check` should be rerun, based on the faults it has found.
     #[must_use]
     pub fn urgency(&self, check: &Check) -> Urgency {
         let entries = self.0.iter().filter(|(key, _)| key.0 == *check);
         let urgencies = entries.map(|(_, entry)| {
             if entry.fault.is(Cause::LookupLimit) {
-                // Only a change of ports or flows ends this fault.
+                // This fault can only clear when ports or flows change.
                 Urgency::Timer
             } else if (entry.is_confirmed || entry.fault.nature == Nature::Startup)
-                && entry.repaired.is_none()
+                && entry.repaired_at.is_none()
             {
                 Urgency::Fault
             } else {
@@ -192,25 +201,28 @@ impl FaultHistory {
         urgencies.max().unwrap_or_default()
     }
 
-    /// The faults that are no incident yet, because they belong to a start of ovnkube-node.
+    /// Returns faults that are attributed to ovnkube-node starting up and are still within their
+    /// grace period.
     pub fn of_startup(&self) -> impl Iterator<Item = &Fault> {
         let current = self
             .0
             .values()
-            .filter(|entry| !entry.is_confirmed && entry.repaired.is_none());
+            .filter(|entry| !entry.is_confirmed && entry.repaired_at.is_none());
         current
             .map(|entry| &entry.fault)
             .filter(|fault| fault.nature == Nature::Startup)
     }
 
-    /// Removes the findings that a fault explains, even one that may still be a restart, and adds the faults that have
-    /// lasted. A finding stays if its incident is older than the fault.
+    /// Adds confirmed faults to `findings` and removes their symptoms.
+    ///
+    /// Symptoms are suppressed even during a fault's grace period, unless their incident predates
+    /// the fault.
     pub fn explain(&self, findings: &mut Vec<Finding>, incidents: &Incidents, now: Now) {
         for entry in self.0.values() {
             let is_older = |finding: &Finding| {
                 let new = &finding.diagnosis;
                 incidents.open().any(|open| {
-                    open.since_ms < now.wall_ms_of(entry.since) - EARLIER_MS
+                    open.since_ms < now.wall_ms_of(entry.since) - UNRELATED_INCIDENT_AGE_MS
                         && (open.cause(), &open.issue.bridge, &open.issue.subject)
                             == (finding.cause(), &new.bridge, &new.subject)
                 })
@@ -218,11 +230,11 @@ impl FaultHistory {
             findings.retain(|finding| !entry.explains(finding) || is_older(finding));
         }
 
-        let lasting = self
+        let confirmed = self
             .0
             .values()
-            .filter(|entry| entry.is_confirmed && entry.repaired.is_none());
-        // The faults go first, because the number of open incidents is limited.
-        findings.splice(..0, lasting.map(|entry| entry.fault.clone().into()));
+            .filter(|entry| entry.is_confirmed && entry.repaired_at.is_none());
+        // The number of open incidents is capped, so put faults first.
+        findings.splice(..0, confirmed.map(|entry| entry.fault.clone().into()));
     }
 }

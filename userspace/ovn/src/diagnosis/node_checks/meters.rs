@@ -1,5 +1,6 @@
-//! What the verdict reads from the northbound database: OVN's meters (`Copp`, `Meter` and `Meter_Band`, ovn-nb(5)), and
-//! the gateway mode, which decides whose traffic depends on them.
+//! Reads OVN's rate limits (`Copp`, `Meter` and `Meter_Band` in ovn-nb(5)) and the gateway mode
+//! from the northbound database. The verdict needs both, since the mode determines which traffic
+//! the limits affect.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -23,23 +24,24 @@ const POLICY: &str = "Copp";
 const METER: &str = "Meter";
 const BAND: &str = "Meter_Band";
 
-/// The northbound rows that lead from a router to its meters.
+/// The northbound rows needed to look up a router's meters.
 #[derive(Clone, Debug, Default)]
 pub struct Meters {
-    /// Each router's policy, by the router's name.
+    /// `Copp` policies, keyed by router name.
     routers: BTreeMap<Arc<str>, Vec<Uuid>>,
-    /// Each policy's meter names, by protocol.
+    /// The protocol-to-meter mapping for each policy.
     policies: BTreeMap<Uuid, StringMap>,
-    /// Each meter's unit and bands, by its name.
+    /// Unit and bands, keyed by meter name.
     meters: BTreeMap<Arc<str>, (Arc<str>, Vec<Uuid>)>,
     bands: BTreeMap<Uuid, Meter>,
     is_local_gateway: bool,
-    /// Whether the input has no meters, as a bundle up to 0.3.0. OVN-Kubernetes' meter is then assumed.
+    /// Set if the input lacks meter data, as in bundles from 0.3.0 and earlier. The standard
+    /// OVN-Kubernetes meter is assumed in that case.
     pub are_assumed: bool,
 }
 
 impl Meters {
-    /// The request for the rows that [`insert`](Self::insert) needs.
+    /// Builds a monitor request for the rows that [`insert`](Self::insert) consumes.
     #[must_use]
     pub fn request() -> MonitorRequest {
         let routes = TableRequest::new(ROUTE, ["ip_prefix", "nexthop", "policy", "external_ids"]);
@@ -64,7 +66,8 @@ impl Meters {
         meters
     }
 
-    /// Adds a northbound row. A meter that depends on an unreadable row counts as not read.
+    /// Adds a northbound row. If the row is malformed, meters that depend on it are reported as
+    /// `NotRead`.
     pub fn insert(&mut self, table: &str, uuid: Uuid, row: &Row) {
         self.try_insert(table, uuid, row).ok();
     }
@@ -93,7 +96,7 @@ impl Meters {
         Ok(())
     }
 
-    /// The setup of a bridge's routers.
+    /// Returns the meter and gateway mode that apply to a bridge's routers.
     #[must_use]
     pub fn of(&self, group: &BridgeGroup) -> Setup {
         self.of_routers(
@@ -102,13 +105,14 @@ impl Meters {
         )
     }
 
-    /// The setup of the routers with these names, on a node with these addresses.
+    /// Returns the meter and gateway mode for the named routers. The node's `addresses` select the
+    /// IP families to consider.
     pub fn of_routers<'a>(
         &self,
         routers: impl Iterator<Item = &'a str>,
         addresses: &[IpAddr],
     ) -> Setup {
-        // A router that was added after the read is missing.
+        // Skip routers that were created after we read the database.
         let known: Vec<_> = routers.filter_map(|name| self.routers.get(name)).collect();
         let meters = addresses.iter().map(|address| {
             let meter = match address {
@@ -122,7 +126,7 @@ impl Meters {
             };
             (meter, address.is_ipv6())
         });
-        // A meter that was not read has no capacity, and sorts first.
+        // `NotRead` sorts first because its capacity is unknown.
         let tightest =
             meters.min_by_key(|(meter, _)| (*meter == Meter::Unlimited, meter.capacity()));
         let (meter, is_meter_for_ipv6) = tightest.unwrap_or_default();
@@ -134,7 +138,7 @@ impl Meters {
         }
     }
 
-    /// The tightest meter for a protocol, given each router's policy.
+    /// Returns the most restrictive meter for `protocol` across the routers' policies.
     fn tightest(&self, routers: &[&Vec<Uuid>], protocol: &str) -> Meter {
         let policies = routers.iter().copied().flatten();
         let bands: Option<Vec<_>> = policies
@@ -152,10 +156,11 @@ impl Meters {
         }
     }
 
-    /// The bands that limit a protocol; `None` if they are unreadable, or do not count packets.
+    /// Returns the bands that limit `protocol`, or `None` if they are unreadable or not measured in
+    /// packets.
     fn bands_of(&self, policy: Uuid, protocol: &str) -> Option<Vec<Meter>> {
         let name = self.policies.get(&policy)?.get(protocol);
-        // northd ignores the name of a meter that does not exist.
+        // northd ignores references to nonexistent meters.
         let Some((unit, bands)) = name.and_then(|name| self.meters.get(name)) else {
             return Some(Vec::new());
         };
@@ -169,8 +174,9 @@ impl Meters {
     }
 }
 
-/// Whether a route sends all traffic of the default network's pods to an address in their own subnet. That is the
-/// management port, as in local gateway mode. In shared mode the next hop is on the join switch.
+/// Returns `true` if `route` sends all default-network pod traffic to a next hop inside the pod
+/// subnet. That next hop is the management port, which indicates local gateway mode. In shared mode
+/// it would be on the join switch.
 fn leads_to_host(route: &Row) -> Result<bool, RowError> {
     if route.optional_string("policy")?.as_deref() != Some("src-ip") {
         return Ok(false);
@@ -193,7 +199,7 @@ mod tests {
     use crate::fixtures::Recorded;
 
     #[test]
-    fn the_routes_of_a_real_node_show_its_gateway_mode() {
+    fn detects_gateway_mode_from_recorded_routes() {
         for (node, is_local) in [
             (Recorded::LOCAL_GATEWAY, true),
             (Recorded::EGRESS_IP, false),

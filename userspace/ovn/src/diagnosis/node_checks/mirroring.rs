@@ -1,4 +1,5 @@
-//! `not-mirrored`: another program steers replies to the source, and gives the followers no rows.
+//! Detects when another program steers replies to the source but fails to mirror the resulting MAC
+//! bindings to the followers (`not-mirrored`).
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -10,11 +11,13 @@ use crate::{
     model::{routes::Routing, topology::BridgeGroup},
 };
 
-/// Fewer neighbours without rows may be lost rows of a running mirror. `answer-lost` reports those that pods need.
+/// Minimum number of unmirrored neighbours to report. Below this, a working mirror may simply have
+/// lost a few rows, and `answer-lost` reports any that pods need.
 const MIN_NEIGHBOURS: usize = 3;
 const MAX_ADDRESSES: usize = 20_000;
 
-/// Finds neighbours that only the source has a row for. `nodes` has the addresses in Node objects.
+/// Looks for neighbours whose only MAC binding is on the source. `nodes` lists the addresses from
+/// Node objects.
 #[must_use]
 pub fn not_mirrored(
     group: &BridgeGroup,
@@ -26,7 +29,7 @@ pub fn not_mirrored(
         return None;
     }
 
-    // For a node, OVN-Kubernetes gives followers static bindings instead.
+    // Exclude nodes, since OVN-Kubernetes creates static bindings for them on followers.
     let nodes: BTreeSet<_> = nodes
         .into_iter()
         .chain(routing.routes().node_addresses())

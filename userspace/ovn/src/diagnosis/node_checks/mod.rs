@@ -1,8 +1,9 @@
-//! Checks of the node itself. A pod's first packet to a neighbour needs running daemons, flows that name existing ports,
-//! a path for the request and the reply, and on a steered bridge a program that mirrors.
+//! Health checks for the local node. For a pod's first packet to reach a neighbour, the daemons
+//! must be running, flows must refer to existing ports, and both the request and the reply must get
+//! through. On a steered bridge, something must also be mirroring bindings.
 //!
-//! The agent, `audit`, `doctor` and `why` share these checks. Each check judges one moment; [`FaultHistory`] decides
-//! when a fault has outlasted a restart.
+//! These checks are shared by the agent, `audit`, `doctor` and `why`. Each looks at a single point
+//! in time, and [`FaultHistory`] filters out transient faults caused by restarts.
 
 mod budget;
 mod daemons;

@@ -1,5 +1,5 @@
-//! The resubmits of a request for the node's address. Every router that gets one answers it, so no ordinary frame costs
-//! more.
+//! Measures how many resubmits an ARP or NDP request for the node's address consumes. This is the
+//! worst case among ordinary frames, because every router that receives the request replies to it.
 
 use neighsteer_contract::need::Cost;
 
@@ -11,7 +11,8 @@ use crate::{
     },
 };
 
-/// For each address family, a neighbour's request to all hosts, and the unicast one with which it refreshes its entry.
+/// Builds two requests per address family: the one a neighbour first sends to all hosts, and the
+/// unicast one it uses to refresh its cache.
 #[must_use]
 pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
     let messages = [
@@ -37,17 +38,18 @@ pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
     frames.flatten().map(|frame| Fields::of(&frame)).collect()
 }
 
-/// One copy of a request behind a patch port.
+/// A copy of the request that was output to a patch port.
 struct RequestCopy {
     lookups: usize,
     is_for_router: bool,
     is_cut_off: bool,
 }
 
-/// What a real request costs, from the trace of one of [`node_requests`].
+/// Estimates the cost of a real request by analysing a traced [`node_requests`] frame.
 ///
-/// The bridge learns a real sender's MAC, but not a traced one's, so it floods each traced answer. These floods do not
-/// count. A copy that they have pushed over the limit counts like a whole one.
+/// The bridge doesn't learn the sender's MAC during a trace, so it floods every reply. Real traffic
+/// wouldn't cause these floods, so they are excluded. Any copy they pushed over the resubmit limit
+/// is charged at full cost.
 #[must_use]
 pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> Cost {
     let mut bridge_lookups = 0;
@@ -86,7 +88,7 @@ pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> 
     let routers = copies
         .iter()
         .filter(|copy| copy.is_for_router || copy.is_cut_off);
-    // The source alone may get two copies.
+    // Two copies don't imply a fan-out, since both may be for the source.
     let is_fanned_out = routers.count() > 2;
     let room = if is_fanned_out {
         RESUBMIT_LIMIT
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn floods_of_traced_answers_do_not_count_and_copies_beyond_the_limit_do() {
+    fn cost_excludes_reply_floods_but_includes_truncated_copies() {
         let trace = r#"bridge("br-ex")
  0. priority 10
     NORMAL

@@ -1,4 +1,5 @@
-//! `stale-flows` and `port-missing`: ovnkube-node's flows and the bridge's ports do not fit together.
+//! Detects mismatches between ovnkube-node's flows and the ports on a bridge, and reports them as
+//! `stale-flows` or `port-missing`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +8,7 @@ use std::{
 
 use super::{
     Fault, Subject,
-    fault::{Nature, listed, networks_of},
+    fault::{Nature, format_networks, networks_of},
 };
 use crate::{
     base::text::names,
@@ -25,14 +26,14 @@ use crate::{
 const RESTART_ADVICE: &str =
     "restart ovnkube-node on this node, so that it writes its flows for the current ports";
 
-/// The number of followers whose flows one round reads completely.
+/// How many followers have their flows dumped in each round.
 const FOLLOWERS_PER_ROUND: usize = 8;
 /// The priorities of the egress flows that ovnkube-node writes for every router: one for each IP family, and one for
 /// all other frames.
 const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
 
-/// The matches of all flows from a few followers, which change with each `round`. A whole bridge
-/// has dozens of flows for each network.
+/// Returns match filters for the batch of followers selected by `round`. Flows are dumped in
+/// batches because a bridge has dozens per network.
 #[must_use]
 pub fn follower_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
     let mut chunks = group.followers.chunks(FOLLOWERS_PER_ROUND);
@@ -49,7 +50,7 @@ fn from_router(router: &GatewayRouter) -> Match {
     }
 }
 
-/// The matches of all flows that [`port_faults`] needs.
+/// Returns match filters covering the flows that [`port_faults`] inspects.
 #[must_use]
 pub fn common_matches(group: &BridgeGroup) -> Vec<Match> {
     vec![
@@ -72,7 +73,8 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
     let bridge = &group.bridge;
     let source = Some(group.source.ofport.into());
     let flows = installed.iter().map(|installed| &installed.flow);
-    // Our flows for ARP, NDP and redirects replace none of ovnkube-node's. The catch-alls of `--flows complete` do.
+    // Ignore our ARP, NDP and redirect flows. Keep the `--flows complete` catch-alls, since they
+    // replace flows written by ovnkube-node.
     let flows = flows.filter(|flow| !flow.cookie.is_own() || flow.matches.protocol.is_none());
     let egress = flows.clone().filter(|flow| {
         flow.matches.dl_src == Some(group.bridge_mac) && EGRESS_PRIORITIES.contains(&flow.priority)
@@ -93,20 +95,22 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
     faults.extend(stale_uplink(subject, &source_flows));
 
     let manager = ManagerSigns::of(installed);
-    // ovnkube-node writes the fan-out and the egress flows of all routers together.
+    // ovnkube-node writes the fan-out and egress flows together, so any router in the fan-out
+    // should have egress flows too.
     let lacks_egress = |port: OfPort| {
         manager.includes(port)
             && expected
                 .iter()
                 .any(|kind| !present.contains(&(Port::from(port), *kind)))
     };
-    let left_out: Vec<_> = group
+    let omitted_routers: Vec<_> = group
         .routers()
         .filter(|router| manager.leaves_out(router.ofport) || lacks_egress(router.ofport))
         .collect();
 
-    // Rebuilt databases give all patch ports new numbers, and ovnkube-node exits if the default network's changes. Its
-    // first flows then have only that network.
+    // Rebuilding the databases renumbers every patch port, and ovnkube-node exits when the default
+    // network's port number changes. After restarting, it initially installs flows for only that
+    // network.
     let is_starting = group.is_default_bridge()
         && !group.followers.is_empty()
         && group
@@ -115,12 +119,12 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
             .all(|router| manager.leaves_out(router.ofport))
         && (manager.leaves_out(group.source.ofport) || manager.routers_outside(group).is_empty());
     if is_starting {
-        let networks = networks_of(left_out);
+        let networks = networks_of(omitted_routers);
         faults.push(Fault {
             what: format!(
                 "ovnkube-node is probably starting: its flows on {bridge} lack the patch ports \
                  of {}",
-                listed(&networks)
+                format_networks(&networks)
             ),
             effect: "their pods cannot reach the external network through the gateway router"
                 .to_owned(),
@@ -129,13 +133,13 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
             nature: Nature::Startup,
             ..Fault::on(bridge, Cause::StaleFlows, "patch ports")
         });
-    } else if !left_out.is_empty() {
-        let ports = names(left_out.iter().map(|router| router.ofport));
-        let networks = networks_of(left_out);
+    } else if !omitted_routers.is_empty() {
+        let ports = names(omitted_routers.iter().map(|router| router.ofport));
+        let networks = networks_of(omitted_routers);
         faults.push(Fault {
             what: format!(
                 "the flows of ovnkube-node on {bridge} lack the patch port ({ports}) of {}",
-                listed(&networks)
+                format_networks(&networks)
             ),
             effect: "their pods cannot reach the external network through the gateway router"
                 .to_owned(),
@@ -175,7 +179,7 @@ fn blocked_ports(subject: &Subject) -> Option<Fault> {
         let networks = networks_of(routers);
         (
             port,
-            format!("the patch port of {}", listed(&networks)),
+            format!("the patch port of {}", format_networks(&networks)),
             networks,
         )
     };
@@ -206,7 +210,8 @@ fn stale_uplink(subject: &Subject, source_flows: &[&Flow]) -> Option<Fault> {
         return None;
     }
 
-    // A new patch port may have taken the number. Any other port may be a bond's member, or the host's representor.
+    // A port number is stale if it is unused or has been reused by a patch port. Other ports may be
+    // valid outputs, such as a bond member or the host representor.
     outputs.retain(|port| {
         subject
             .names
@@ -240,13 +245,15 @@ struct KnownPort {
     network: Option<String>,
 }
 
-/// The uplink that each bridge had, and the patch port that each router had. The topology only leaves out what lacks
-/// its port, as it does for layouts that are healthy and not supported.
+/// Remembers each bridge's uplink and each router's patch port so that their removal can be
+/// detected. The topology isn't enough for this: it skips objects with missing ports just as it
+/// skips healthy but unsupported layouts.
 #[derive(Clone, Debug, Default)]
 pub struct KnownPorts(BTreeMap<Arc<str>, KnownPort>);
 
 impl KnownPorts {
-    /// Notes the current ports, and returns a fault for those that were removed while their bridge or router remains.
+    /// Records the current ports and reports any that have disappeared from a bridge or router that
+    /// still exists.
     pub fn check(&mut self, topology: &Topology, rows: &Rows) -> Vec<Fault> {
         let skipped: BTreeSet<_> = topology
             .skipped
@@ -260,7 +267,7 @@ impl KnownPorts {
             .filter(|bridge| skipped.contains(&bridge.name))
         {
             if let Some(uplink) = bridge.external_ids.get("bridge-uplink") {
-                self.note(&bridge.name, &bridge.name, uplink, None);
+                self.record(&bridge.name, &bridge.name, uplink, None);
             }
         }
         let faults = if self.0.is_empty() {
@@ -270,13 +277,13 @@ impl KnownPorts {
         };
 
         for group in &topology.groups {
-            self.note(&group.bridge, &group.bridge, group.uplink_name(), None);
+            self.record(&group.bridge, &group.bridge, group.uplink_name(), None);
             if group.is_egress_gateway {
                 continue;
             }
             for router in group.routers() {
                 let network = network_name(router.network.as_deref());
-                self.note(
+                self.record(
                     &router.name,
                     &group.bridge,
                     &router.patch_port,
@@ -287,7 +294,7 @@ impl KnownPorts {
         faults
     }
 
-    fn note(
+    fn record(
         &mut self,
         object: &Arc<str>,
         bridge: &Arc<str>,
@@ -346,7 +353,10 @@ impl KnownPorts {
         }
         faults.extend(patches.into_iter().map(|(bridge, networks)| {
             Fault {
-                what: format!("{bridge} has lost the patch port of {}", listed(&networks)),
+                what: format!(
+                    "{bridge} has lost the patch port of {}",
+                    format_networks(&networks)
+                ),
                 effect: "their gateway routers are cut off from the external network".to_owned(),
                 advice: "ovn-controller creates these ports from `ovn-bridge-mappings`: \
                     see `neighsteer topology`, and its log"

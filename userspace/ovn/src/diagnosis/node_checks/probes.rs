@@ -1,4 +1,5 @@
-//! The frames that are traced on a bridge. They are never sent.
+//! Builds the synthetic ARP and NDP frames used to check a bridge. These probes are only traced,
+//! never transmitted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,23 +22,23 @@ use crate::{
     steering::plan::MANAGER_COOKIE,
 };
 
-/// Maximum number of followers whose requests are traced because of a foreign flow.
+/// Maximum number of extra followers to trace because a foreign flow matches their port.
 const MAX_SUSPECTS: usize = 4;
 
-/// A bridge to check, with all that the checks need from the databases.
+/// The bridge being checked, along with the database state the checks need.
 #[derive(Clone, Debug)]
 pub struct Subject {
     /// The bridge's gateway routers.
     pub group: BridgeGroup,
     /// The names of the ports.
     pub names: PortNames,
-    /// The ports that do not `receive` or do not `forward`, if the caller has read them.
+    /// Ports with `receive` or `forward` disabled. Optionally filled in by the caller.
     pub blocked: BTreeMap<OfPort, &'static str>,
-    /// The meter and the gateway mode, if the caller has read them.
+    /// The meter and gateway mode. Optionally filled in by the caller.
     pub setup: Setup,
-    /// What a running agent has seen go wrong, if the caller has queried the agent.
+    /// Problems observed by a running agent. Optionally filled in by the caller.
     pub observed: Observed,
-    /// The name and VLAN of each secondary localnet network, by its patch port.
+    /// Name and VLAN of each secondary localnet network, keyed by patch port.
     pub(super) localnets: BTreeMap<Arc<str>, (String, Option<u16>)>,
 }
 
@@ -51,7 +52,7 @@ pub struct Probe {
 }
 
 impl Subject {
-    /// Collects the names and the localnet networks of a group's bridge.
+    /// Looks up the port names and localnet networks for the group's bridge.
     #[must_use]
     pub fn new(group: &BridgeGroup, rows: &Rows) -> Self {
         Self {
@@ -64,11 +65,12 @@ impl Subject {
         }
     }
 
-    /// Replies and announcements from the uplink, announcements on each VLAN of a localnet network, and the requests of
-    /// the source and of one follower. Each comes with its ingress port and its fields.
+    /// Returns the probes to trace, each with its ingress port and header fields. They cover
+    /// replies and announcements from the uplink, announcements on each localnet VLAN, and requests
+    /// from the source and one follower.
     ///
-    /// Followers have equal flows. So another follower's requests are added only if they were `lost`, or if a foreign
-    /// flow in `installed` matches that follower's port.
+    /// One follower is normally enough because they all have equivalent flows. Others are included
+    /// only if their requests are in `lost` or a foreign flow in `installed` matches their port.
     #[must_use]
     pub fn probes(
         &self,
@@ -89,13 +91,13 @@ impl Subject {
         let vlans = self.localnets.values().map(|(_, vlan)| *vlan);
         let localnet_vlans: BTreeSet<_> =
             vlans.filter(|vlan| *vlan != group.gateway_vlan).collect();
-        let mut all = Vec::new();
-        let mut on_vlan = group.clone();
+        let mut result = Vec::new();
+        let mut vlan_group = group.clone();
         for vlan in [group.gateway_vlan].into_iter().chain(localnet_vlans) {
-            on_vlan.gateway_vlan = vlan;
-            for (kind, frame) in probes(&on_vlan) {
+            vlan_group.gateway_vlan = vlan;
+            for (kind, frame) in probes(&vlan_group) {
                 if kind.is_multicast() || vlan == group.gateway_vlan {
-                    all.push((
+                    result.push((
                         Probe {
                             router: None,
                             kind,
@@ -116,11 +118,11 @@ impl Subject {
                 false,
             ),
         ] {
-            let own = group
+            let node_address = group
                 .node_addresses
                 .iter()
                 .find(|ip| ip.is_ipv4() == is_ipv4);
-            let request = own.map(|&ip| Neighbour {
+            let request = node_address.map(|&ip| Neighbour {
                 message,
                 to: neighbour_of(ip),
                 ..Neighbour::answer(group, ip, group.bridge_mac)
@@ -129,7 +131,7 @@ impl Subject {
                 continue;
             };
             for &port in &senders {
-                all.push((
+                result.push((
                     Probe {
                         router: Some(port),
                         kind,
@@ -140,7 +142,7 @@ impl Subject {
                 ));
             }
         }
-        all
+        result
     }
 }
 

@@ -1,14 +1,14 @@
-//! How close a bridge is to Open vSwitch's limit of resubmits.
+//! Reports how close a bridge is to Open vSwitch's resubmit limit.
 
 use std::fmt;
 
 use neighsteer_contract::need;
 use serde::{Deserialize, Serialize};
 
-use super::fault::listed;
+use super::fault::format_networks;
 use crate::diagnosis::audit::RESUBMIT_LIMIT;
 
-/// The resubmits of the most expensive ARP or NDP frame from a bridge's uplink.
+/// Resubmit usage for the most expensive ARP or NDP frame arriving on the uplink.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resubmits {
@@ -16,20 +16,20 @@ pub struct Resubmits {
     pub frame: String,
     /// The frame's VLAN.
     pub vlan: Option<u16>,
-    /// The resubmits that the frame takes, at most the limit.
+    /// Resubmits consumed, capped at the limit.
     pub used: usize,
-    /// The resubmits that are left; 0 if Open vSwitch stops the frame.
+    /// Resubmits remaining, or 0 if Open vSwitch aborts processing.
     pub left: usize,
-    /// About how many more gateway routers fit; `None` if no frame is copied to several.
+    /// Estimated headroom in gateway routers, or `None` if nothing fans out.
     pub networks_left: Option<usize>,
-    /// The localnet networks on the frame's VLAN, if they take most of the resubmits.
+    /// Localnet networks on the frame's VLAN, if they account for most of the resubmits.
     pub localnets: Vec<String>,
-    /// What to do, if the frame is near the limit or over it.
+    /// Suggested fix when usage is near or over the limit.
     pub advice: Option<String>,
 }
 
 impl Resubmits {
-    /// Whether the frame still fits, and takes at least 80 % of the limit.
+    /// Returns `true` if usage is at least 80% of the limit but has not reached it.
     #[must_use]
     pub const fn is_near_limit(&self) -> bool {
         self.left > 0 && is_near(self.used)
@@ -58,7 +58,11 @@ impl fmt::Display for Resubmits {
             _ => write!(f, "takes {} of {RESUBMIT_LIMIT} resubmits", self.used)?,
         }
         if !self.localnets.is_empty() {
-            write!(f, ", mostly in the localnet {}", listed(&self.localnets))?;
+            write!(
+                f,
+                ", mostly in the localnet {}",
+                format_networks(&self.localnets)
+            )?;
         }
         match self.left {
             0 => Ok(()),

@@ -1,3 +1,5 @@
+//! Tests how node faults are detected, promoted to incidents and cleared.
+
 use super::*;
 use crate::{
     base::time::{Millis, Now},
@@ -10,7 +12,7 @@ use crate::{
     steering::plan::{Gates, Install, plan},
 };
 
-/// The uplink is port 1, the source 2, and the followers are 3 and 4.
+/// Builds a bridge with the uplink on port 1, the source on port 2 and followers on ports 3 and 4.
 fn subject() -> Subject {
     let node = Node::with_two_followers(|_| {}, []);
     Subject::new(node.topology().group("breth0").unwrap(), &node.rows())
@@ -31,7 +33,8 @@ fn finding(cause: Cause) -> Finding {
     .into()
 }
 
-/// The causes that are reported after a check, if the wire shows `answer-lost` and `no-answer`.
+/// Records `fault` and returns the causes that end up being reported, starting from `answer-lost`
+/// and `no-answer` findings.
 fn causes(
     history: &mut FaultHistory,
     open: &Incidents,
@@ -49,7 +52,7 @@ fn causes(
 }
 
 #[test]
-fn a_daemon_hides_its_effects_at_once_and_is_reported_only_if_it_stays_down() {
+fn daemon_fault_suppresses_symptoms_before_being_reported() {
     let mut history = FaultHistory::default();
     let open = Incidents::default();
     for (second, state, expected) in [
@@ -70,7 +73,7 @@ fn a_daemon_hides_its_effects_at_once_and_is_reported_only_if_it_stays_down() {
 }
 
 #[test]
-fn a_fault_does_not_end_an_incident_that_is_older() {
+fn fault_does_not_close_older_incident() {
     let mut history = FaultHistory::default();
     let mut open = Incidents::default();
     open.update([finding(Cause::NoAnswer)], at(0));
@@ -86,7 +89,7 @@ fn a_fault_does_not_end_an_incident_that_is_older() {
 }
 
 #[test]
-fn networks_that_each_wait_briefly_for_their_flows_are_no_incident() {
+fn briefly_missing_flows_do_not_open_incident() {
     let mut history = FaultHistory::default();
     let open = Incidents::default();
     for second in (0..120).step_by(6) {
@@ -102,7 +105,7 @@ fn networks_that_each_wait_briefly_for_their_flows_are_no_incident() {
 }
 
 #[test]
-fn a_backlog_of_networks_is_an_incident_once_it_stalls_or_after_five_minutes() {
+fn backlog_is_reported_on_stall_or_after_five_minutes() {
     let reported_at = |waiting: fn(u64) -> Vec<u64>| {
         let mut history = FaultHistory::default();
         let open = Incidents::default();
@@ -120,12 +123,12 @@ fn a_backlog_of_networks_is_an_incident_once_it_stalls_or_after_five_minutes() {
         Some(78)
     );
     assert_eq!(reported_at(|second| (second..500).collect()), Some(300));
-    // Networks that get their flows at once are no backlog.
+    // Networks that receive their flows immediately aren't treated as a backlog.
     assert_eq!(reported_at(|second| vec![second, 999]), Some(18));
 }
 
 #[test]
-fn the_flows_and_ports_of_real_nodes_have_no_fault() {
+fn recorded_nodes_pass_port_checks() {
     for node in [
         Recorded::WITHOUT_AGENT,
         Recorded::STEERED,
@@ -151,7 +154,7 @@ fn the_flows_and_ports_of_real_nodes_have_no_fault() {
 }
 
 #[test]
-fn a_stale_number_of_the_uplink_or_of_a_patch_port_is_named() {
+fn stale_port_numbers_are_reported() {
     let found = |uplink: u16, follower: u16| {
         let flows = format!(
             "cookie=0xdeff105, priority=100, ip, in_port=2, actions=output:{uplink}
@@ -174,7 +177,7 @@ fn a_stale_number_of_the_uplink_or_of_a_patch_port_is_named() {
 }
 
 #[test]
-fn the_room_left_is_counted_in_networks_and_is_a_warning_from_80_percent() {
+fn reports_network_headroom_and_warns_at_80_percent() {
     let subject = subject();
     let deliveries: Vec<_> = subject
         .group
@@ -211,7 +214,7 @@ fn the_room_left_is_counted_in_networks_and_is_a_warning_from_80_percent() {
 }
 
 #[test]
-fn a_fault_is_checked_without_delay_until_it_is_confirmed_and_after_its_repair() {
+fn new_and_cleared_faults_are_rechecked_immediately() {
     let mut history = FaultHistory::default();
     for (second, state, expected) in [
         (0, DaemonState::Works, Urgency::Timer),
@@ -229,7 +232,7 @@ fn a_fault_is_checked_without_delay_until_it_is_confirmed_and_after_its_repair()
 }
 
 #[test]
-fn a_flow_for_arp_outdates_the_traces_but_a_service_or_another_order_does_not() {
+fn only_relevant_flow_changes_invalidate_traces() {
     let normal = "priority=0, actions=NORMAL";
     let arp = "priority=9, arp, actions=drop";
     let service = "priority=110, ip, nw_dst=10.0.0.1, actions=output:2";
@@ -250,7 +253,7 @@ fn a_flow_for_arp_outdates_the_traces_but_a_service_or_another_order_does_not() 
 }
 
 #[test]
-fn the_flow_of_a_starting_ovnkube_node_means_to_wait_and_is_an_incident_only_after_five_minutes() {
+fn startup_drop_flow_has_five_minute_grace_period() {
     let subject = subject();
     for (cookie, advice, second) in [("0x305", "wait", 300), ("0xbad", "they take the flow", 18)] {
         let trace = format!(
@@ -275,7 +278,7 @@ fn the_flow_of_a_starting_ovnkube_node_means_to_wait_and_is_an_incident_only_aft
 }
 
 #[test]
-fn a_failed_check_repairs_no_lasting_fault() {
+fn failed_check_does_not_clear_confirmed_fault() {
     let mut history = FaultHistory::default();
     let open = Incidents::default();
     let fault = Fault::on(&"br-ex".into(), Cause::StaleFlows, "eth0");
@@ -291,7 +294,7 @@ fn a_failed_check_repairs_no_lasting_fault() {
 }
 
 #[test]
-fn an_incident_stays_open_and_is_called_not_checked_until_its_input_has_recovered() {
+fn incident_stays_open_while_input_is_unreadable() {
     let mut unchecked = Unchecked::default();
     let mut incidents = Incidents::default();
     let bridge = "br-ex".into();
@@ -302,7 +305,7 @@ fn an_incident_stays_open_and_is_called_not_checked_until_its_input_has_recovere
         (600, Some("refused"), 1, failed),
         (602, None, 1, ""),
         (612, None, 0, ""),
-        // An outage as short as a restart is not reported.
+        // Outages short enough to be a restart aren't reported.
         (614, Some("refused"), 0, ""),
         (630, Some("refused"), 0, failed),
     ] {
@@ -322,7 +325,7 @@ fn an_incident_stays_open_and_is_called_not_checked_until_its_input_has_recovere
 }
 
 #[test]
-fn a_stall_ends_no_incident_whose_evidence_it_resets() {
+fn incident_stays_open_when_stall_resets_evidence() {
     let mut incidents = Incidents::default();
     incidents.update([Cause::OldMac, Cause::Flood].map(finding), at(0));
     for (second, stalled, open) in [(8, 8, 2), (60, 60, 1), (74, 60, 1), (76, 60, 0)] {
@@ -338,7 +341,7 @@ fn a_stall_ends_no_incident_whose_evidence_it_resets() {
 }
 
 #[test]
-fn flows_from_before_a_rebuild_of_the_databases_are_a_start_and_one_stale_port_is_not() {
+fn database_rebuild_is_distinguished_from_single_stale_port() {
     for (outputs, is_starting) in [
         ("output:12,output:13,output:14", true),
         ("output:2", true),

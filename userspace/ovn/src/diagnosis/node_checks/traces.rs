@@ -1,4 +1,5 @@
-//! Judges the traces of a bridge's probes: `frames-dropped`, `no-flood`, `lookup-limit` and the resubmits that are left.
+//! Analyses probe traces to detect `frames-dropped`, `no-flood` and `lookup-limit` faults, and to
+//! calculate a bridge's resubmit headroom.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +11,7 @@ use neighsteer_contract::need;
 
 use super::{
     Fault, Probe, Resubmits, Subject,
-    fault::{ADVERTISEMENTS, ARP_REPLIES, Nature, listed, networks_of},
+    fault::{ADVERTISEMENTS, ARP_REPLIES, Nature, format_networks, networks_of},
     follower_replies::{FollowerReplies, FollowerReply},
     resubmits::{is_near, on_vlan},
 };
@@ -29,37 +30,39 @@ use crate::{
 
 /// The summary of one trace.
 #[derive(Clone, Debug, Default)]
-struct Traced {
+struct TraceSummary {
     /// The sequence number of this trace.
     turn: u64,
     lookups: usize,
     is_over_limit: bool,
-    /// Whether a steering flow took the frame.
+    /// Whether the frame matched a steering flow.
     is_steered: bool,
-    /// The routers that do not get a frame from the uplink, or the router whose request the bridge drops.
+    /// For a frame from the uplink, the routers it failed to reach. For a dropped request, the
+    /// router that sent it.
     missed: BTreeSet<OfPort>,
-    /// The number of followers that get the frame, and their lookups together.
+    /// How many followers received the frame, and their combined lookup count.
     followers: (usize, usize),
-    /// The lookups of one copy to the source.
+    /// Lookups needed to deliver one copy to the source.
     source_lookups: usize,
     localnet_lookups: usize,
-    /// The localnet networks on the frame's VLAN in which the frame is cut off, or does not arrive.
+    /// Localnet networks on the frame's VLAN where delivery was incomplete or never started.
     missed_localnets: Vec<String>,
-    /// Whether the bridge outputs the frame to a router that does not get it.
+    /// Whether the frame was output to a router's patch port but never reached the router.
     is_lost_behind_patch: bool,
-    /// Whether the last flow is one that ovnkube-node has only while it starts.
+    /// Whether the last matching flow is one of ovnkube-node's temporary startup flows.
     is_startup: bool,
     /// The flow that outputs or drops the frame.
     flow: Option<String>,
 }
 
-impl Traced {
+impl TraceSummary {
     const fn is_localnet_flood(&self) -> bool {
         self.localnet_lookups * 2 > self.lookups
     }
 
-    /// How many more routers fit, if `routers` of them take `lookups`.
-    const fn room(&self, (routers, lookups): (usize, usize)) -> Option<usize> {
+    /// Estimates how many more routers fit within the limit, given that `routers` routers cost
+    /// `lookups` in total.
+    const fn headroom(&self, (routers, lookups): (usize, usize)) -> Option<usize> {
         (RESUBMIT_LIMIT.saturating_sub(self.lookups) * routers).checked_div(lookups)
     }
 
@@ -78,27 +81,28 @@ impl Traced {
     }
 }
 
-/// The latest trace of each probe of one bridge.
+/// The latest trace results for a bridge, one per probe.
 #[derive(Clone, Debug, Default)]
 pub struct Traces {
-    traced: BTreeMap<Probe, Traced>,
+    traced: BTreeMap<Probe, TraceSummary>,
     turns: u64,
     pub(super) followers: FollowerReplies,
     /// A hash of the flows and flags at the last check.
     bridge: Option<u64>,
     /// Whether something has changed since all probes were last traced.
     pub are_outdated: bool,
-    /// The most expensive request for the node's address, once these are traced.
+    /// Cost of the most expensive request for the node's address, if traced.
     pub node_request: Option<need::Cost>,
 }
 
 impl Traces {
-    /// Outdates the traces if the no-flood flags, or the flows that ARP and NDP may take, differ
-    /// from those of the last call.
+    /// Marks the traces as outdated if the no-flood flags or any flows relevant to ARP and NDP have
+    /// changed since the last call.
     pub fn note_bridge(&mut self, flows: &[InstalledFlow], ports: &[PortDescription]) {
         let mut hashes = BTreeSet::new();
         for InstalledFlow { flow, .. } in flows {
-            // These change with each service. A trace on the timer finds one that affects NDP.
+            // Skip IP flows, which change with every service. If one affects NDP, the periodic
+            // trace will catch it.
             if !matches!(flow.matches.protocol, Some(Protocol::Ip | Protocol::Ipv6)) {
                 let mut hasher = DefaultHasher::new();
                 flow.hash(&mut hasher);
@@ -115,18 +119,19 @@ impl Traces {
         self.bridge = bridge;
     }
 
-    /// Forgets the traces of all other probes.
+    /// Discards traces for probes that are not in `probes`.
     pub fn retain(&mut self, probes: &BTreeSet<Probe>) {
         self.traced.retain(|probe, _| probes.contains(probe));
     }
 
-    /// When the probe was last traced, as a number that grows; `None` if it never was.
+    /// Returns the sequence number of the probe's latest trace, or `None` if it hasn't been traced.
     #[must_use]
     pub fn turn(&self, probe: Probe) -> Option<u64> {
         self.traced.get(&probe).map(|traced| traced.turn)
     }
 
-    /// Stores a probe's trace in place of its last one. If they differ, the others are outdated.
+    /// Replaces the stored trace for `probe`. If the result has changed, the other traces are
+    /// marked as outdated.
     pub fn insert(
         &mut self,
         subject: &Subject,
@@ -142,7 +147,8 @@ impl Traces {
             .filter_map(|action| action.strip_prefix("output:"))
             .collect();
 
-        // No router has the probe's MAC, so a reply must end in a packet-in. After conntrack, a trace names no port.
+        // The probe's MAC is new to every router, so a reply should trigger a packet-in. We can't
+        // verify that past conntrack, where traces omit port names.
         let must_learn = !probe.kind.is_multicast()
             && !translation.over_limit
             && translation.datapath_actions.len() == 1;
@@ -170,7 +176,7 @@ impl Traces {
             .filter(|delivery| subject.localnets.contains_key(&delivery.port));
         let last = steps.iter().rfind(|step| step.priority.is_some());
 
-        let traced = Traced {
+        let traced = TraceSummary {
             turn: self.turns,
             lookups: translation.lookups,
             is_over_limit: translation.over_limit,
@@ -181,7 +187,7 @@ impl Traces {
                 .iter()
                 .any(|router| outputs.contains(&*router.patch_port)),
             missed: missed.iter().map(|router| router.ofport).collect(),
-            // A flow may output to a router and also flood to it.
+            // Deduplicate, since a flow may reach a router through both an output and a flood.
             followers: (
                 followers
                     .iter()
@@ -209,7 +215,7 @@ impl Traces {
         self.turns += 1;
     }
 
-    /// The replies to trace behind followers' patch ports in this check; none unless the bridge is steered.
+    /// Returns the follower replies to trace in this check. Empty unless the bridge is steered.
     pub fn follower_replies(&mut self, subject: &Subject) -> Vec<FollowerReply> {
         if self.is_steered() {
             self.followers.start(subject)
@@ -219,8 +225,8 @@ impl Traces {
         }
     }
 
-    /// Stores the trace of one of these replies, and returns whether to trace the follower's next kind of reply. That is
-    /// only worth its cost while some follower loses replies.
+    /// Records a follower trace. Returns `true` if the next kind of reply should be traced too,
+    /// which is only worthwhile when some follower is losing replies.
     pub fn insert_follower(
         &mut self,
         reply: &FollowerReply,
@@ -230,7 +236,7 @@ impl Traces {
         self.followers.insert(reply, kind, translation) || self.followers.has_losses()
     }
 
-    /// After a single check of a steered bridge: a note if that check has left followers out.
+    /// Returns a note if a one-off check on a steered bridge didn't cover every follower.
     #[must_use]
     pub fn untraced_followers(&self, group: &BridgeGroup) -> Option<String> {
         let traced = self.followers.count_traced();
@@ -244,12 +250,13 @@ impl Traces {
         ))
     }
 
-    /// The routers that need a probe's frame and lose it. On a steered bridge, followers need no frame from the uplink.
+    /// Returns the routers affected by the loss of a probe. On a steered bridge, only the source is
+    /// expected to receive frames from the uplink.
     fn affected_routers<'a>(
         &self,
         group: &'a BridgeGroup,
         probe: Probe,
-        traced: &Traced,
+        traced: &TraceSummary,
     ) -> Vec<&'a GatewayRouter> {
         let is_steered = traced.is_steered
             || probe.kind.is_multicast() && self.traced.values().any(|other| other.is_steered);
@@ -264,7 +271,8 @@ impl Traces {
             .collect()
     }
 
-    /// The probes whose frame is lost below the resubmit limit. No-flood flags may be the reason.
+    /// Returns the probes that were lost without hitting the resubmit limit, possibly because of
+    /// no-flood flags.
     #[must_use]
     pub fn lost(&self, group: &BridgeGroup) -> BTreeSet<Probe> {
         let lost = self.traced.iter().filter(|(probe, traced)| {
@@ -273,19 +281,20 @@ impl Traces {
         lost.map(|(probe, _)| *probe).collect()
     }
 
-    /// Whether a probe or a follower's reply is lost. Each check traces these again.
+    /// Returns `true` if any probe or follower reply was lost. These are retraced on every check.
     #[must_use]
     pub fn has_losses(&self, group: &BridgeGroup) -> bool {
         self.followers.has_losses() || !self.lost(group).is_empty()
     }
 
-    fn uplink_traces(&self) -> impl DoubleEndedIterator<Item = (&Probe, &Traced)> {
+    fn uplink_traces(&self) -> impl DoubleEndedIterator<Item = (&Probe, &TraceSummary)> {
         self.traced
             .iter()
             .filter(|(probe, _)| probe.router.is_none())
     }
 
-    /// The external ports of the routers that a fan-out misses at the resubmit limit, for the first frame that has any.
+    /// Finds the first frame whose fan-out misses routers because of the resubmit limit, and
+    /// returns their external ports.
     #[must_use]
     pub fn beyond_limit(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
         let over = self
@@ -301,10 +310,11 @@ impl Traces {
             .collect()
     }
 
-    /// The cost of the most expensive frame from the uplink; `None` before the first trace.
+    /// Returns resubmit usage for the most expensive uplink frame, or `None` if nothing has been
+    /// traced yet.
     #[must_use]
     pub fn resubmits(&self, subject: &Subject) -> Option<Resubmits> {
-        let used = |traced: &Traced| {
+        let used = |traced: &TraceSummary| {
             if traced.is_over_limit {
                 RESUBMIT_LIMIT
             } else {
@@ -316,17 +326,17 @@ impl Traces {
             .rev()
             .max_by_key(|(_, traced)| used(traced))?;
         let used = used(traced);
-        // A cheaper frame may grow faster.
-        let rooms = self
+        // Consider every frame, since one that is cheaper now may cost more per additional router.
+        let headrooms = self
             .uplink_traces()
-            .filter_map(|(_, traced)| traced.room(traced.followers));
+            .filter_map(|(_, traced)| traced.headroom(traced.followers));
         let left = RESUBMIT_LIMIT - used;
         Some(Resubmits {
             frame: probe.kind.to_string(),
             vlan: probe.vlan,
             used,
             left,
-            networks_left: rooms.min(),
+            networks_left: headrooms.min(),
             localnets: if traced.is_localnet_flood() {
                 localnets_on(subject, probe.vlan)
             } else {
@@ -336,19 +346,21 @@ impl Traces {
         })
     }
 
-    /// Whether a steering flow takes a frame from the uplink.
+    /// Returns `true` if any frame from the uplink matched a steering flow.
     pub(super) fn is_steered(&self) -> bool {
         self.uplink_traces().any(|(_, traced)| traced.is_steered)
     }
 
-    /// How many followers fit on a bridge that has none, if each costs as much as the source.
+    /// Estimates the capacity of a bridge without followers, assuming each would cost as much as
+    /// the source.
     pub(super) fn room_by_source(&self) -> Option<usize> {
         self.uplink_traces()
-            .filter_map(|(_, traced)| traced.room((1, traced.source_lookups)))
+            .filter_map(|(_, traced)| traced.headroom((1, traced.source_lookups)))
             .min()
     }
 
-    /// Adds the faults that the traces and `flags` show. A lost frame that an earlier fault explains adds none.
+    /// Appends faults found in the traces and `flags`, skipping losses already explained by an
+    /// entry in `faults`.
     pub fn add_faults(
         &self,
         subject: &Subject,
@@ -357,9 +369,9 @@ impl Traces {
     ) {
         let group = &subject.group;
         let port_fault_count = faults.len();
-        let behind_patch = Traced {
+        let behind_patch = TraceSummary {
             is_lost_behind_patch: true,
-            ..Traced::default()
+            ..TraceSummary::default()
         };
         let follower_traces = [TrafficKind::UnicastArp, TrafficKind::UnicastNa].map(|kind| {
             let probe = Probe {
@@ -378,7 +390,7 @@ impl Traces {
             let fault = if traced.is_over_limit {
                 localnet_flood(subject, probe, traced, affected)
             } else {
-                // A steering flow takes a reply to the source alone, so the followers have traces of their own.
+                // Steered replies only reach the source, so merge in the separate follower traces.
                 let mut is_partial = false;
                 if traced.is_lost_behind_patch && probe.router.is_none() {
                     let followers = group.followers.iter();
@@ -402,7 +414,7 @@ impl Traces {
                             .take(port_fault_count)
                             .any(|fault| fault.affects(router))
                 });
-                dropped(group, probe, traced, affected, is_partial)
+                frames_dropped_fault(group, probe, traced, affected, is_partial)
             };
 
             let is_new = |new: &Fault| {
@@ -417,11 +429,12 @@ impl Traces {
     }
 }
 
-/// Builds `frames-dropped` for `routers`. If `is_partial`, routers that were not traced may lose the frame too.
-fn dropped(
+/// Builds a `frames-dropped` fault for `routers`. `is_partial` indicates that untraced routers may
+/// also be affected.
+fn frames_dropped_fault(
     group: &BridgeGroup,
     probe: Probe,
-    traced: &Traced,
+    traced: &TraceSummary,
     routers: Vec<&GatewayRouter>,
     is_partial: bool,
 ) -> Option<Fault> {
@@ -431,7 +444,8 @@ fn dropped(
         (None, TrafficKind::UnicastNa) => (ADVERTISEMENTS, "IPv6"),
         (Some(_), TrafficKind::BroadcastArp) => ("ARP requests", "IPv4"),
         (Some(_), _) => ("neighbour solicitations", "IPv6"),
-        // A first packet needs no announcement; `old-mac` reports a missed one.
+        // Initial resolution doesn't depend on announcements. Missed ones are reported as
+        // `old-mac`.
         (None, _) => return None,
     };
     let bridge = &group.bridge;
@@ -442,7 +456,7 @@ fn dropped(
             what: format!(
                 "ovnkube-node is starting, and until its first sync {bridge} drops the {frames} \
                  of {}",
-                listed(&networks)
+                format_networks(&networks)
             ),
             effect,
             advice: Fault::STARTUP_ADVICE.to_owned(),
@@ -456,15 +470,15 @@ fn dropped(
             None if is_partial => format!(
                 "{frames} from the uplink of {bridge} do not reach at least the {}; not all \
                  followers were checked",
-                listed(&networks)
+                format_networks(&networks)
             ),
             None => format!(
                 "{frames} from the uplink of {bridge} do not reach {}",
-                listed(&networks)
+                format_networks(&networks)
             ),
             Some(_) => format!(
                 "{bridge} drops the {frames} of {}, and possibly of others",
-                listed(&networks)
+                format_networks(&networks)
             ),
         },
         effect,
@@ -489,7 +503,7 @@ fn dropped(
 fn localnet_flood(
     subject: &Subject,
     probe: Probe,
-    traced: &Traced,
+    traced: &TraceSummary,
     routers: Vec<&GatewayRouter>,
 ) -> Option<Fault> {
     if probe.router.is_some() || !traced.is_localnet_flood() {
@@ -505,11 +519,11 @@ fn localnet_flood(
         what: format!(
             "a broadcast{vlan} exceeds Open vSwitch's limit of 4,096 resubmits, because this \
              node has too many ports in the localnet {}",
-            listed(&localnets_on(subject, probe.vlan))
+            format_networks(&localnets_on(subject, probe.vlan))
         ),
         effect: format!(
             "ports of {} miss broadcasts, such as the announcement of a failover",
-            listed(&networks)
+            format_networks(&networks)
         ),
         advice: traced.advice(),
         networks,
@@ -519,7 +533,10 @@ fn localnet_flood(
 }
 
 fn localnets_on(subject: &Subject, vlan: Option<u16>) -> Vec<String> {
-    let localnets = subject.localnets.values().filter(|(_, own)| *own == vlan);
+    let localnets = subject
+        .localnets
+        .values()
+        .filter(|(_, localnet_vlan)| *localnet_vlan == vlan);
     localnets.map(|(network, _)| network.clone()).collect()
 }
 

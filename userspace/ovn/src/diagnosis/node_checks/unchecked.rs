@@ -1,4 +1,5 @@
-//! The reads that fail. A fault that cannot be checked is not repaired, so its incident stays open.
+//! Tracks inputs that the agent is failing to read. Incidents that depend on them are kept open,
+//! since we can't verify that the fault has cleared.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,13 +9,14 @@ use crate::{
     diagnosis::incidents::{Cause, Incident, Incidents},
 };
 
-/// How long an input must be readable again until a missing finding shows a repair, in ms.
+/// How long an input must have been readable again before the absence of a finding can close an
+/// incident.
 const RECOVERY_MS: u64 = 10_000;
 
-/// The recovery time after a stall, in ms: the longest time that a finding needs, and a few readings.
+/// Recovery time after a stall. This covers the slowest finding to detect, plus a few samples.
 const STALL_RECOVERY_MS: u64 = 15_000;
 
-/// What the agent reads about a bridge.
+/// A source of data about a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Input {
     /// The ports, flows and traces.
@@ -25,7 +27,7 @@ pub enum Input {
     Meters,
     /// The routers' `MAC_Binding` rows.
     Bindings,
-    /// The eBPF program's counts on the uplink.
+    /// The eBPF counters on the uplink.
     Counters,
 }
 
@@ -40,7 +42,7 @@ impl Input {
         }
     }
 
-    /// The causes that cannot be found without this input.
+    /// Returns the causes whose detection depends on this input.
     const fn causes(self) -> &'static [Cause] {
         match self {
             Self::Flows => &[
@@ -79,56 +81,58 @@ impl Input {
 #[derive(Clone, Debug)]
 struct Outage {
     since: Millis,
-    last: Millis,
+    last_failure: Millis,
     error: String,
-    recovered: Option<Millis>,
+    recovered_at: Option<Millis>,
 }
 
-/// The inputs of each bridge that cannot be read, or have just recovered.
+/// Per-bridge inputs that are unreadable or have only just recovered.
 #[derive(Clone, Debug, Default)]
 pub struct Unchecked(BTreeMap<(Arc<str>, Input), Outage>);
 
 impl Unchecked {
-    /// Notes the result of a read: its error, or `None` for a success.
+    /// Records the outcome of a read. `error` is `None` on success.
     pub fn note(&mut self, bridge: &Arc<str>, input: Input, error: Option<&str>, now: Millis) {
         let key = (Arc::clone(bridge), input);
         let outage = match (self.0.remove(&key), error) {
-            (former, Some(error)) => Outage {
-                since: former
-                    .filter(|former| former.recovered.is_none())
-                    .map_or(now, |former| former.since),
-                last: now,
+            (previous, Some(error)) => Outage {
+                since: previous
+                    .filter(|previous| previous.recovered_at.is_none())
+                    .map_or(now, |previous| previous.since),
+                last_failure: now,
                 error: error.to_owned(),
-                recovered: None,
+                recovered_at: None,
             },
-            (Some(former), None) => Outage {
-                recovered: former.recovered.or(Some(now)),
-                ..former
+            (Some(previous), None) => Outage {
+                recovered_at: previous.recovered_at.or(Some(now)),
+                ..previous
             },
             (None, None) => return,
         };
         self.0.insert(key, outage);
     }
 
-    /// Forgets the bridges that are gone, and the inputs that have recovered.
+    /// Removes entries for deleted bridges and fully recovered inputs.
     pub fn retain(&mut self, exists: impl Fn(&str) -> bool, now: Millis) {
         self.0.retain(|(bridge, _), outage| {
             exists(bridge)
                 && outage
-                    .recovered
+                    .recovered_at
                     .is_none_or(|at| now.since(at) < RECOVERY_MS)
         });
     }
 
-    /// Whether an incident must stay open: its input has not been readable since the fault was last found.
+    /// Returns `true` if `incident` must stay open because its input has been unreadable since the
+    /// fault was last seen.
     #[must_use]
     pub fn keeps_open(&self, incident: &Incident) -> bool {
         let mut outages = self.0.iter();
-        outages.any(|(key, outage)| incident.seen < outage.since && needs(incident, key))
+        outages.any(|(key, outage)| incident.seen < outage.since && depends_on(incident, key))
     }
 
-    /// Whether an incident must stay open after a stall of the agent or of ovs-vswitchd. Routers send and learn nothing
-    /// meanwhile, so the evidence for these causes starts again.
+    /// Returns `true` if `incident` must stay open because the agent or ovs-vswitchd recently
+    /// stalled. Routers neither send nor learn during a stall, so the evidence has to be collected
+    /// again.
     #[must_use]
     pub fn follows_stall(incident: &Incident, stalled: Millis, now: Millis) -> bool {
         let causes = [
@@ -143,19 +147,20 @@ impl Unchecked {
         causes.contains(&incident.cause()) && now.since(stalled) < STALL_RECOVERY_MS
     }
 
-    /// A sentence for each read that fails for longer than a restart, or that an open incident needs.
+    /// Returns a message for each failing input that has outlasted the restart grace period or is
+    /// needed by an open incident.
     pub fn sentences<'a>(
         &'a self,
         incidents: &'a Incidents,
     ) -> impl Iterator<Item = (&'a Arc<str>, Input, String)> {
         let failing = self.0.iter().filter(|(key, outage)| {
-            // `BlindSpot` describes an uplink that never has a program.
+            // Uplinks that never have an eBPF program attached are reported by `BlindSpot` instead.
             let has_lasted =
-                outage.last.since(outage.since) >= GRACE_MS && key.1 != Input::Counters;
+                outage.last_failure.since(outage.since) >= GRACE_MS && key.1 != Input::Counters;
             let is_needed = |open: &Incident| {
-                needs(open, key) && (key.1 != Input::Counters || open.seen < outage.since)
+                depends_on(open, key) && (key.1 != Input::Counters || open.seen < outage.since)
             };
-            outage.recovered.is_none() && (has_lasted || incidents.open().any(is_needed))
+            outage.recovered_at.is_none() && (has_lasted || incidents.open().any(is_needed))
         });
         failing.map(|((bridge, input), outage)| {
             (
@@ -167,11 +172,11 @@ impl Unchecked {
     }
 }
 
-fn needs(incident: &Incident, (bridge, input): &(Arc<str>, Input)) -> bool {
+fn depends_on(incident: &Incident, (bridge, input): &(Arc<str>, Input)) -> bool {
     input.causes().contains(&incident.cause())
         && incident
             .issue
             .bridge
             .as_ref()
-            .is_none_or(|own| own == bridge)
+            .is_none_or(|incident_bridge| incident_bridge == bridge)
 }

@@ -1,4 +1,4 @@
-//! A bridge's traces as the input of the verdict, which says whether the bridge needs steering.
+//! Turns a bridge's traces into a verdict on whether it needs steering.
 
 use neighsteer_contract::{
     audit::{Limit, Verdict},
@@ -8,7 +8,7 @@ use neighsteer_contract::{
 use super::{Subject, Traces};
 use crate::diagnosis::audit::{BridgeAudit, Finding, Lookups, RESUBMIT_LIMIT};
 
-/// The load of a bridge, by its traces.
+/// Computes a bridge's load from its traces.
 #[must_use]
 pub fn load(subject: &Subject, traces: &Traces) -> Load {
     let worst = traces.resubmits(subject);
@@ -30,7 +30,7 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
         observed: subject.observed,
         is_partial: false,
         frames,
-        // The localnet ports get the request too, and then take most of its resubmits.
+        // Localnet ports also receive the request, and would dominate its resubmit count.
         node_request: if localnet.is_none() {
             traces.node_request
         } else {
@@ -41,7 +41,7 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
     }
 }
 
-/// Judges a bridge by all of its traces. `bypasses` are the traced requests for service addresses.
+/// Computes the verdict for a bridge. `bypasses` holds the traced requests for service addresses.
 #[must_use]
 pub fn verdict(
     audit: &BridgeAudit,

@@ -1,19 +1,20 @@
-//! The result of one check of `why`.
+//! Result types for the individual checks that `neighsteer why` runs.
 
 use std::fmt;
 
 use serde::Serialize;
 
-/// The result of one check that `neighsteer why` makes on the path from a pod to a neighbour and back.
+/// The result of checking one part of the round trip between a pod and a neighbour.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
     /// The part of the path that was checked.
     pub part: Part,
     /// The result of the check.
     pub outcome: Outcome,
-    /// The outcome as the first release printed it: false for `Wrong`, `None` for `Unknown`, otherwise true.
+    /// The outcome in the format used by the first release: `false` for `Wrong`, `None` for
+    /// `Unknown` and `true` otherwise.
     is_right: Option<bool>,
-    /// A sentence that says what was found.
+    /// A human-readable description of the result.
     pub found: String,
     /// What to do, if the check did not pass.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -24,11 +25,11 @@ pub struct Check {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// A remark that is no check.
+    /// Informational only.
     Note,
     /// The check passed.
     Ok,
-    /// The check could not be made.
+    /// The check could not be performed.
     Unknown,
     /// The check failed.
     Wrong,
@@ -38,51 +39,51 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Part {
-    /// Whether and by which neighbour the router reaches the address.
+    /// The route to the destination and its next hop.
     Route,
     /// Which hosts reply for the neighbour's address.
     Wire,
-    /// The MAC that the router has for the neighbour.
+    /// The router's MAC binding for the neighbour.
     Binding,
     /// The bridge's FDB entry for the neighbour's MAC.
     Forwarding,
-    /// The flows that take the router's packets out.
+    /// The router's egress flows.
     Flows,
-    /// The path of a reply to the routers.
+    /// The return path to the routers.
     Answer,
     /// An open incident that affects the network.
     Incident,
-    /// The rows and FDB entries that the probe has changed.
+    /// Side effects of the probe on rows and FDB entries.
     Probe,
 }
 
 impl fmt::Display for Part {
-    /// Writes the name that JSON has for the part.
+    /// Uses the same name as the JSON output.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
 }
 
 impl Part {
-    /// A check of this part that passed.
+    /// Creates a passing check.
     #[must_use]
     pub fn ok(self, found: String) -> Check {
         self.check(Outcome::Ok, found, None)
     }
 
-    /// A remark about this part.
+    /// Creates an informational note.
     #[must_use]
     pub fn note(self, found: String) -> Check {
         self.check(Outcome::Note, found, None)
     }
 
-    /// A check of this part that could not be made.
+    /// Creates an inconclusive check.
     #[must_use]
     pub fn unknown(self, found: String, advice: impl Into<String>) -> Check {
         self.check(Outcome::Unknown, found, Some(advice.into()))
     }
 
-    /// A check of this part that failed.
+    /// Creates a failed check.
     #[must_use]
     pub fn wrong(self, found: String, advice: impl Into<String>) -> Check {
         self.check(Outcome::Wrong, found, Some(advice.into()))
@@ -103,7 +104,7 @@ impl Part {
     }
 }
 
-/// The worst outcome of the checks; `Ok` if there are none, or only notes.
+/// Returns the worst outcome in `checks`, ignoring notes. Defaults to `Ok`.
 #[must_use]
 pub fn verdict(checks: &[Check]) -> Outcome {
     let outcomes = checks.iter().map(|check| check.outcome);

@@ -1,4 +1,5 @@
-//! The checks of one neighbour after the wire: its binding, the flows, and the path of its replies.
+//! Runs the per-neighbour checks for `why`. This module implements the ones that follow the probe:
+//! the MAC binding, the egress flows and the reply path.
 
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use crate::{
 };
 
 impl Evidence<'_> {
-    /// Checks the probe's replies, the binding, the FDB, the flows and the reply path, up to the first failure. Adds a
-    /// note on the rows and the FDB entry that the probe has changed.
+    /// Checks the probe replies, binding, FDB, flows and reply path, stopping at the first failure.
+    /// Also notes any rows or FDB entry changed by the probe.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
         let mut checks = Vec::new();
@@ -31,7 +32,8 @@ impl Evidence<'_> {
             }
         }
 
-        // The flags also explain a stale row, at which the checks stop.
+        // No-flood flags can cause a stale row, which stops the checks early, so make sure they are
+        // mentioned.
         if let Some(flags) = &self.no_flood
             && checks.iter().all(|check| check.found != flags.trouble())
         {
@@ -42,20 +44,22 @@ impl Evidence<'_> {
         checks
     }
 
-    /// The neighbour's MAC: from the probe's reply, or without a probe from the agent.
+    /// Returns the neighbour's MAC from the probe reply, or from the agent if no probe was sent.
     pub(super) fn mac(&self) -> Option<Mac> {
         self.wire.mac(self.gateway)
     }
 
-    /// The MAC that the router sent to before the probe, with the static binding if the MAC is from one.
-    pub(super) fn bound(&self) -> Option<(Mac, Option<StaticBinding>)> {
+    /// Returns the MAC the router was using before the probe, and the static binding it came from,
+    /// if any.
+    pub(super) fn bound_mac(&self) -> Option<(Mac, Option<StaticBinding>)> {
         match (self.static_binding, self.before[0]) {
             (Some(row), learnt) if row.overrides || learnt.is_none() => Some((row.mac, Some(row))),
             (_, learnt) => Some((learnt.or(self.shared)?, None)),
         }
     }
 
-    /// Whether a reply to the probe has this Ethernet source. A router with a virtual MAC takes packets for both.
+    /// Returns `true` if any probe reply had `mac` as its Ethernet source. A router with a virtual
+    /// MAC accepts packets on both addresses.
     fn replies_from(&self, mac: Mac) -> bool {
         let OnWire::Probed(frames) = &self.wire else {
             return false;
@@ -69,7 +73,7 @@ impl Evidence<'_> {
     fn binding(&self) -> Check {
         let ip = self.neighbor;
         let router = &self.router;
-        let Some((mac, row)) = self.bound() else {
+        let Some((mac, row)) = self.bound_mac() else {
             let source = self.before[1].map(|mac| format!("; the source has {mac}"));
             let source = source.unwrap_or_default();
             return Part::Binding.ok(format!(
@@ -204,7 +208,7 @@ impl Evidence<'_> {
                 "packets of {router} leave {bridge} with the masquerade address {source}: no \
                  flow translates it"
             ),
-            _ if self.bound().is_none() && misses(request_ports) => {
+            _ if self.bound_mac().is_none() && misses(request_ports) => {
                 let kind = if ip.is_ipv4() {
                     "ARP requests"
                 } else {
@@ -227,7 +231,7 @@ impl Evidence<'_> {
         let source = &self.group.source.name;
         let reply = self.reply;
         let is_steered = reply.source && !reply.is_over_limit;
-        let is_bound = self.bound().is_some() || self.after[0].is_some();
+        let is_bound = self.bound_mac().is_some() || self.after[0].is_some();
         let blocks_reply = |flags: &&FollowerNoFlood| {
             is_steered
                 && !reply.router
@@ -359,7 +363,7 @@ impl Evidence<'_> {
         )))
     }
 
-    /// A note on the rows and the FDB entry that the probe's reply has created or changed.
+    /// Describes any rows or FDB entry that the probe reply created or changed.
     fn changes(&self) -> Option<Check> {
         let routers = [&self.router, &self.group.source.name];
         let rows = routers

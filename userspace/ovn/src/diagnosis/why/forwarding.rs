@@ -1,4 +1,4 @@
-//! The check of the bridge's forwarding entry for a neighbour, as it was before the probe.
+//! Checks whether the bridge's FDB had the neighbour on the correct port before the probe was sent.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ impl Evidence<'_> {
         if let Some((trouble, advice)) = self.group.mac_trouble() {
             return Part::Forwarding.wrong(format!("{bridge}: {trouble}"), advice);
         }
-        let Some(mac) = self.mac().or(self.bound().map(|(mac, _)| mac)) else {
+        let Some(mac) = self.mac().or(self.bound_mac().map(|(mac, _)| mac)) else {
             return Part::Forwarding
                 .note(format!("no MAC of {ip} is known to look up on {bridge}"));
         };
@@ -20,11 +20,11 @@ impl Evidence<'_> {
             return check;
         }
         let ingress = self.group.ingress_ports().map(|port| &port.name);
-        let mut outside = ingress
+        let mut external_ports = ingress
             .chain(&self.group.other_ports)
             .chain([self.group.uplink_name()]);
         match &self.port {
-            Some(port) if outside.any(|name| name == port) => {
+            Some(port) if external_ports.any(|name| name == port) => {
                 Part::Forwarding.ok(format!("{bridge} has learnt {mac} on {port}"))
             }
             Some(port) => Part::Forwarding.wrong(
@@ -35,8 +35,9 @@ impl Evidence<'_> {
         }
     }
 
-    /// The port of the FDB entry before the probe, and the port of the probe's reply, if the two differ.
-    fn moved(&self) -> Option<(&Arc<str>, &Arc<str>)> {
+    /// Returns the old and new ports if the probe reply arrived on a different port from the one in
+    /// the FDB.
+    fn port_change(&self) -> Option<(&Arc<str>, &Arc<str>)> {
         let before = self.port_before.as_ref()?;
         let current = if self.is_behind_uplink {
             self.group.uplink_name()
@@ -53,7 +54,7 @@ impl Evidence<'_> {
     fn stale_entry(&self, mac: Mac) -> Option<Check> {
         let ip = self.neighbor;
         let bridge = &self.group.bridge;
-        let (before, current) = self.moved()?;
+        let (before, current) = self.port_change()?;
         let is_localnet = self.group.secondary.iter().any(|port| port.name == *before);
         let kind = if is_localnet {
             "the localnet port "
@@ -89,15 +90,16 @@ impl Evidence<'_> {
         let reply = self.reply;
         let is_delivered = reply.router || reply.source;
         let is_never_learnt = !reply.is_switched && !mac.is_multicast();
-        // Up to v1.3, ovnkube-node floods every NA. So a healthy bridge never learns a virtual router's MAC from one.
-        let is_usual = self.is_managers_flow && !reply.is_over_limit;
+        // Up to v1.3, ovnkube-node floods every NA, so even a healthy bridge never learns a virtual
+        // router's MAC that way.
+        let is_expected = self.is_managers_flow && !reply.is_over_limit;
         let flow = self.reply_flow.as_ref().map(|flow| format!(" ({flow})"));
         let flow = flow.unwrap_or_default();
         let cause = format!(
             "the flow that takes its replies lacks NORMAL{flow}, so the bridge does not learn it"
         );
         match (self.egress.is_switched, is_never_learnt) {
-            (true, true) if is_delivered && !is_usual => Part::Forwarding.wrong(
+            (true, true) if is_delivered && !is_expected => Part::Forwarding.wrong(
                 format!("{bridge} floods every packet for {mac}: {cause}"),
                 self.steer_advice("the flow for replies must end with NORMAL"),
             ),
@@ -117,10 +119,10 @@ impl Evidence<'_> {
         }
     }
 
-    /// A clause that says how the probe's reply has moved the FDB entry, if it has.
+    /// Returns a message fragment if the probe reply moved the FDB entry.
     pub(super) fn changed_entry(&self) -> Option<String> {
         let (before, current) = self
-            .moved()
+            .port_change()
             .filter(|(_, current)| self.port.as_ref() == Some(current))?;
         Some(format!(
             "moved the FDB entry of {} from {before} to {current}",

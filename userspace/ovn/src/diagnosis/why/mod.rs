@@ -1,6 +1,8 @@
-//! Why a network cannot reach an address: follows a pod's packet to its gateway router, to the wire and back.
+//! Explains why a network cannot reach an address by following a pod's packet through its gateway
+//! router, out to the wire and back.
 //!
-//! Pure: OVN's rows, Open vSwitch's traces and the replies to a probe go in; checks come out, up to the first that fails.
+//! This module does no I/O. It takes OVN rows, Open vSwitch traces and probe replies, and returns a
+//! list of checks that stops at the first failure.
 
 mod check;
 mod examination;

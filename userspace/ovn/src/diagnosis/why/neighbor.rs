@@ -1,4 +1,5 @@
-//! The evidence that `why` collects about one neighbour, and the check of its replies on the wire.
+//! Defines the evidence that `why` collects about a neighbour, and validates the neighbour's
+//! replies to the probe.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,65 +22,67 @@ use crate::{
 pub struct Evidence<'a> {
     /// The bridge's gateway routers.
     pub group: &'a BridgeGroup,
-    /// The model of the gateway routers: which frames they learn from, and which addresses are this node's.
+    /// Models which frames the gateway routers learn from and which addresses are local.
     pub gateway: &'a Gateway,
     /// The name of the gateway router to check.
     pub router: Arc<str>,
-    /// The neighbour to check: the pod's destination if that is on-link, or else a next hop towards it.
+    /// The neighbour to check: either an on-link destination or a next hop.
     pub neighbor: IpAddr,
-    /// Whether this node's agent is unreachable, observes, is paused or steers.
+    /// The state of the local agent.
     pub agent: Agent,
     /// The result of the probe.
     pub wire: OnWire,
     /// The router's row in `Static_MAC_Binding`.
     pub static_binding: Option<StaticBinding>,
-    /// The MACs of the router's and the source's `MAC_Binding` rows, before the probe.
+    /// `MAC_Binding` values before the probe, as `[router, source]`.
     pub before: [Option<Mac>; 2],
-    /// The MAC that the shared lookup gave the router before the probe, if it had no row.
+    /// The MAC provided by the shared lookup before the probe, if the router lacked its own row.
     pub shared: Option<Mac>,
-    /// The MACs of the router's and the source's `MAC_Binding` rows, after the probe.
+    /// `MAC_Binding` values after the probe, as `[router, source]`.
     pub after: [Option<Mac>; 2],
     /// How many of the bridge's routers had the neighbour's current MAC before the probe.
     pub current_routers: usize,
-    /// The rows of all routers of the bridge that the probe has created or changed.
+    /// Rows created or changed by the probe, across all routers on the bridge.
     pub changed_rows: Vec<RowChange>,
-    /// The new MAC for each old one, if a redirect takes the router's packets.
+    /// Redirects that apply to the router's packets, from old MAC to new MAC.
     pub redirected: BTreeMap<Mac, Mac>,
-    /// The port of the bridge's forwarding entry for the neighbour's MAC.
+    /// The port on which the bridge has learnt the neighbour's MAC.
     pub port: Option<Arc<str>>,
     /// The trace of the router's packets.
     pub egress: Egress,
     /// The trace of the neighbour's ARP reply or NA.
     pub reply: ReplyPath,
-    /// The port of the FDB entry for the neighbour's MAC before the probe; `None` without an entry or without a probe.
+    /// The neighbour's FDB port before the probe. `None` if there was no entry or no probe was
+    /// sent.
     pub port_before: Option<Arc<str>>,
-    /// Whether the neighbour's reply to the probe came in by the uplink.
+    /// Whether the probe reply arrived on the uplink.
     pub is_behind_uplink: bool,
-    /// The first flow that outputs the neighbour's traced reply, or else the last flow that matches the reply. In
-    /// `ovs-ofctl` syntax, with a long action list cut short.
+    /// The first flow that outputs the traced reply, falling back to the last flow it matched. Uses
+    /// `ovs-ofctl` syntax, with long action lists truncated.
     pub reply_flow: Option<String>,
-    /// Whether a flow of the bridge outputs the traced reply to the router's patch port.
+    /// Whether the bridge outputs the traced reply to the router's patch port.
     pub is_reply_output: bool,
-    /// Whether `reply_flow` is ovnkube-node's.
+    /// Whether `reply_flow` was installed by ovnkube-node.
     pub is_managers_flow: bool,
-    /// Whether the trace of the router's request shows that no agent holds the resolver's lease.
+    /// Set if tracing the router's request showed that no agent holds the resolver lease.
     pub lacks_lease: bool,
-    /// Whether the agent leaves the bridge to another program.
+    /// Whether the agent has yielded the bridge to another program.
     pub is_standing_down: bool,
-    /// The no-flood flags that keep neighbour traffic from followers, if the router's port has one.
+    /// No-flood flags that block neighbour traffic to followers. Only set if this router's port is
+    /// affected.
     pub no_flood: Option<FollowerNoFlood>,
 }
 
-/// Whether this node's agent is unreachable, observes, is paused or steers. The advice of `why` depends on it.
+/// The state of the local agent, which `why` uses to tailor its advice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Agent {
     /// No agent is reachable.
     Absent,
-    /// The agent only observes.
+    /// The agent is in observe-only mode.
     Observing,
     /// The agent is paused.
     Paused,
-    /// The agent steers.
+    /// The agent is steering.
     Steering,
 }
 
@@ -92,11 +95,11 @@ pub enum OnWire {
     LinkDown,
     /// No probe reached the wire.
     NotProbed {
-        /// Why no probe was sent, as a clause for a message.
+        /// A message fragment explaining why no probe was sent.
         reason: String,
-        /// How to get a probe sent.
+        /// What the user can do to enable probing.
         advice: &'static str,
-        /// The neighbour's MAC as the agent saw it last.
+        /// The MAC the agent last saw for this neighbour.
         mac: Option<Mac>,
     },
 }
@@ -112,16 +115,16 @@ pub struct StaticBinding {
     pub is_ours: bool,
 }
 
-/// What the bridge does with the router's IP packet to the neighbour, and with its ARP request or NS.
+/// How the bridge forwards IP packets and ARP/NDP requests from the router to the neighbour.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Egress {
-    /// The ports, such as the uplink, by which the router's IP packet leaves the bridge.
+    /// Output ports for the IP packet, such as the uplink.
     pub ports: Vec<Arc<str>>,
-    /// Whether the IP packet takes the action `NORMAL`.
+    /// Whether the IP packet hits a `NORMAL` action.
     pub is_switched: bool,
     /// The packet's masquerade source address, if no flow translates that address.
     pub untranslated: Option<IpAddr>,
-    /// The ports, such as the uplink, by which the router's ARP request or NS leaves the bridge; empty if not traced.
+    /// Output ports for the ARP request or NS. Empty if it wasn't traced.
     pub request_ports: Vec<Arc<str>>,
 }
 
@@ -132,36 +135,36 @@ pub struct Egress {
     reason = "independent results of one trace"
 )]
 pub struct ReplyPath {
-    /// Whether the reply reaches the router that is checked.
+    /// Whether the reply reaches the router being checked.
     pub router: bool,
     /// Whether the reply reaches the source router.
     pub source: bool,
-    /// Whether Open vSwitch reaches its limit of resubmits.
+    /// Whether the reply hits Open vSwitch's resubmit limit.
     pub is_over_limit: bool,
-    /// Whether the reply takes the action `NORMAL`, which learns the sender's MAC.
+    /// Whether the reply hits a `NORMAL` action, which learns the sender's MAC.
     pub is_switched: bool,
     /// Whether the MAC that the host and the routers share has a static FDB entry.
     pub is_pinned: bool,
-    /// Whose steering flow takes the reply.
+    /// Who owns the steering flow that the reply matches.
     pub steering: Steering,
 }
 
-/// Whose flow steers replies to the source.
+/// Identifies who is steering replies to the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Steering {
-    /// No steering flow takes the reply.
+    /// The reply doesn't match a steering flow.
     #[default]
     None,
-    /// A flow of neighsteer takes the reply, and another takes the router's requests.
+    /// neighsteer handles both the reply and the router's requests.
     Ours,
-    /// A flow of neighsteer takes the reply, but none takes the router's requests yet.
+    /// neighsteer steers the reply but hasn't yet installed a flow for the router's requests.
     Incomplete,
-    /// Another program's steering flow takes the reply.
+    /// Another program steers the reply.
     Theirs,
 }
 
 impl OnWire {
-    /// The neighbour's MAC: from the probe's reply, or without a probe from the agent.
+    /// Returns the neighbour's MAC from the probe reply, or from the agent if no probe was sent.
     #[must_use]
     pub fn mac(&self, gateway: &Gateway) -> Option<Mac> {
         match self {
@@ -176,7 +179,7 @@ impl OnWire {
         }
     }
 
-    /// Checks that one host replies, in a way that OVN accepts.
+    /// Checks that exactly one host replied and that OVN would accept the reply.
     #[must_use]
     pub fn check(&self, group: &BridgeGroup, gateway: &Gateway, ip: IpAddr) -> Check {
         let frames = match self {
@@ -200,7 +203,7 @@ impl OnWire {
             }
         };
 
-        // A bond may send its requests from another MAC than its replies.
+        // Ignore requests, since a bond may use different MACs for requests and replies.
         let mut claims = frames
             .iter()
             .filter(|frame| !matches!(frame.form, Form::Request(_) | Form::Solicitation));
@@ -283,8 +286,8 @@ impl OnWire {
 }
 
 impl Evidence<'_> {
-    /// Whether `after` still lacks a MAC that the probe's reply should give the router or the source, through OVN or a
-    /// mirror. False if the router has a static binding.
+    /// Returns `true` if the router or source should learn the probed MAC, through OVN or a mirror,
+    /// but `after` doesn't reflect that yet. Always `false` if the router has a static binding.
     #[must_use]
     pub fn awaits_learning(&self) -> bool {
         let (OnWire::Probed(_), Some(mac)) = (&self.wire, self.wire.mac(self.gateway)) else {

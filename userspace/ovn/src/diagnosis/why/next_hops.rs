@@ -1,4 +1,5 @@
-//! Routes that OVN does not use, and next hops that share a route.
+//! Builds the messages that `why` prints about next hops that are disabled by BFD, ignored by
+//! northd, or dead but still in use.
 
 use std::net::IpAddr;
 
@@ -11,9 +12,9 @@ use crate::{
     },
 };
 
-/// A failed route check, if BFD has taken out every next hop of a route or policy. `instead` describes the path that
-/// packets now take.
-pub(super) fn check_outage(unused: &[Unused], instead: &str) -> Option<Check> {
+/// Returns a failed check if BFD has disabled every next hop for a route or policy. `fallback`
+/// describes the path that packets take instead.
+pub(super) fn check_outage(unused: &[Unused], fallback: &str) -> Option<Check> {
     let lost = unused
         .iter()
         .filter(|hop| hop.is_bfd_down && !hop.is_replaced);
@@ -22,14 +23,15 @@ pub(super) fn check_outage(unused: &[Unused], instead: &str) -> Option<Check> {
     Some(Part::Route.wrong(
         format!(
             "OVN has taken out {rule} of {router}, because BFD to {hops} is down. Instead, \
-             {instead}"
+             {fallback}"
         ),
         "check the BFD daemon of each next hop, and that UDP port 3784 passes; \
          `ovn-nbctl list BFD` shows the sessions",
     ))
 }
 
-/// Text to append to a route check: the next hops whose BFD is down, and the first that no router port leads to.
+/// Builds a suffix for the route check's message. It lists next hops whose BFD session is down, and
+/// the first one that is unreachable from any router port.
 pub(super) fn describe(unused: &[Unused]) -> String {
     let down = unused.iter().filter(|hop| hop.is_bfd_down);
     let down = names(down.map(|hop| hop.next_hop));
@@ -54,8 +56,8 @@ pub(super) fn describe(unused: &[Unused]) -> String {
     clauses.concat()
 }
 
-/// A note on why OVN still sends to `dead`, one of `next_hops` that does not answer. `None` if it is the only next hop,
-/// and its BFD session is absent or down.
+/// Explains why OVN still routes through the unresponsive next hop `dead`. Returns `None` if it is
+/// the only next hop and its BFD session is absent or down.
 #[must_use]
 pub fn explain_dead_next_hop(
     northbound: &Northbound,

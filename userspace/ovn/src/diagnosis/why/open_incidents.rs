@@ -1,4 +1,5 @@
-//! Which open incidents affect a pod's path.
+//! Matches open incidents against the path that `why` checked, so that only relevant ones are
+//! shown.
 
 use std::{cmp::Reverse, net::IpAddr};
 
@@ -12,17 +13,17 @@ use crate::{
     },
 };
 
-/// How many open incidents are listed.
+/// Maximum number of incidents to list.
 const MAX_INCIDENTS: usize = 8;
 
 /// A neighbour that `why` has checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Hop {
-    /// The destination if that is on-link, or else a next hop.
+    /// An on-link destination or a next hop.
     pub address: IpAddr,
-    /// The MAC from the probe's reply, or without a probe from the agent.
+    /// The MAC from the probe reply, or from the agent if no probe was sent.
     pub mac: Option<Mac>,
-    /// Whether a probe has got a reply.
+    /// Whether the neighbour replied to the probe.
     pub has_replied: bool,
     /// Whether the router has a learnt or static binding for the neighbour.
     pub has_binding: bool,
@@ -46,7 +47,8 @@ pub struct CheckedPath<'a> {
 }
 
 impl CheckedPath<'_> {
-    /// A failed check for each incident that affects the path, and a note for each other one that concerns it.
+    /// Returns a failed check for each incident that breaks this path, and a note for each that is
+    /// merely related.
     #[must_use]
     pub fn incidents(&self, open: &[Incident]) -> Vec<Check> {
         let on_bridge = open.iter().filter(|incident| {
@@ -88,9 +90,11 @@ impl CheckedPath<'_> {
             .networks
             .contains(&network_name(self.router.network.as_deref()));
 
-        // Whether the incident affects the path, and whether it is a note even without being about a hop.
-        let (affects, concerns) = match cause {
-            // The incident outlasts the loss, and a reply shows that the carrier is back.
+        // `affects_path` fails the check. `is_related` produces a note even if the incident doesn't
+        // mention any of the hops.
+        let (affects_path, is_related) = match cause {
+            // The incident stays open for a while after the carrier returns, so a reply overrides
+            // it.
             Cause::NoCarrier => (leaves_node && !has_reply, true),
             Cause::NodeAddressTaken => {
                 let is_used = issue.subject.mac().is_some() || self.source().is_some_and(is_about);
@@ -115,7 +119,8 @@ impl CheckedPath<'_> {
                     false,
                 )
             }
-            // A reply does not prove that packets arrive, unless it has another MAC.
+            // A probe reply doesn't prove that IP packets get through. Only discount the incident
+            // if the MAC has changed.
             Cause::SilentHost => {
                 let is_silent = |mac| figures.macs.is_empty() || figures.macs.contains(&mac);
                 let hop = hop.filter(|hop| !(figures.is_past && hop.has_replied));
@@ -127,7 +132,7 @@ impl CheckedPath<'_> {
                 unresolved.any(|hop| limits_family_of(&issue.subject, hop.address)),
                 limits_family_of(&issue.subject, self.address),
             ),
-            // A localnet flood loses broadcasts, and no reply.
+            // Localnet floods only drop broadcasts, not replies.
             Cause::LookupLimit => (
                 has_network
                     && issue.subject.is(Scope::Uplink)
@@ -138,22 +143,22 @@ impl CheckedPath<'_> {
                 let is_same_family = (issue.subject == "IPv4") == self.address.is_ipv4();
                 (is_by_host && is_same_family, is_same_family)
             }
-            // The checks of the binding and of the FDB judge these, from newer evidence.
+            // The binding and FDB checks cover these using more recent evidence.
             Cause::ForwardingTableFull => (false, true),
             Cause::OldMac => (false, issue.subject.is(Scope::ThisNode)),
             _ => (false, false),
         };
 
         let what = &issue.what;
-        if !affects {
-            if concerns || hop.is_some() || is_about(self.address) {
+        if !affects_path {
+            if is_related || hop.is_some() || is_about(self.address) {
                 return Some(Part::Incident.note(format!("{cause} is open: {what}")));
             }
             return None;
         }
         match hop {
             Some(hop) if issue.cause == Cause::SilentHost && hop.has_replied => {
-                Some(only_resolved(hop.address))
+                Some(silent_host_failure(hop.address))
             }
             _ => Some(Part::Incident.wrong(
                 format!("{cause} is open: {what}; {}", issue.effect),
@@ -172,7 +177,7 @@ impl CheckedPath<'_> {
     }
 }
 
-/// An incident's advice, for a reader who has just run `why`. The incident's own advice for these causes is to run it.
+/// Returns the incident's advice, replacing any that would just suggest running `why` again.
 fn advice(incident: &Incident, address: IpAddr) -> String {
     match incident.cause() {
         Cause::SilentHost => format!(
@@ -191,8 +196,8 @@ fn advice(incident: &Incident, address: IpAddr) -> String {
     }
 }
 
-/// The check of a silent host that has replied to the probe.
-fn only_resolved(address: IpAddr) -> Check {
+/// Builds the failed check for a host that answers ARP or NDP but not IP traffic.
+fn silent_host_failure(address: IpAddr) -> Check {
     let protocol = if address.is_ipv4() { "ARP" } else { "NDP" };
     Part::Incident.wrong(
         format!("{protocol} is answered, packets are not: silent-host is open for {address}"),

@@ -1,27 +1,29 @@
-//! What the replies to a probe do to the routers' rows. Every router may learn from a reply, not only the one in question.
+//! Reports a probe's side effects on `MAC_Binding` rows. Any router may learn from the reply, not
+//! just the one being checked.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{Check, Part};
 use crate::{base::text::names, ids::Mac};
 
-/// The MAC in each gateway router's `MAC_Binding` row for one address, by the router's name.
+/// The MAC that each gateway router has learnt for an address, keyed by router name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouterMacs(pub BTreeMap<Arc<str>, Mac>);
 
-/// A `MAC_Binding` row that a reply to the probe has created or changed.
+/// A `MAC_Binding` row created or changed by a probe reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowChange {
     /// The row's gateway router.
     pub router: Arc<str>,
-    /// The row's former MAC; `None` if the row is new.
+    /// The previous MAC, or `None` if the row is new.
     pub old: Option<Mac>,
-    /// The row's MAC now.
+    /// The current MAC.
     pub new: Mac,
 }
 
 impl RouterMacs {
-    /// The MACs in use, that of the most routers first. `bound`, the MAC of the router in question, wins a tie.
+    /// Returns the MACs in use, most common first. Ties are broken in favour of `bound`, the MAC
+    /// used by the router being checked.
     #[must_use]
     pub fn by_use(&self, bound: Option<Mac>) -> Vec<Mac> {
         let mut routers: BTreeMap<_, _> = bound.map(|mac| (mac, 0_usize)).into_iter().collect();
@@ -33,7 +35,7 @@ impl RouterMacs {
         macs.into_iter().map(|(mac, _)| mac).collect()
     }
 
-    /// The rows that differ from `before`, and now have one of the MACs that have `replied`.
+    /// Returns the rows that have changed since `before` and now hold a MAC in `replied`.
     #[must_use]
     pub fn changes_since(&self, before: &Self, replied: &[Mac]) -> Vec<RowChange> {
         let changes = self.0.iter().map(|(router, new)| RowChange {
@@ -47,7 +49,8 @@ impl RouterMacs {
     }
 }
 
-/// A note that names the first changed rows, and then the `others` changes; `None` if nothing has changed.
+/// Builds a note listing the first few changed rows, followed by `others`. Returns `None` if
+/// nothing changed.
 #[must_use]
 pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check> {
     let mut routers: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -75,7 +78,7 @@ pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check>
     Some(Part::Probe.note(found))
 }
 
-/// A note on the requests that have brought the routers back to their MAC.
+/// Builds a note explaining that the probe restored the MAC the routers were using.
 #[must_use]
 pub fn restored_note(ip: IpAddr, mac: Mac) -> Check {
     Part::Probe.note(format!(
@@ -84,7 +87,7 @@ pub fn restored_note(ip: IpAddr, mac: Mac) -> Check {
     ))
 }
 
-/// The failed wire check of a host that answers only requests to its own MAC.
+/// Builds the failed check for a host that only answers unicast requests.
 #[must_use]
 pub fn unicast_only(ip: IpAddr, mac: Mac) -> Check {
     let (requests, advice) = if ip.is_ipv4() {
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mac_of_most_routers_comes_first_and_the_router_in_question_breaks_a_tie() {
+    fn macs_sort_by_frequency_then_by_bound_mac() {
         assert_eq!(rows(&[A, B, B]).by_use(Some(A)), [B, A]);
         assert_eq!(rows(&[A, B]).by_use(Some(B)), [B, A]);
         assert_eq!(rows(&[]).by_use(Some(A)), [A]);
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn many_changed_rows_are_counted() {
+    fn long_change_list_is_truncated() {
         let changes = rows(&[B; 25]).changes_since(&rows(&[A; 25]), &[B]);
         assert!(
             changes_note(&changes, None)
@@ -139,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn each_row_that_has_got_a_replys_mac_is_named() {
+    fn note_lists_rows_changed_by_reply() {
         let before = rows(&[A, A, B]);
         let after = rows(&[B, B, B, B]);
         let note = changes_note(&after.changes_since(&before, &[B]), None).unwrap();

@@ -1,4 +1,5 @@
-//! The first check: which neighbours a pod's packet is sent to, if it leaves by the bridge at all.
+//! The first step of `why`: works out whether a pod's packet leaves through the bridge and, if so,
+//! which neighbours it is sent to.
 
 use std::net::IpAddr;
 
@@ -17,13 +18,15 @@ pub struct Route {
     pub check: Check,
     /// The neighbours to check next.
     pub neighbors: Vec<IpAddr>,
-    /// Whether the host sends the packets to the neighbours (gateway mode local), and not the gateway router.
+    /// Whether packets are forwarded by the host (local gateway mode) rather than the gateway
+    /// router.
     pub is_by_host: bool,
-    /// The address to which the gateway router SNATs the packet; `None` if none is known.
+    /// The packet's source address after SNAT on the gateway router, if known.
     pub source: Option<IpAddr>,
 }
 
-/// Checks the route from a router's network, or from the pod with these addresses, to `address`.
+/// Checks the route to `address`. `pod` holds the sending pod's addresses, or is empty to check the
+/// router's network as a whole.
 #[must_use]
 pub fn check_route(
     northbound: &Northbound,
@@ -157,7 +160,7 @@ pub fn check_route(
     } else {
         check.found.push_str(&next_hops::describe(&unused));
     }
-    if pod.is_empty() && !neighbors.is_empty() && has_routes_of_pods(northbound, router) {
+    if pod.is_empty() && !neighbors.is_empty() && has_per_pod_routes(northbound, router) {
         check
             .found
             .push_str("; a pod with an external gateway is checked only if it is named");
@@ -170,7 +173,8 @@ pub fn check_route(
     }
 }
 
-/// The command that shows the host's route for a pod's packet. A UDN has its own table, which the ingress port selects.
+/// Builds a command that shows how the host would route a pod's packet. Each UDN has its own
+/// routing table, selected by ingress port.
 fn route_lookup(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> String {
     let source = pod.iter().find(|ip| ip.is_ipv4() == address.is_ipv4());
     let source = source.map_or_else(|| "POD_IP".to_owned(), ToString::to_string);
@@ -178,12 +182,12 @@ fn route_lookup(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> Stri
     if router.network.is_none() {
         return format!("`{lookup} ovn-k8s-mp0`");
     }
-    let is_plain = |name: &&str| {
+    let is_shell_safe = |name: &&str| {
         name.chars()
             .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
     };
     let suffix = router.name.strip_prefix(GATEWAY_ROUTER_PREFIX);
-    let port = match suffix.filter(is_plain) {
+    let port = match suffix.filter(is_shell_safe) {
         Some(name) => format!(
             "$(ovs-vsctl --bare --columns=name find Interface external_ids:iface-id=k8s-{name})"
         ),
@@ -192,8 +196,8 @@ fn route_lookup(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> Stri
     format!("`{lookup} {port}`, which reads the table of the network's VRF")
 }
 
-/// Whether the router has routes for single source addresses.
-fn has_routes_of_pods(northbound: &Northbound, router: &GatewayRouter) -> bool {
+/// Returns `true` if the router has source-based routes for individual addresses.
+fn has_per_pod_routes(northbound: &Northbound, router: &GatewayRouter) -> bool {
     let routes = &northbound.routes;
     let router = routes.router(&router.name).into_iter();
     router

@@ -1,4 +1,5 @@
-//! Finds the [`Role`] of an address: the node's own, a next hop, another neighbour, or remote.
+//! Classifies IP addresses by [`Role`]: local to the node, a next hop, another neighbour, or
+//! remote.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -11,11 +12,12 @@ use crate::{
     model::{masquerade::Masquerade, routes::NextHop},
 };
 
-/// OVN-Kubernetes' default masquerade subnets. Other nodes may use them, whatever this node's subnet is.
+/// The default OVN-Kubernetes masquerade subnets. Other nodes may use these even if this node is
+/// configured differently.
 static DEFAULT_MASQUERADE: LazyLock<Masquerade> = LazyLock::new(Masquerade::default);
 
 impl Gateway {
-    /// Classifies an address as the gateway routers see it: their own, a next hop, another neighbour, or remote.
+    /// Classifies `ip` from the gateway routers' point of view.
     #[must_use]
     pub fn role(&self, ip: IpAddr) -> Role {
         let is_broadcast = ip == Ipv4Addr::BROADCAST;
@@ -48,15 +50,16 @@ impl Gateway {
         macs.any(|mac| ip == link_local(mac))
     }
 
-    /// Whether an address is in this node's masquerade subnet or in a default one. An on-link address in a default
-    /// subnet does not count: some clouds have a real next hop there.
+    /// Returns `true` if `ip` is in this node's masquerade subnet or a default one. On-link
+    /// addresses are exempt from the defaults, because some clouds put a real next hop in that
+    /// range.
     fn is_masquerade(&self, ip: IpAddr) -> bool {
         self.on_link.is_masquerade(ip)
             || (DEFAULT_MASQUERADE.contains(ip) && !self.on_link.contains(ip))
     }
 }
 
-/// The link-local address that OVN gives a router port (RFC 4291, appendix A).
+/// Derives the link-local address that OVN assigns to a router port (RFC 4291, appendix A).
 fn link_local(Mac([a, b, c, d, e, f]): Mac) -> Ipv6Addr {
     let identifier = u64::from_be_bytes([a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
     Ipv6Addr::from_bits(0xfe80 << 112 | u128::from(identifier))
@@ -68,7 +71,7 @@ mod tests {
     use crate::fixtures::Recorded;
 
     #[test]
-    fn each_address_of_a_recorded_node_has_its_role() {
+    fn classifies_addresses_on_recorded_node() {
         let node = Recorded::EGRESS_IP;
         let gateway = Gateway::of(&node.topology().groups[0])
             .with_nat_addresses(&node.rows())

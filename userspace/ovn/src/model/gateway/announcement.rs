@@ -1,4 +1,5 @@
-//! The ARP and NDP frames that OVN certainly learns from. Only these may correct rows or start a redirect.
+//! Strict parsing for ARP and NDP frames. We only correct rows or start a redirect in response to
+//! frames that OVN is guaranteed to learn from.
 
 use std::net::IpAddr;
 
@@ -10,11 +11,12 @@ use crate::{
     },
 };
 
-/// The offset of an NS's target address from the EtherType: past the EtherType, the IPv6 header and
-/// the ICMPv6 header.
-const NS_TARGET: usize = 2 + 40 + 8;
+/// Offset from the EtherType to the target address in an NS (EtherType + IPv6 header + ICMPv6
+/// header).
+const NS_TARGET_OFFSET: usize = 2 + 40 + 8;
 
-/// A well-formed ARP frame, NS or NA that names its sender's MAC. It may be any request or reply, gratuitous or not.
+/// A well-formed ARP, NS or NA frame that carries the sender's MAC. This includes both requests and
+/// replies, gratuitous or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announcement {
     frame: Received,
@@ -22,7 +24,8 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Parses an Ethernet frame. `None` if OVN would drop the frame, or might read another sender MAC from it.
+    /// Parses an Ethernet frame. Returns `None` if OVN would drop it or might disagree about the
+    /// sender's MAC.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let received = Received::parse(frame)?;
@@ -38,7 +41,9 @@ impl Announcement {
         };
         let target = match received.form {
             Form::Request(target) => Some(target.into()),
-            Form::Solicitation => Some((*packet.get(NS_TARGET..)?.first_chunk::<16>()?).into()),
+            Form::Solicitation => {
+                Some((*packet.get(NS_TARGET_OFFSET..)?.first_chunk::<16>()?).into())
+            }
             _ => None,
         };
         if is_plain && !received.source.is_multicast() {
@@ -61,8 +66,8 @@ impl Announcement {
         self.target
     }
 
-    /// Translates the VLAN of a frame from the uplink's interfaces to that on the group's bridge.
-    /// `None` if the frame does not reach the bridge.
+    /// Translates the frame's on-wire VLAN to the VLAN seen on the bridge. Returns `None` if the
+    /// frame wouldn't reach the bridge.
     pub(crate) fn on_bridge(mut self, group: &BridgeGroup) -> Option<Self> {
         self.frame.vlan = group.vlan_from_wire(self.frame.vlan)?;
         Some(self)
@@ -83,8 +88,9 @@ impl Announcement {
         self.frame.form == Form::Solicitation && self.frame.destination.is_multicast()
     }
 
-    /// Whether the frame is an ARP reply or NA that would resolve its sender for the group's routers: in their VLAN,
-    /// and to their MAC or multicast. Does not check that a request was sent.
+    /// Returns `true` for an ARP reply or NA that would resolve the sender for the group's routers.
+    /// It must be on their VLAN and either multicast or addressed to their MAC. This doesn't check
+    /// whether a request was sent.
     pub(crate) fn resolves(&self, group: &BridgeGroup) -> bool {
         let frame = &self.frame;
         frame.form == Form::Reply
@@ -92,20 +98,21 @@ impl Announcement {
             && (frame.destination == group.bridge_mac || frame.destination.is_multicast())
     }
 
-    /// Whether the routers of this group update an existing binding from the frame.
+    /// Returns `true` if this frame would update an existing binding on the group's routers.
     pub(crate) fn is_accepted(&self, group: &BridgeGroup, gateway: &Gateway) -> bool {
         let frame = &self.frame;
         let is_request = matches!(frame.form, Form::Request(_) | Form::GratuitousRequest);
         let mut networks = group.on_link.networks();
-        // A next hop may be outside the port's networks, and OVN ignores ARP requests from there.
+        // OVN ignores ARP requests from outside the port's subnets, even if they come from a next
+        // hop.
         gateway.learns_from(frame).is_ok()
             && frame.source != group.bridge_mac
             && (!is_request || networks.any(|network| network.contains(frame.address)))
     }
 }
 
-/// Whether an IPv6 packet is an NS or NA with hop limit 255 and code 0, as OVN's `nd_ns` and `nd_na` require, and with no
-/// other option than its link-layer address.
+/// Returns `true` for an NS or NA with hop limit 255 and code 0, as required by OVN's `nd_ns` and
+/// `nd_na`. The only option allowed is the link-layer address.
 fn is_plain_ndp(packet: &[u8]) -> bool {
     let Some((header, message)) = packet.split_at_checked(40) else {
         return false;

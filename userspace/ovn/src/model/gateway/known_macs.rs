@@ -1,24 +1,25 @@
-//! The MACs that the gateway routers of a bridge have for one address.
+//! Summarises the MACs that a bridge's gateway routers have bound to an IP address, and recognises
+//! the virtual MACs used by load-balancing routers.
 
 use std::collections::BTreeSet;
 
 use crate::ids::Mac;
 
-/// The bindings that the routers of a bridge have for one IP address.
+/// The MAC bindings for one IP address across all routers on a bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bindings {
-    /// The MAC in the source's row.
+    /// The MAC learnt by the source.
     pub source: Option<Mac>,
-    /// The MACs in all routers' rows.
+    /// The distinct MACs across all routers.
     pub macs: BTreeSet<Mac>,
-    /// Whether a router has a static binding, which no announcement changes.
+    /// Whether any router has a static binding. Announcements can't change these.
     pub is_static: bool,
 }
 
-/// The prefixes of the virtual MACs of Cisco's GLBP, and of H3C's and HPE's VRRP with load balancing.
+/// Virtual MAC prefixes used by Cisco GLBP and by H3C/HPE load-balancing VRRP.
 const FORWARDER_PREFIXES: [&[u8]; 2] = [&[0x00, 0x07, 0xb4], &[0x00, 0x0f, 0xe2, 0xff]];
 
-/// Whether two MACs are virtual forwarders of one group of routers that share load.
+/// Returns `true` if both MACs are virtual forwarders in the same load-balancing group.
 pub(crate) fn are_forwarders(Mac(one): Mac, Mac(other): Mac) -> bool {
     let is_virtual = FORWARDER_PREFIXES
         .iter()

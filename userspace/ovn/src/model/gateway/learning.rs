@@ -1,7 +1,8 @@
-//! Which ARP and NDP frames make a MAC binding.
+//! Predicts whether OVN will create or update a MAC binding in response to an ARP or NDP frame.
 //!
-//! These are the rules of northd's stages `lr_in_admission`, `lr_in_lookup_neighbor` and `lr_in_learn_neighbor` for a
-//! router with `always_learn_from_arp_request=false`, which OVN-Kubernetes sets on every gateway router.
+//! This models northd's `lr_in_admission`, `lr_in_lookup_neighbor` and `lr_in_learn_neighbor`
+//! stages. It assumes `always_learn_from_arp_request=false`, which OVN-Kubernetes sets on every
+//! gateway router.
 
 use std::{
     fmt,
@@ -13,7 +14,7 @@ use neighsteer_common::{Bytes, Kind, Recognised};
 use super::{Gateway, Role};
 use crate::ids::Mac;
 
-/// The fields of a received ARP or NDP frame that decide whether OVN learns a MAC binding from it.
+/// A received ARP or NDP frame, reduced to the fields that affect MAC learning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Received {
     /// The frame's VLAN, 0 for none.
@@ -24,16 +25,16 @@ pub struct Received {
     pub destination: Mac,
     /// The kind of ARP or NDP message.
     pub form: Form,
-    /// The IP address that the sender claims: for an NA, its target address.
+    /// The IP address claimed by the sender. For an NA, this is the target address.
     pub address: IpAddr,
-    /// The MAC that the message gives for [`address`](Self::address). It may differ from the Ethernet source.
+    /// The MAC advertised for [`address`](Self::address). It may differ from the Ethernet source.
     pub mac: Mac,
 }
 
-/// The kinds of ARP and NDP messages for which OVN has different rules of learning.
+/// The message types that OVN's learning rules distinguish between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// An ARP reply, gratuitous or not, or a neighbour advertisement that is no [`Form::UnsolicitedAdvertisement`].
+    /// Any ARP reply, or a neighbour advertisement other than [`Form::UnsolicitedAdvertisement`].
     Reply,
     /// A neighbour advertisement from a link-local address to a multicast group.
     UnsolicitedAdvertisement,
@@ -45,28 +46,29 @@ pub enum Form {
     Solicitation,
 }
 
-/// What an ARP or NDP frame does to a router's MAC binding for the frame's sender.
+/// The effect a frame has on the MAC binding for its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Learning {
     /// The frame creates the binding, or updates an existing one.
     Creates,
-    /// The frame updates an existing binding, but creates none.
+    /// The frame can only update an existing binding.
     Updates,
 }
 
-/// Why an ARP or NDP frame gives the gateway routers no usable MAC binding.
+/// Why a frame doesn't produce a usable MAC binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// The frame is on another VLAN than the routers. Holds the frame's VLAN, 0 for none.
+    /// The frame arrived on the wrong VLAN. Contains that VLAN, or 0 if untagged.
     OtherVlan(u16),
-    /// The frame is unicast to another MAC than the routers'. Holds that destination MAC.
+    /// The frame was unicast to the given MAC rather than to the routers.
     OtherDestination(Mac),
-    /// The sender's IP address is no neighbour's. Holds the role that the address has instead.
+    /// The sender isn't a neighbour. Contains the actual role of its address.
     NoNeighbor(Role),
 }
 
 impl Received {
-    /// Parses an Ethernet frame. `None` unless it is ARP, an NS or an NA that names its sender.
+    /// Parses an Ethernet frame. Returns `None` unless it is an ARP, NS or NA frame that identifies
+    /// its sender.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let bytes = Bytes::from(frame);
@@ -84,7 +86,7 @@ impl Received {
             Kind::NeighborSolicitation => Form::Solicitation,
             Kind::NeighborAdvertisement => {
                 let address = |at: usize| Some(Ipv6Addr::from(*body.get(at..)?.first_chunk()?));
-                // The source and the destination in the IPv6 header.
+                // The IPv6 source and destination are at offsets 8 and 24.
                 if address(8)?.is_unicast_link_local() && address(24)?.is_multicast() {
                     Form::UnsolicitedAdvertisement
                 } else {
@@ -117,10 +119,10 @@ impl fmt::Display for Form {
 }
 
 impl Gateway {
-    /// Checks that the routers can have a MAC binding for a sender with this address in this VLAN (0 for none).
+    /// Checks whether the routers can learn a binding for `address` on `vlan` (0 if untagged).
     ///
     /// # Errors
-    /// If the routers are in another VLAN, or the address is no neighbour's.
+    /// Fails if the routers are on a different VLAN or `address` isn't a neighbour.
     pub fn accepts(&self, vlan: u16, address: IpAddr) -> Result<(), Rejection> {
         match self.role(address) {
             role if !role.is_neighbor() => Err(Rejection::NoNeighbor(role)),
@@ -129,8 +131,9 @@ impl Gateway {
         }
     }
 
-    /// Whether routers learn from the requests of a neighbour, gratuitous or not. OVN ignores ARP requests from outside the
-    /// port's networks, as from the gateway of a node with a /32.
+    /// Returns `true` if routers learn from requests sent by `address`, including gratuitous ones.
+    /// OVN ignores ARP requests from outside the port's subnets, such as from the gateway when the
+    /// node has a /32.
     pub(crate) fn learns_from_requests_of(&self, address: IpAddr) -> bool {
         address.is_ipv6()
             || self
@@ -139,16 +142,16 @@ impl Gateway {
                 .any(|network| network.contains(address))
     }
 
-    /// Whether a router that receives this frame creates a MAC binding for the frame's sender.
+    /// Returns `true` if receiving `frame` creates a MAC binding for its sender.
     #[must_use]
     pub fn is_resolved_by(&self, frame: &Received) -> bool {
         self.learns_from(frame) == Ok(Learning::Creates)
     }
 
-    /// Whether a router that receives this frame creates a MAC binding for its sender, or only updates one.
+    /// Determines whether `frame` can create a MAC binding or only update an existing one.
     ///
     /// # Errors
-    /// If the frame neither creates nor updates a binding.
+    /// Returns the reason if it does neither.
     pub fn learns_from(&self, frame: &Received) -> Result<Learning, Rejection> {
         self.accepts(frame.vlan, frame.address)?;
         if frame.destination != self.mac && !frame.destination.is_multicast() {
@@ -173,7 +176,7 @@ mod tests {
     };
 
     #[test]
-    fn only_replies_and_requests_for_the_node_create_a_binding_and_only_on_the_routers_vlan() {
+    fn learning_depends_on_message_type_vlan_and_destination() {
         use Learning::{Creates, Updates};
         use Message::{ArpReply, ArpRequest, NeighborAdvertisement, NeighborSolicitation};
         let topology = Recorded::VLAN.topology();

@@ -1,9 +1,10 @@
-//! What OVN's gateway routers do on a bridge: their addresses, what they learn, and where they send a pod's packets.
+//! Models the behaviour of OVN's gateway routers: which addresses they own, which frames they learn
+//! from, and how they route pod traffic.
 //!
-//! * [`Gateway::role`]: whether an address is the node's, a neighbour's or remote.
-//! * [`Gateway::accepts`], [`Gateway::learns_from`]: which ARP and NDP frames make a MAC binding.
-//! * [`Northbound::path`]: where a pod's packet goes, by routes and policies.
-//! * [`network_name`], [`network_of_router`]: networks by their names in Kubernetes.
+//! * [`Gateway::role`] classifies an address as local, a neighbour or remote.
+//! * [`Gateway::accepts`] and [`Gateway::learns_from`] predict which frames OVN learns from.
+//! * [`Northbound::path`] evaluates routes and policies for a pod's packet.
+//! * [`network_name`] and [`network_of_router`] map OVN names to Kubernetes names.
 
 mod address_roles;
 pub(crate) mod announcement;
@@ -32,7 +33,8 @@ use crate::{
     },
 };
 
-/// The MAC, VLAN, addresses and next hops that the gateway routers of one bridge have on the external network.
+/// External network configuration shared by the gateway routers on a bridge: MAC, VLAN, addresses
+/// and next hops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gateway {
     mac: Mac,
@@ -40,19 +42,19 @@ pub struct Gateway {
     host_mac: Option<Mac>,
     vlan: u16,
     on_link: Arc<OnLink>,
-    /// The kind of each next hop. A next hop of `on_link` that is missing here counts as a gateway.
+    /// Next hop classifications. Hops that only appear in `on_link` are treated as gateways.
     pub(crate) routes: NextHops,
     node_addresses: Vec<IpAddr>,
     nat_addresses: BTreeSet<IpAddr>,
     host_addresses: BTreeSet<IpAddr>,
     service_addresses: Arc<BTreeSet<IpAddr>>,
-    /// Whether the node is in local gateway mode, in which pods leave by the host.
+    /// Whether the node is in local gateway mode, where pod traffic is routed through the host.
     pub(crate) is_local: bool,
 }
 
 impl Gateway {
-    /// The gateway of a bridge's routers. It knows no NAT, host or service addresses until the `with_…` methods add
-    /// them.
+    /// Creates a model of the routers in `group`. Use the `with_…` methods to add NAT, host and
+    /// service addresses.
     #[must_use]
     pub fn of(group: &BridgeGroup) -> Self {
         Self {
@@ -78,7 +80,7 @@ impl Gateway {
         self
     }
 
-    /// Adds the addresses of the bridge's own interface, such as a VIP or the EgressIP of a user-defined network.
+    /// Adds addresses assigned to the bridge interface, such as a VIP or a UDN's EgressIP.
     #[must_use]
     pub fn with_host_addresses(mut self, addresses: impl IntoIterator<Item = IpAddr>) -> Self {
         self.host_addresses.extend(addresses);
@@ -101,18 +103,20 @@ impl Gateway {
         self
     }
 
-    /// Whether no pod's traffic leaves by the router with this external port, so that its MAC bindings do not matter.
+    /// Returns `true` if pod traffic bypasses the router that owns external port `port`, making its
+    /// MAC bindings irrelevant.
     pub(crate) fn is_bypassed(&self, port: &str) -> bool {
         self.is_local && self.routes.without_egress_ip.contains(port)
     }
 
-    /// Whether an address is the external or load-balancer address of a Service, and no next hop. Unanswered requests
-    /// for such an address are normal: pods of the Service's network reach it without ARP or NDP.
+    /// Returns `true` if `ip` is a Service's external or load-balancer address and isn't also a
+    /// next hop. Unanswered requests are expected for these, since pods in the same network reach
+    /// the Service without ARP or NDP.
     pub(crate) fn is_service(&self, ip: IpAddr) -> bool {
         self.service_addresses.contains(&ip) && self.role(ip) != Role::NextHop
     }
 
-    /// Sets the kind of each next hop, such as a gateway, one of an ECMP group, or another node.
+    /// Sets the next hop classifications (gateway, ECMP member, cluster node and so on).
     #[doc(hidden)]
     #[must_use]
     pub fn with_routes(mut self, next_hops: &NextHops) -> Self {
@@ -120,20 +124,20 @@ impl Gateway {
         self
     }
 
-    /// The addresses of the bridge's own interface.
+    /// Returns the addresses assigned to the bridge interface.
     #[doc(hidden)]
     pub fn host_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.host_addresses.iter().copied()
     }
 
-    /// The VLAN that the routers are in, 0 for none.
+    /// Returns the routers' VLAN, or 0 if untagged.
     #[must_use]
     pub const fn vlan(&self) -> u16 {
         self.vlan
     }
 
-    /// The next hops that the routers depend on. The made-up next hop of the masquerade subnet, other nodes, and next
-    /// hops that BFD has replaced are left out.
+    /// Returns the next hops that the routers depend on. Excludes the dummy masquerade next hop,
+    /// other nodes, and hops that BFD has failed over from.
     pub fn next_hops(&self) -> impl Iterator<Item = IpAddr> {
         let hops: BTreeSet<_> = self
             .on_link

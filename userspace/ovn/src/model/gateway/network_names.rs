@@ -1,19 +1,23 @@
-//! Networks by their names in Kubernetes.
+//! Maps OVN network names back to the Kubernetes names that users know.
 //!
-//! OVN-Kubernetes calls the network of a UserDefinedNetwork `NAMESPACE_NAME`, and that of a ClusterUserDefinedNetwork
-//! `cluster_udn_NAME`. No name in Kubernetes has an underscore, so both can be read back. Routers' names cannot: they
-//! have dots for hyphens.
+//! OVN-Kubernetes encodes a UserDefinedNetwork as `NAMESPACE_NAME` and a ClusterUserDefinedNetwork
+//! as `cluster_udn_NAME`. Both are reversible because Kubernetes names can't contain underscores.
+//! Router names are not, because hyphens are replaced with dots.
 
 use crate::model::topology::Topology;
 
-/// Translates a network's name in OVN (`k8s.ovn.org/network`) into its name in Kubernetes: `namespace/name` for a UDN,
-/// `name` for a cluster UDN, and `default` for `None`. Any other network keeps its name.
+/// Converts an OVN network name (`k8s.ovn.org/network`) to its Kubernetes name: `namespace/name`
+/// for a UDN, `name` for a cluster UDN, and `default` for `None`. Other names are returned
+/// unchanged.
 #[must_use]
 pub fn network_name(network: Option<&str>) -> String {
     let Some(network) = network else {
         return "default".to_owned();
     };
-    match (network.strip_prefix("cluster_udn_"), udn(network)) {
+    match (
+        network.strip_prefix("cluster_udn_"),
+        split_udn_name(network),
+    ) {
         // A cluster UDN named `default` must not look like the default network.
         (Some("default"), _) | (None, None) => network.to_owned(),
         (Some(name), _) => name.to_owned(),
@@ -21,8 +25,8 @@ pub fn network_name(network: Option<&str>) -> String {
     }
 }
 
-/// The [`network_name`] of the network that a gateway router belongs to. `router` is the name of the router or of its
-/// external port.
+/// Returns the [`network_name`] for a gateway router, looked up by router name or external port
+/// name.
 #[must_use]
 pub fn network_of_router(topology: &Topology, router: &str) -> Option<String> {
     let mut routers = topology.groups.iter().flat_map(|group| group.routers());
@@ -30,13 +34,13 @@ pub fn network_of_router(topology: &Topology, router: &str) -> Option<String> {
     Some(network_name(router.network.as_deref()))
 }
 
-/// Whether `name` is a network's name in Kubernetes or in OVN.
+/// Returns `true` if `name` matches either the Kubernetes or the OVN name for `network`.
 #[must_use]
 pub fn is_network_named(network: Option<&str>, name: &str) -> bool {
     network == Some(name) || network_name(network) == name
 }
 
-fn udn(network: &str) -> Option<(&str, &str)> {
+fn split_udn_name(network: &str) -> Option<(&str, &str)> {
     let (namespace, name) = network.split_once('_')?;
     let is_udn = !namespace.is_empty() && !name.is_empty() && !name.contains('_');
     if is_udn {
@@ -52,7 +56,7 @@ mod tests {
     use crate::fixtures::Recorded;
 
     #[test]
-    fn recorded_routers_have_the_names_of_their_networks_in_kubernetes() {
+    fn routers_map_to_kubernetes_network_names() {
         let topology = Recorded::EGRESS_IP.topology();
         for (router, name) in [
             ("GR_node-1", "default"),
@@ -66,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn other_networks_keep_their_names_and_none_passes_for_the_default_one() {
+    fn unrecognised_or_ambiguous_names_are_unchanged() {
         for network in ["tenant", "a_b_c", "_a", "cluster_udn_default"] {
             assert_eq!(network_name(Some(network)), network);
         }

@@ -1,29 +1,30 @@
-//! What an address can be to the gateway routers of a bridge.
+//! Defines [`Role`], which distinguishes local addresses from neighbours and remote hosts.
 
-/// What an address is to the gateway routers of a bridge.
+/// The classification of an IP address from the gateway routers' point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// An address that no host can have: unspecified, loopback, multicast or broadcast.
+    /// Not a valid host address: unspecified, loopback, multicast or broadcast.
     NoHost,
-    /// The node's address, which all routers share, or the IPv6 link-local address of the routers or the host.
+    /// The node address shared by all routers, or an IPv6 link-local address belonging to the
+    /// routers or the host.
     Node,
-    /// An EgressIP, another NAT address or a load balancer's VIP, for which a router replies.
+    /// An EgressIP, other NAT address or load balancer VIP that a router answers for.
     Nat,
-    /// A further address of the bridge's own interface, such as a VIP.
+    /// An additional address on the bridge interface, such as a VIP.
     Host,
-    /// An address in a masquerade subnet. Every node uses the same masquerade addresses, with made-up MACs.
+    /// An address in a masquerade subnet. These are the same on every node and use synthetic MACs.
     Masquerade,
-    /// A next hop that the routers depend on. A node that only leads to its own pods, and a next hop that BFD has
-    /// replaced, are a `Neighbor`.
+    /// A next hop that the routers depend on. Nodes that only route to their own pods, and hops
+    /// that BFD has failed over from, are classified as `Neighbor` instead.
     NextHop,
-    /// Another host of the external network.
+    /// Any other host on the external network.
     Neighbor,
-    /// An address outside the external network, which no router resolves.
+    /// An off-link address. Routers never resolve these directly.
     Remote,
 }
 
 impl Role {
-    /// Whether the address is the host's or the routers' own, including NAT and masquerade addresses.
+    /// Returns `true` if the address belongs to this node, including NAT and masquerade addresses.
     #[must_use]
     pub const fn is_own(self) -> bool {
         matches!(self, Self::Node | Self::Nat | Self::Host | Self::Masquerade)

@@ -1,4 +1,5 @@
-//! Reads Node objects with OVN-Kubernetes' annotations, and `UplinkState` objects.
+//! Parses Kubernetes Node objects, including their OVN-Kubernetes annotations, and `UplinkState`
+//! objects.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -26,11 +27,11 @@ const EGRESS_IPS: [&str; 2] = [
 ];
 
 impl Node {
-    /// Reads a Node as the API returns it; `kind` and `apiVersion` may be missing, as in lists. An
-    /// unreadable field does not affect the other fields.
+    /// Parses a Node from an API response. `kind` and `apiVersion` are optional, since list items
+    /// omit them. An invalid field doesn't prevent the others from being parsed.
     ///
     /// # Errors
-    /// If the object has no name.
+    /// Fails if the object's name is missing.
     pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
         let name = name(object)?;
         let mut problems = Vec::new();
@@ -42,7 +43,7 @@ impl Node {
 
         let chassis = text(annotation(object, CHASSIS), CHASSIS);
         let chassis = chassis.and_then(|chassis| match chassis.filter(|text| !text.is_empty()) {
-            // A node without a gateway needs no chassis ID.
+            // The chassis ID is only required on nodes with a gateway.
             None if gateway.is_ok() => Err(Problem::Missing(CHASSIS)),
             chassis => Ok(chassis.map(Arc::from)),
         });
@@ -65,11 +66,11 @@ impl Node {
 }
 
 impl UplinkState {
-    /// Reads an `UplinkState` as the API returns it; `kind` and `apiVersion` may be missing, as in
-    /// lists. An unreadable field does not affect the other fields.
+    /// Parses an `UplinkState` from an API response. `kind` and `apiVersion` are optional, since
+    /// list items omit them. An invalid field doesn't prevent the others from being parsed.
     ///
     /// # Errors
-    /// If the object has no name, or names no uplink or node.
+    /// Fails if the object name, uplink name or node name is missing.
     pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
         let name = name(object)?;
         let missing = |field| ObjectError::Missing {
@@ -109,10 +110,11 @@ fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a Value> {
     object.pointer("/metadata/annotations")?.get(key)
 }
 
-/// A node's `InternalIP` addresses that are also in its `l3-gateway-config`; without `gateway`, the first `MAX_ENTRIES`
-/// of all.
+/// Returns the `InternalIP` addresses that also appear in `l3-gateway-config`. If `gateway` is
+/// `None`, returns the first `MAX_ENTRIES` unfiltered.
 ///
-/// Only the gateway's are known to have its MAC. A node may list others, such as a VIP that moves between nodes.
+/// Only gateway addresses are known to use the gateway's MAC. A node may list others, such as a VIP
+/// that moves between nodes.
 fn internal_ips(
     object: &Value,
     gateway: Option<&Gateway>,
@@ -122,39 +124,39 @@ fn internal_ips(
     let entries =
         entries.filter(|entry| entry.get("type").and_then(Value::as_str) == Some("InternalIP"));
     let mut invalid = Vec::new();
-    let listed =
+    let status_ips =
         entries.map(|entry| address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES));
-    let listed: Vec<_> = listed
+    let status_ips: Vec<_> = status_ips
         .filter_map(|parsed| ok_or_report(parsed, &mut invalid))
         .collect();
-    if listed.is_empty() && invalid.is_empty() {
+    if status_ips.is_empty() && invalid.is_empty() {
         problems.push(Problem::Missing("an InternalIP in status.addresses"));
     }
     problems.extend(invalid.into_iter().take(MAX_ENTRIES));
 
     let Some(Gateway { networks, .. }) = gateway else {
-        return listed.into_iter().take(MAX_ENTRIES).collect();
+        return status_ips.into_iter().take(MAX_ENTRIES).collect();
     };
     let is_gateway_address = |ip: &IpAddr| networks.iter().any(|network| network.address == *ip);
-    let (known, others): (BTreeSet<_>, BTreeSet<_>) =
-        listed.into_iter().partition(is_gateway_address);
+    let (gateway_ips, others): (BTreeSet<_>, BTreeSet<_>) =
+        status_ips.into_iter().partition(is_gateway_address);
     let egress = egress_ips(object);
     let on_network = |ip: &&IpAddr| networks.iter().any(|network| network.contains(**ip));
-    // The MAC of the other addresses is unknown. Report those on the gateway's network, unless they
-    // are EgressIPs.
-    let mut refused = others.difference(&egress).filter(on_network);
-    if let Some(first) = refused.next() {
-        let more = match refused.count() {
+    // We don't know the MAC for the remaining addresses. Report any in the gateway's subnet, except
+    // EgressIPs.
+    let mut rejected_ips = others.difference(&egress).filter(on_network);
+    if let Some(first) = rejected_ips.next() {
+        let more = match rejected_ips.count() {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
         let problem = format!("{NETWORKS} lacks {first}{more} of {ADDRESSES}");
         problems.push(Problem::Other(problem));
     }
-    known
+    gateway_ips
 }
 
-/// The EgressIPs that a node hosts now. Some clouds list them among the node's own addresses.
+/// Returns the EgressIPs currently hosted on a node. Some clouds list these as node addresses.
 fn egress_ips(object: &Value) -> BTreeSet<IpAddr> {
     let lists = EGRESS_IPS.iter().filter_map(|key| {
         let text = annotation(object, key)?.as_str()?;
@@ -163,7 +165,8 @@ fn egress_ips(object: &Value) -> BTreeSet<IpAddr> {
     lists.flatten().collect()
 }
 
-/// Parses the DPU host's address, such as `{"ipv4":"10.1.1.10/24"}`. `None` without the annotation.
+/// Parses the DPU host address, such as `{"ipv4":"10.1.1.10/24"}`. Returns `None` if the annotation
+/// is absent.
 fn dpu_host(annotation: Option<&Value>) -> Result<Option<Prefix>, Problem> {
     let Some(value) = json(annotation, DPU_HOST)? else {
         return Ok(None);
@@ -189,7 +192,7 @@ fn masquerade(annotation: Option<&Value>, problems: &mut Vec<Problem>) -> Vec<Pr
     subnets.collect()
 }
 
-/// The next hops in the annotation `k8s.ovn.org/l3-gateway-config`, of up to `MAX_ENTRIES` networks.
+/// Collects next hops from `k8s.ovn.org/l3-gateway-config` for up to `MAX_ENTRIES` networks.
 fn next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTreeSet<IpAddr> {
     const NEXT_HOPS: &str = "next-hops of k8s.ovn.org/l3-gateway-config";
     let by_network = config.and_then(Value::as_object).into_iter().flatten();
@@ -201,15 +204,16 @@ fn next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTreeSet<Ip
     for network in config.into_iter().chain(networks) {
         let list = network.get("next-hops");
         next_hops.extend(first_entries(list, NEXT_HOPS, problems, address));
-        // ovnkube writes `next-hop` beside a list of one entry. Older versions write no list.
+        // ovnkube also writes `next-hop` when the list has a single entry. Older versions omit the
+        // list.
         let single = network.get("next-hop");
         next_hops.extend(single.and_then(|hop| address(hop, NEXT_HOPS).ok()));
     }
     next_hops
 }
 
-/// Parses the default network's gateway. The annotation is keyed by network; without the key
-/// `default`, all of it is taken as the default network's. All its scalars are strings.
+/// Parses the default network's gateway. The annotation is normally keyed by network, but if
+/// `default` is absent the top-level object is used. All scalars are encoded as strings.
 fn gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Problem> {
     let config = config.get("default").unwrap_or(config);
     if !config.is_object() {
@@ -230,7 +234,8 @@ fn gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Probl
     )?;
 
     let mut networks = first_entries(config.get("ip-addresses"), NETWORKS, problems, prefix);
-    // ovnkube writes `ip-address` only if there is one address. Older versions write no list.
+    // ovnkube only writes `ip-address` when there is a single address. Older versions omit the
+    // list.
     let single = config.get("ip-address").filter(|entry| !entry.is_null());
     if networks.is_empty()
         && let Some(entry) = single

@@ -1,4 +1,4 @@
-//! Parses single fields of Kubernetes objects from JSON.
+//! Helpers for parsing and validating individual JSON fields in Kubernetes objects.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -7,16 +7,16 @@ use serde_json::Value;
 use super::Problem;
 use crate::{ids::Mac, model::prefix::Prefix};
 
-/// The maximum number of characters of an invalid value that a message quotes: an annotation may hold 256 KiB.
+/// Length limit for values quoted in error messages. Annotations can be as large as 256 KiB.
 const MAX_QUOTED_CHARS: usize = 80;
 
-/// The maximum number of addresses that are read from one list. OVN-Kubernetes writes one of each IP family.
+/// Maximum number of addresses to read from a list. OVN-Kubernetes writes one per IP family.
 pub(super) const MAX_ENTRIES: usize = 8;
 
-/// Why a whole Node or `UplinkState` object is ignored: a field that identifies it is missing.
+/// Error returned when a Node or `UplinkState` can't be identified and has to be ignored entirely.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ObjectError {
-    /// No `metadata.name`, or one that no object of Kubernetes can have (RFC 1123).
+    /// `metadata.name` is missing or isn't a valid Kubernetes name (RFC 1123).
     #[error("it has no valid metadata.name")]
     NoName,
     /// A required field is missing or invalid, or the object's `apiVersion` or `kind` is misspelled.
@@ -34,15 +34,17 @@ pub(super) fn name(object: &Value) -> Result<Arc<str>, ObjectError> {
     name_at(object, "/metadata/name").ok_or(ObjectError::NoName)
 }
 
-/// Reads the name at a JSON pointer; `None` unless it is safe to print: 1 to 253 ASCII letters, digits or `-._`.
+/// Reads the name at a JSON pointer. Only accepts names that are safe to print: 1 to 253 ASCII
+/// letters, digits or `-._`.
 pub(super) fn name_at(object: &Value, pointer: &str) -> Option<Arc<str>> {
     let name = object.pointer(pointer)?.as_str()?;
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    let is_name = (1..=253).contains(&name.len()) && name.bytes().all(is_plain);
-    if is_name { Some(name.into()) } else { None }
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let is_valid = (1..=253).contains(&name.len()) && name.bytes().all(is_allowed);
+    if is_valid { Some(name.into()) } else { None }
 }
 
-/// Reads a string field; `None` if the field is missing or null. `what` names the field in errors.
+/// Reads a string field, returning `None` if it is missing or null. `what` identifies the field in
+/// errors.
 pub(super) fn text<'a>(
     value: Option<&'a Value>,
     what: &'static str,
@@ -66,7 +68,7 @@ pub(super) fn json(value: Option<&Value>, what: &'static str) -> Result<Option<V
     text(value, what)?.map(parse).transpose()
 }
 
-/// The entries of a list field. A missing list counts as empty, as in OVN-Kubernetes.
+/// Returns the entries in a list field. Like OVN-Kubernetes, we treat a missing list as empty.
 pub(super) fn entries<'a>(
     value: Option<&'a Value>,
     what: &'static str,
@@ -103,7 +105,7 @@ pub(super) fn first_entries<T>(
         .collect()
 }
 
-/// Returns the value of `Ok`, or adds the error to `problems`.
+/// Like `Result::ok`, but records the error in `problems`.
 pub(super) fn ok_or_report<T>(read: Result<T, Problem>, problems: &mut Vec<Problem>) -> Option<T> {
     match read {
         Ok(value) => Some(value),
@@ -114,7 +116,7 @@ pub(super) fn ok_or_report<T>(read: Result<T, Problem>, problems: &mut Vec<Probl
     }
 }
 
-/// Parses a node's MAC, which must be unicast and not zero.
+/// Parses a node's MAC, which must be a nonzero unicast address.
 pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Problem> {
     let text = text(value, what)?.filter(|text| !text.is_empty());
     let text = text.ok_or(Problem::Missing(what))?;
@@ -130,7 +132,7 @@ pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Prob
 
 /// Parses a node's address with its prefix length, such as `172.18.0.3/16`.
 pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Problem> {
-    // A missing length would be taken as that of a single address.
+    // Require an explicit length, since `Prefix` would otherwise default to a host prefix.
     let text = entry.as_str().filter(|text| text.contains('/'));
     let problem = || {
         format!(
@@ -143,7 +145,7 @@ pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Proble
         .ok_or_else(|| unreadable(what, problem()))
 }
 
-/// Parses a node's IP address, which must be unicast and no loopback address.
+/// Parses a node's IP address, rejecting loopback and non-unicast addresses.
 pub(super) fn address(entry: &Value, what: &'static str) -> Result<IpAddr, Problem> {
     let address = entry
         .as_str()
@@ -154,12 +156,13 @@ pub(super) fn address(entry: &Value, what: &'static str) -> Result<IpAddr, Probl
 }
 
 fn is_node_address(address: IpAddr) -> bool {
-    let mapped = matches!(address, IpAddr::V6(address) if address.to_ipv4_mapped().is_some());
+    let is_ipv4_mapped =
+        matches!(address, IpAddr::V6(address) if address.to_ipv4_mapped().is_some());
     let broadcast = matches!(address, IpAddr::V4(address) if address.is_broadcast());
     !(address.is_unspecified()
         || address.is_loopback()
         || address.is_multicast()
-        || mapped
+        || is_ipv4_mapped
         || broadcast)
 }
 
@@ -176,7 +179,7 @@ pub(super) fn quoted(value: &Value) -> String {
     }
 }
 
-/// Quotes a text for a message, and cuts it after [`MAX_QUOTED_CHARS`] characters.
+/// Quotes `text` for an error message, truncating it to [`MAX_QUOTED_CHARS`] characters.
 pub(super) fn shorten(text: &str) -> String {
     match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{:?}…", text.get(..end).unwrap_or_default()),

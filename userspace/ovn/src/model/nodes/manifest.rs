@@ -1,4 +1,5 @@
-//! Reads Kubernetes objects as `kubectl get` prints them, one by one or in lists.
+//! Extracts Nodes and `UplinkState`s from `kubectl get` output, which may contain individual
+//! objects or lists.
 
 use std::sync::Arc;
 
@@ -12,32 +13,33 @@ pub const UPLINK_STATE_VERSION: &str = "k8s.ovn.org/v1alpha1";
 /// The Kubernetes objects found in a series of documents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
-    /// Nodes by name, in the documents' order.
+    /// Nodes and their names, in input order.
     pub nodes: Vec<(Arc<str>, Node)>,
-    /// `UplinkState`s by name, in the documents' order.
+    /// `UplinkState`s and their names, in input order.
     pub uplinks: Vec<(Arc<str>, UplinkState)>,
     /// Nodes and `UplinkState`s that lack a name or another identifying field, or whose kind is
     /// misspelled.
     pub bad: Vec<(Kind, ObjectError)>,
-    /// How many objects are of other kinds.
+    /// Number of objects with an unrelated kind.
     pub others: usize,
-    /// How many documents, or items of lists, lack `kind` or `apiVersion`.
+    /// Number of documents or list items missing `kind` or `apiVersion`.
     pub not_objects: usize,
 }
 
 /// The kinds of Kubernetes objects that the agent reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// `Node` of `v1`.
+    /// A core `v1` `Node`.
     Node,
-    /// `UplinkState` of [`UPLINK_STATE_VERSION`].
+    /// An `UplinkState` with API version [`UPLINK_STATE_VERSION`].
     UplinkState,
 }
 
 impl Kind {
-    /// The kind that an object was meant to have, and the spelling that Kubernetes requires. Other groups
-    /// have kinds named `Node` of their own.
-    fn misspelled(version: &str, kind: &str) -> Option<(Self, &'static str)> {
+    /// Detects a likely typo and returns the intended kind with its correct spelling. `Node` is
+    /// only matched in the core group, since other API groups define unrelated kinds with that
+    /// name.
+    fn detect_typo(version: &str, kind: &str) -> Option<(Self, &'static str)> {
         let is_core = !version.contains('/') || version.starts_with("core/");
         match kind.to_ascii_lowercase().as_str() {
             "node" | "nodes" if is_core => Some((
@@ -63,14 +65,14 @@ impl std::fmt::Display for Kind {
 }
 
 impl Manifest {
-    /// Adds the objects of one document. An empty document is ignored. An array, as `jq .items`
-    /// prints it, counts as a list.
+    /// Adds the objects in `document`. Empty documents are ignored, and a bare array (e.g. from
+    /// `jq .items`) is treated as a list.
     pub fn add(&mut self, document: &Value) {
         self.add_as(document, None);
     }
 
-    /// Adds an object or a list. `item_kind` is the kind of a typed list's items, which need not name
-    /// it themselves.
+    /// Adds an object or list. Items in a typed list may omit their kind, in which case `item_kind`
+    /// supplies it.
     fn add_as(&mut self, object: &Value, item_kind: Option<Kind>) {
         let field = |name| object.get(name).and_then(Value::as_str);
         match (field("apiVersion"), field("kind"), item_kind) {
@@ -94,7 +96,7 @@ impl Manifest {
                 Ok(uplink) => self.uplinks.push(uplink),
                 Err(error) => self.bad.push((Kind::UplinkState, error)),
             },
-            (Some(version), Some(kind), _) => match Kind::misspelled(version, kind) {
+            (Some(version), Some(kind), _) => match Kind::detect_typo(version, kind) {
                 Some((kind, field)) => {
                     let error = name(object).map(|name| ObjectError::Missing { name, field });
                     self.bad.push((kind, error.unwrap_or_else(|error| error)));
@@ -112,7 +114,7 @@ impl Manifest {
                     self.add_as(item, item_kind);
                 }
             }
-            // A single item, whose YAML dash is missing.
+            // Accept a single item written without its leading YAML dash.
             Some(item) => self.add_as(item, item_kind),
             None => {}
         }

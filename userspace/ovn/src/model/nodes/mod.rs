@@ -1,8 +1,8 @@
-//! The cluster's nodes as Kubernetes describes them: their addresses and their shared MACs. Pure: objects in,
-//! inventory out.
+//! Builds an inventory of node addresses and shared MACs from Kubernetes objects. This module does
+//! no I/O.
 //!
-//! A node with an unreadable field stays in the inventory with its other fields: the plan does not treat it
-//! as a node that is gone.
+//! A node with an invalid field is kept in the inventory, so that the planner doesn't mistake it
+//! for a deleted node.
 
 mod annotations;
 mod json_fields;
@@ -27,42 +27,43 @@ use crate::{ids::Mac, model::prefix::Prefix};
 pub struct Inventory {
     /// The Node objects, by name.
     pub nodes: BTreeMap<Arc<str>, Node>,
-    /// The UplinkState objects, by name. The name has no meaning: `spec` identifies the uplink and
-    /// the node (OKEP-6019).
+    /// UplinkState objects, keyed by name. Names are opaque; the uplink and node are identified by
+    /// `spec` (OKEP-6019).
     pub uplinks: BTreeMap<Arc<str>, UplinkState>,
 }
 
 /// The fields of a Kubernetes Node that the agent uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// The annotation `k8s.ovn.org/node-chassis-id`: Open_vSwitch's `external_ids:system-id` there.
+    /// The `k8s.ovn.org/node-chassis-id` annotation, which matches `external_ids:system-id` in that
+    /// node's Open_vSwitch table.
     pub chassis: Option<Arc<str>>,
-    /// The `InternalIP` entries of `status.addresses` that the gateway has too. If `gateway` is an error, the first
-    /// eight `InternalIP` entries.
+    /// `InternalIP` entries in `status.addresses` that are also gateway addresses. If `gateway` is
+    /// an error, this holds the first eight entries instead.
     pub internal_ips: BTreeSet<IpAddr>,
-    /// The default network's gateway, from the annotation `k8s.ovn.org/l3-gateway-config`.
+    /// The default network's gateway, from `k8s.ovn.org/l3-gateway-config`.
     pub gateway: Result<Gateway, Problem>,
-    /// The next hops of all networks, from the annotation `k8s.ovn.org/l3-gateway-config`.
+    /// Next hops for all networks, from `k8s.ovn.org/l3-gateway-config`.
     pub next_hops: BTreeSet<IpAddr>,
-    /// The host's IPv4 address, if its gateway is on a DPU: from the annotation
-    /// `k8s.ovn.org/primary-dpu-host-addr`, whose IPv6 address is ignored.
+    /// The host's IPv4 address when the gateway runs on a DPU, from
+    /// `k8s.ovn.org/primary-dpu-host-addr`. Any IPv6 address is ignored.
     pub dpu_host: Option<Prefix>,
-    /// The gateway's masquerade subnets: the annotation `k8s.ovn.org/node-masquerade-subnet`.
+    /// Masquerade subnets, from `k8s.ovn.org/node-masquerade-subnet`.
     pub masquerade: Vec<Prefix>,
-    /// Problems with fields and entries that were left out, apart from the error in `gateway`.
+    /// Errors for skipped fields and entries, excluding the one stored in `gateway`.
     pub problems: Vec<Problem>,
 }
 
-/// A node's own MAC and addresses on the default network's bridge, from `k8s.ovn.org/l3-gateway-config`.
+/// A node's MAC and addresses on the default bridge, from `k8s.ovn.org/l3-gateway-config`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gateway {
-    /// The MAC that the host and every gateway router of the node share.
+    /// The MAC shared by the host and all its gateway routers.
     pub mac: Mac,
-    /// The node's addresses on the external network, with its prefix lengths.
+    /// The node's external addresses, with prefix lengths.
     pub networks: Vec<Prefix>,
 }
 
-/// An UplinkState (`k8s.ovn.org/v1alpha1`): an uplink as one node has it.
+/// The state of an uplink on one node (`UplinkState` in `k8s.ovn.org/v1alpha1`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UplinkState {
     /// `spec.uplinkName`.
@@ -77,20 +78,21 @@ pub struct UplinkState {
     pub addresses: Vec<Prefix>,
     /// `status.defaultGateways`.
     pub next_hops: BTreeSet<IpAddr>,
-    /// Problems with fields and entries that were left out, apart from the error in `mac`.
+    /// Errors for skipped fields and entries, excluding the one stored in `mac`.
     pub problems: Vec<Problem>,
 }
 
-/// Why a part of an object is left out.
+/// A non-fatal error that caused part of an object to be skipped.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Problem {
     /// A missing annotation or field.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// `mode` in `k8s.ovn.org/l3-gateway-config` is empty or missing: the node has no gateway.
+    /// The gateway is disabled, meaning `mode` is empty or missing in
+    /// `k8s.ovn.org/l3-gateway-config`.
     #[error("its gateway is disabled")]
     GatewayDisabled,
-    /// An unreadable annotation or field.
+    /// A malformed annotation or field.
     #[error("{what} cannot be read: {problem}")]
     Unreadable {
         /// The annotation or field.

@@ -1,3 +1,5 @@
+//! Property tests that feed arbitrary JSON to the Node, `UplinkState` and manifest parsers.
+
 use std::net::IpAddr;
 
 use proptest::{collection::vec, prelude::*};
@@ -29,7 +31,7 @@ const KEYS: [&str; 20] = [
 ];
 
 fn scalar() -> impl Strategy<Value = Value> {
-    let texts = prop_oneof![
+    let strings = prop_oneof![
         "\\PC{0,40}",
         prop::sample::select(vec![
             "shared",
@@ -51,11 +53,11 @@ fn scalar() -> impl Strategy<Value = Value> {
         Just(Value::Null),
         any::<bool>().prop_map(Value::from),
         any::<i64>().prop_map(Value::from),
-        texts.prop_map(Value::from),
+        strings.prop_map(Value::from),
     ]
 }
 
-/// Generates arbitrary JSON in which the keys that the parser reads can appear anywhere.
+/// Generates arbitrary JSON using the keys that the parser looks for.
 fn any_json() -> impl Strategy<Value = Value> {
     scalar().prop_recursive(6, 60, 6, |inner| {
         let keys = prop::sample::select(KEYS.to_vec());
@@ -73,14 +75,14 @@ fn any_json() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn nothing_panics_on_any_object(value in any_json()) {
+    fn arbitrary_json_never_panics(value in any_json()) {
         let _node = Node::read(&value);
         let _uplink = UplinkState::read(&value);
         Manifest::default().add(&value);
     }
 
     #[test]
-    fn a_node_that_has_a_name_counts_whatever_else_it_has(
+    fn node_with_valid_name_always_parses(
         annotations in any_json(),
         config in any_json(),
         status in any_json(),
@@ -97,8 +99,8 @@ proptest! {
             let (_, node) = Node::read(&object).unwrap();
             if let Ok(gateway) = node.gateway {
                 prop_assert!(!gateway.mac.is_zero() && !gateway.mac.is_multicast());
-                let known = |ip: &IpAddr| gateway.networks.iter().any(|network| network.address == *ip);
-                prop_assert!(node.internal_ips.iter().all(known));
+                let on_gateway = |ip: &IpAddr| gateway.networks.iter().any(|network| network.address == *ip);
+                prop_assert!(node.internal_ips.iter().all(on_gateway));
             }
             for problem in node.problems {
                 prop_assert!(problem.to_string().len() < 1000);
@@ -107,7 +109,7 @@ proptest! {
     }
 
     #[test]
-    fn a_text_that_is_no_annotation_never_panics(text in "\\PC*") {
+    fn malformed_annotation_never_panics(text in "\\PC*") {
         let object = json!({
             "metadata": {"name": "a", "annotations": {"k8s.ovn.org/l3-gateway-config": text}},
         });

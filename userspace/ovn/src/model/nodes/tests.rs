@@ -1,3 +1,5 @@
+//! Tests Node, `UplinkState` and manifest parsing with valid and malformed input.
+
 use std::{collections::BTreeSet, net::IpAddr};
 
 use serde_json::{Value, json};
@@ -35,16 +37,16 @@ fn gateway(mac: &str, networks: &[&str]) -> Gateway {
     }
 }
 
-fn ips(texts: &[&str]) -> BTreeSet<IpAddr> {
-    texts.iter().map(|text| text.parse().unwrap()).collect()
+fn ips(values: &[&str]) -> BTreeSet<IpAddr> {
+    values.iter().map(|text| text.parse().unwrap()).collect()
 }
 
-fn is_unreadable(problem: &Problem, word: &str) -> bool {
-    matches!(problem, Problem::Unreadable { problem, .. } if problem.contains(word))
+fn is_unreadable(problem: &Problem, expected_fragment: &str) -> bool {
+    matches!(problem, Problem::Unreadable { problem, .. } if problem.contains(expected_fragment))
 }
 
 #[test]
-fn a_dual_stack_node_is_fully_parsed() {
+fn parses_dual_stack_node() {
     let annotations = json!({
         "k8s.ovn.org/node-chassis-id": "1d5f5e3b-0b0c-4f8e-9d8a-6c8f3b6a2f11",
         "k8s.ovn.org/l3-gateway-config": json!({"default": {
@@ -78,8 +80,8 @@ fn a_dual_stack_node_is_fully_parsed() {
 }
 
 #[test]
-fn the_address_of_a_dpus_host_is_ipv4_or_a_problem() {
-    let read = |text: Value| {
+fn dpu_host_address_must_be_ipv4() {
+    let parse = |text: Value| {
         let annotations = json!({"k8s.ovn.org/primary-dpu-host-addr": text});
         let node = node(annotations, json!([]));
         let problems = node.problems.iter().map(ToString::to_string);
@@ -89,9 +91,9 @@ fn the_address_of_a_dpus_host_is_ipv4_or_a_problem() {
             relevant.collect::<Vec<_>>(),
         )
     };
-    let good = read(json!("{\"ipv4\":\"10.1.1.10/24\"}"));
+    let good = parse(json!("{\"ipv4\":\"10.1.1.10/24\"}"));
     assert_eq!(good, (Some("10.1.1.10/24".to_owned()), Vec::new()));
-    let both = read(json!("{\"ipv4\":\"10.1.1.10/24\",\"ipv6\":\"fd00::3/64\"}"));
+    let both = parse(json!("{\"ipv4\":\"10.1.1.10/24\",\"ipv6\":\"fd00::3/64\"}"));
     assert_eq!(both, good);
     assert_eq!(node(json!({}), json!([])).dpu_host, None);
     for bad in [
@@ -103,42 +105,42 @@ fn the_address_of_a_dpus_host_is_ipv4_or_a_problem() {
         json!("{\"ipv6\":\"fd00::3/64\"}"),
         json!("[]"),
     ] {
-        let (address, problems) = read(bad.clone());
+        let (address, problems) = parse(bad.clone());
         assert_eq!((address, problems.len()), (None, 1), "{bad}");
     }
 }
 
 #[test]
-fn a_configuration_without_network_keys_belongs_to_the_default_network() {
-    let read = with_config(&json!({
+fn flat_config_applies_to_default_network() {
+    let actual = with_config(&json!({
         "mode": "local", "interface-id": "INTERFACE-ID", "mac-address": "11:22:33:44:55:66",
         "ip-addresses": ["192.168.1.10/24", "fd01::1234/64"],
         "next-hops": ["192.168.1.1", "fd01::1"], "node-port-enable": "false", "vlan-id": "1024",
     }));
     // This MAC has the multicast bit set.
     let mac = "11:22:33:44:55:66".parse().unwrap();
-    assert_eq!(read.gateway, Err(Problem::UnusableMac(mac)));
-    let read = with_config(&json!({
+    assert_eq!(actual.gateway, Err(Problem::UnusableMac(mac)));
+    let actual = with_config(&json!({
         "mode": "local", "mac-address": "10:22:33:44:55:66", "ip-addresses": ["192.168.1.10/24"],
     }));
-    let wanted = gateway("10:22:33:44:55:66", &["192.168.1.10/24"]);
-    assert_eq!(read.gateway, Ok(wanted));
+    let expected = gateway("10:22:33:44:55:66", &["192.168.1.10/24"]);
+    assert_eq!(actual.gateway, Ok(expected));
 }
 
 #[test]
-fn next_hops_of_every_network_are_read_whatever_else_is_wrong() {
-    let read = with_config(&json!({
+fn next_hops_are_parsed_despite_other_errors() {
+    let actual = with_config(&json!({
         "default": {"mode": "shared", "mac-address": "x", "next-hops": ["10.1.1.1", "fd00::1"]},
         "other": {"next-hop": "10.2.2.1", "next-hops": ["10.2.2.1", "a router"]},
     }));
-    assert_eq!(read.next_hops, ips(&["10.1.1.1", "10.2.2.1", "fd00::1"]));
-    assert!(is_unreadable(&read.problems[0], "a router"));
+    assert_eq!(actual.next_hops, ips(&["10.1.1.1", "10.2.2.1", "fd00::1"]));
+    assert!(is_unreadable(&actual.problems[0], "a router"));
     let flat = with_config(&json!({"mode": "", "next-hop": "10.1.1.1"}));
     assert_eq!(flat.next_hops, ips(&["10.1.1.1"]));
 }
 
 /// Builds a node with real OVN-Kubernetes annotations, and the given gateway and status addresses.
-fn with_addresses(networks: &[String], listed: &[String]) -> Node {
+fn with_addresses(networks: &[String], status_ips: &[String]) -> Node {
     let config = json!({"default": {
         "mode": "shared", "bridge-id": "br-ex", "interface-id": "br-ex_rk-node",
         "mac-address": "02:42:ac:12:00:03", "ip-addresses": networks,
@@ -151,27 +153,30 @@ fn with_addresses(networks: &[String], listed: &[String]) -> Node {
         "k8s.ovn.org/l3-gateway-config": config.to_string(),
         "k8s.ovn.org/node-chassis-id": "08bebfc4-10b9-4bbf-beeb-9c5fef4d9960",
     });
-    let listed = listed.iter();
-    let listed = listed.map(|ip| json!({"type": "InternalIP", "address": ip}));
-    node(annotations, listed.collect())
+    let status_ips = status_ips.iter();
+    let status_ips = status_ips.map(|ip| json!({"type": "InternalIP", "address": ip}));
+    node(annotations, status_ips.collect())
 }
 
 #[test]
-fn an_address_that_a_nodes_gateway_does_not_have_is_refused_and_named() {
+fn non_gateway_address_is_rejected_and_reported() {
     let networks = ["172.18.0.3/24", "fd00:172:18::3/64"].map(str::to_owned);
-    let own = ["172.18.0.3", "fd00:172:18::3"];
-    let read = |further: &[&str]| {
-        let listed = own.iter().chain(further).map(ToString::to_string);
-        with_addresses(&networks, &listed.collect::<Vec<_>>())
+    let gateway_ips = ["172.18.0.3", "fd00:172:18::3"];
+    let parse = |extra: &[&str]| {
+        let status_ips = gateway_ips.iter().chain(extra).map(ToString::to_string);
+        with_addresses(&networks, &status_ips.collect::<Vec<_>>())
     };
-    // An egress IP, and the address of another interface, as clouds list them too.
+    // Clouds may also list an egress IP or an address from another interface. Neither is an error.
     for good in [&[][..], &["172.18.0.50"], &["172.28.0.2"]] {
-        let read = read(good);
-        assert_eq!((read.internal_ips, read.problems), (ips(&own), vec![]));
+        let actual = parse(good);
+        assert_eq!(
+            (actual.internal_ips, actual.problems),
+            (ips(&gateway_ips), vec![])
+        );
     }
-    let with_excess = read(&["172.18.0.9", "172.18.0.1", "172.18.0.7"]);
-    assert_eq!(with_excess.internal_ips, ips(&own));
-    let problems: Vec<String> = with_excess
+    let with_extra_ips = parse(&["172.18.0.9", "172.18.0.1", "172.18.0.7"]);
+    assert_eq!(with_extra_ips.internal_ips, ips(&gateway_ips));
+    let problems: Vec<String> = with_extra_ips
         .problems
         .iter()
         .map(ToString::to_string)
@@ -186,27 +191,28 @@ fn an_address_that_a_nodes_gateway_does_not_have_is_refused_and_named() {
 }
 
 #[test]
-fn only_eight_of_ten_thousand_addresses_are_kept() {
+fn address_lists_are_capped_at_eight() {
     let many = |prefix: &str| -> Vec<String> {
         let all = (0..10_000)
             .map(|number| format!("172.18.{}.{}{prefix}", 1 + number / 250, 1 + number % 250));
         all.collect()
     };
-    let with_excess = with_addresses(&many("/16"), &many(""));
-    assert_eq!(with_excess.internal_ips.len(), 8);
-    let networks = with_excess.gateway.as_ref().unwrap().networks.len();
-    assert_eq!((networks, with_excess.problems.len()), (8, 2));
+    let with_extra_ips = with_addresses(&many("/16"), &many(""));
+    assert_eq!(with_extra_ips.internal_ips.len(), 8);
+    let networks = with_extra_ips.gateway.as_ref().unwrap().networks.len();
+    assert_eq!((networks, with_extra_ips.problems.len()), (8, 2));
     assert!(
-        with_excess.problems[0]
+        with_extra_ips.problems[0]
             .to_string()
             .contains("10000 entries")
     );
     assert!(
-        with_excess.problems[1]
+        with_extra_ips.problems[1]
             .to_string()
             .contains("and 9991 more")
     );
-    // Without gateway addresses, the node's own addresses are unknown, and none gets a row.
+    // Without gateway addresses we can't verify which addresses belong to the node, so no rows are
+    // written for them.
     let without_gateway = with_addresses(&[], &many(""));
     assert_eq!(without_gateway.internal_ips.len(), 8);
     let garbage = with_addresses(&[], &vec!["no address".to_owned(); 10_000]);
@@ -214,74 +220,74 @@ fn only_eight_of_ten_thousand_addresses_are_kept() {
 }
 
 #[test]
-fn a_single_address_is_used_if_there_is_no_list() {
+fn falls_back_to_single_address_field() {
     let single =
         json!({"default": {"mode": "shared", "mac-address": MAC, "ip-address": "10.1.1.10/24"}});
-    let wanted = gateway(MAC, &["10.1.1.10/24"]);
-    assert_eq!(with_config(&single).gateway, Ok(wanted.clone()));
+    let expected = gateway(MAC, &["10.1.1.10/24"]);
+    assert_eq!(with_config(&single).gateway, Ok(expected.clone()));
     let with_list = json!({"default": {
         "mode": "shared", "mac-address": MAC, "ip-addresses": ["10.1.1.10/24"],
         "ip-address": "10.9.9.9/24", "next-hop": "10.1.1.1",
         "exgw-ip-address": "10.2.2.2/24", "exgw-mac-address": "02:00:00:00:00:01",
     }});
-    assert_eq!(with_config(&with_list).gateway, Ok(wanted.clone()));
+    assert_eq!(with_config(&with_list).gateway, Ok(expected.clone()));
     let empty = json!({"default": {
         "mode": "shared", "mac-address": MAC, "ip-addresses": [], "ip-address": "10.1.1.10/24",
     }});
-    assert_eq!(with_config(&empty).gateway, Ok(wanted));
+    assert_eq!(with_config(&empty).gateway, Ok(expected));
 }
 
 #[test]
-fn an_empty_mode_means_no_gateway() {
+fn empty_mode_disables_gateway() {
     for config in [json!({"default": {"mode": ""}}), json!({"default": {}})] {
-        let read = with_config(&config);
-        assert_eq!(read.gateway, Err(Problem::GatewayDisabled));
-        assert_eq!(read.problems, []);
+        let actual = with_config(&config);
+        assert_eq!(actual.gateway, Err(Problem::GatewayDisabled));
+        assert_eq!(actual.problems, []);
     }
-    let without = node(
+    let without_chassis = node(
         json!({"k8s.ovn.org/l3-gateway-config": "{\"default\":{\"mode\":\"\"}}"}),
         json!([{"type": "InternalIP", "address": "10.1.1.1"}]),
     );
-    assert_eq!(without.chassis, None);
-    assert_eq!(without.problems, []);
+    assert_eq!(without_chassis.chassis, None);
+    assert_eq!(without_chassis.problems, []);
 }
 
 #[test]
-fn white_space_around_an_address_or_a_mac_is_ignored() {
+fn surrounding_whitespace_is_ignored() {
     let config = json!({"default": {
         "mode": "shared", "mac-address": format!(" {MAC}\n"),
         "ip-addresses": [" 172.18.0.4/16 "], "next-hops": ["\t172.18.0.1"],
     }});
-    let read = node(
+    let actual = node(
         json!({
             "k8s.ovn.org/node-chassis-id": "chassis-1",
             "k8s.ovn.org/l3-gateway-config": config.to_string(),
         }),
         json!([{"type": "InternalIP", "address": " 172.18.0.4 "}]),
     );
-    assert_eq!(read.problems, []);
-    assert_eq!(read.internal_ips, ips(&["172.18.0.4"]));
-    assert_eq!(read.next_hops, ips(&["172.18.0.1"]));
-    assert_eq!(read.gateway, Ok(gateway(MAC, &["172.18.0.4/16"])));
+    assert_eq!(actual.problems, []);
+    assert_eq!(actual.internal_ips, ips(&["172.18.0.4"]));
+    assert_eq!(actual.next_hops, ips(&["172.18.0.1"]));
+    assert_eq!(actual.gateway, Ok(gateway(MAC, &["172.18.0.4/16"])));
 }
 
 #[test]
-fn a_node_without_annotation_keeps_its_addresses() {
-    let read = node(
+fn unannotated_node_keeps_addresses() {
+    let actual = node(
         json!({}),
         json!([{"type": "InternalIP", "address": "10.1.1.1"}]),
     );
     let missing = Problem::Missing("k8s.ovn.org/l3-gateway-config");
-    assert_eq!(read.gateway, Err(missing));
+    assert_eq!(actual.gateway, Err(missing));
     assert_eq!(
-        read.internal_ips,
+        actual.internal_ips,
         BTreeSet::from(["10.1.1.1".parse().unwrap()])
     );
 }
 
 #[test]
-fn an_invalid_annotation_affects_only_the_gateway() {
-    for (annotation, word) in [
+fn invalid_annotation_only_affects_gateway() {
+    for (annotation, expected_fragment) in [
         (json!("{\"default\":{\"mode\":\"shared\""), "not JSON"),
         (json!(""), "not JSON"),
         (json!({"default": {}}), "not a string"),
@@ -298,28 +304,31 @@ fn an_invalid_annotation_affects_only_the_gateway() {
             "not a string",
         ),
     ] {
-        let read = node(
+        let actual = node(
             json!({"k8s.ovn.org/l3-gateway-config": annotation}),
             json!([{"type": "InternalIP", "address": "10.1.1.1"}]),
         );
-        let problem = read.gateway.unwrap_err();
-        assert!(is_unreadable(&problem, word), "{annotation}: {problem}");
-        assert_eq!(read.internal_ips.len(), 1);
+        let problem = actual.gateway.unwrap_err();
+        assert!(
+            is_unreadable(&problem, expected_fragment),
+            "{annotation}: {problem}"
+        );
+        assert_eq!(actual.internal_ips.len(), 1);
     }
 }
 
 #[test]
-fn a_long_invalid_annotation_is_truncated_in_the_error() {
+fn error_truncates_long_annotation() {
     let annotation = "é".repeat(100_000);
-    let read = node(
+    let actual = node(
         json!({"k8s.ovn.org/l3-gateway-config": annotation}),
         json!([]),
     );
-    assert!(read.gateway.unwrap_err().to_string().len() < 400);
+    assert!(actual.gateway.unwrap_err().to_string().len() < 400);
 }
 
 #[test]
-fn a_mac_that_no_node_can_have_is_named() {
+fn unusable_or_missing_mac_is_reported() {
     for text in [
         "00:00:00:00:00:00",
         "ff:ff:ff:ff:ff:ff",
@@ -341,14 +350,14 @@ fn a_mac_that_no_node_can_have_is_named() {
 }
 
 #[test]
-fn an_invalid_entry_does_not_affect_the_others() {
-    let read = with_config(&json!({"default": {
+fn invalid_list_entries_are_skipped() {
+    let actual = with_config(&json!({"default": {
         "mode": "shared", "mac-address": MAC,
         "ip-addresses": ["10.1.1.10/33", 7, "10.1.1.10", "fd00::1/64", "fd00::1/64", "0.0.0.0/0"],
     }}));
-    assert_eq!(read.gateway, Ok(gateway(MAC, &["fd00::1/64"])));
-    assert_eq!(read.problems.len(), 4);
-    let read = node(
+    assert_eq!(actual.gateway, Ok(gateway(MAC, &["fd00::1/64"])));
+    assert_eq!(actual.problems.len(), 4);
+    let actual = node(
         json!({"k8s.ovn.org/node-chassis-id": 5}),
         json!([
             {"type": "InternalIP", "address": "10.1.1.1"},
@@ -363,45 +372,45 @@ fn an_invalid_entry_does_not_affect_the_others() {
         ]),
     );
     assert_eq!(
-        read.internal_ips,
+        actual.internal_ips,
         BTreeSet::from(["10.1.1.1".parse().unwrap()])
     );
-    assert_eq!(read.chassis, None);
-    assert_eq!(read.problems.len(), 6);
+    assert_eq!(actual.chassis, None);
+    assert_eq!(actual.problems.len(), 6);
 }
 
 #[test]
 fn missing_fields_are_reported() {
-    let read = Node::read(&json!({"metadata": {"name": "fresh"}}))
+    let actual = Node::read(&json!({"metadata": {"name": "fresh"}}))
         .unwrap()
         .1;
-    assert_eq!(read.internal_ips, BTreeSet::new());
+    assert_eq!(actual.internal_ips, BTreeSet::new());
     let missing = Problem::Missing("an InternalIP in status.addresses");
-    assert_eq!(read.problems, [missing]);
-    let read = node(
+    assert_eq!(actual.problems, [missing]);
+    let actual = node(
         json!({"k8s.ovn.org/l3-gateway-config":
             json!({"mode": "shared", "mac-address": MAC}).to_string()}),
         json!([{"type": "InternalIP", "address": "10.1.1.1"}]),
     );
     // The annotation lists no addresses for the MAC.
-    let problem = read.gateway.unwrap_err().to_string();
+    let problem = actual.gateway.unwrap_err().to_string();
     assert!(
         problem.ends_with("in ip-addresses of k8s.ovn.org/l3-gateway-config is missing"),
         "{problem}"
     );
-    assert_eq!(read.internal_ips, ips(&["10.1.1.1"]));
+    assert_eq!(actual.internal_ips, ips(&["10.1.1.1"]));
     let networks = json!({"mode": "shared", "mac-address": MAC, "ip-addresses": ["10.1.1.1/24"]});
     let annotations = json!({"k8s.ovn.org/l3-gateway-config": networks.to_string()});
-    let read = node(
+    let actual = node(
         annotations,
         json!([{"type": "InternalIP", "address": "10.1.1.1"}]),
     );
     let missing = Problem::Missing("k8s.ovn.org/node-chassis-id");
-    assert_eq!(read.problems, [missing]);
+    assert_eq!(actual.problems, [missing]);
 }
 
 #[test]
-fn an_object_without_a_name_is_rejected() {
+fn unnamed_object_is_rejected() {
     for object in [
         json!({}),
         json!(null),
@@ -423,13 +432,13 @@ fn uplink_state(status: Value) -> Value {
 }
 
 #[test]
-fn an_uplink_state_is_fully_parsed() {
+fn parses_uplink_state() {
     let object = uplink_state(json!({
         "type": "OVSBridge", "hostInterfaceName": "eth1", "ovsBridge": {"name": "ovsbr1"},
         "macAddress": "00:11:22:33:44:56", "ipAddresses": ["10.3.0.2/24", "fd03::2/64"],
         "defaultGateways": ["10.3.0.1"],
     }));
-    let wanted = UplinkState {
+    let expected = UplinkState {
         uplink: "blue".into(),
         node: "worker".into(),
         bridge: Some("ovsbr1".into()),
@@ -443,12 +452,12 @@ fn an_uplink_state_is_fully_parsed() {
     };
     assert_eq!(
         UplinkState::read(&object),
-        Ok(("uplinkstate-7d4c".into(), wanted))
+        Ok(("uplinkstate-7d4c".into(), expected))
     );
 }
 
 #[test]
-fn an_uplink_state_keeps_its_valid_fields() {
+fn partly_invalid_uplink_state_keeps_valid_fields() {
     let (_, state) = UplinkState::read(&uplink_state(json!(null))).unwrap();
     assert_eq!(state.bridge, None);
     assert_eq!(state.mac, Err(Problem::Missing("status.macAddress")));
@@ -464,14 +473,14 @@ fn an_uplink_state_keeps_its_valid_fields() {
 }
 
 #[test]
-fn an_uplink_state_without_a_node_name_is_rejected() {
+fn uplink_state_requires_node_name() {
     let object = json!({"metadata": {"name": "u"}, "spec": {"uplinkName": "blue"}});
     let error = UplinkState::read(&object).unwrap_err();
     assert_eq!(error.to_string(), "u has no spec.nodeName");
 }
 
 #[test]
-fn lists_of_every_form_are_read() {
+fn manifest_accepts_generic_and_typed_lists() {
     let mut manifest = Manifest::default();
     manifest.add(&json!(null));
     assert_eq!(manifest, Manifest::default());

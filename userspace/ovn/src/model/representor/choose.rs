@@ -1,29 +1,28 @@
-//! Chooses the host's representor among a bridge's ports.
+//! Selects the bridge port that represents the host on a DPU, based on the configuration and each
+//! interface's eswitch attributes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Configured, LeadsTo, PortName};
 
-/// A port of a NIC's embedded switch (eswitch): a physical port or a representor.
+/// A physical port or representor on a NIC's embedded switch (eswitch).
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct SwitchPort {
-    /// `phys_switch_id`; a simulator's ports have none.
+    /// The `phys_switch_id`, or `None` for simulated ports.
     pub switch: Option<Arc<str>>,
     /// The parsed `phys_port_name`.
     pub name: PortName,
 }
 
-/// What was read of an interface: its switch port, `None` if it is not on an embedded switch, or an
-/// error if that could not be determined.
+/// The result of looking up an interface's eswitch port. `Ok(None)` means it isn't on an eswitch.
 pub type Reading = Result<Option<SwitchPort>, String>;
 
 impl SwitchPort {
-    /// Interprets an interface's `phys_switch_id` (`switch`) and `phys_port_name` (`port`). An
-    /// interface without a switch ID is no switch port, unless it is named like a simulated
-    /// representor.
+    /// Parses an interface's `phys_switch_id` (`switch`) and `phys_port_name` (`port`). Without a
+    /// switch ID this returns `None`, unless the interface name matches a simulated representor.
     ///
     /// # Errors
-    /// If the interface has a switch ID, but its port name is missing or of an unknown form.
+    /// Fails if the interface has a switch ID but its port name is missing or unrecognised.
     pub fn of(interface: &str, switch: Option<&str>, port: Option<&str>) -> Reading {
         let Some(switch) = switch else {
             let simulated = PortName::simulated(interface);
@@ -43,11 +42,11 @@ impl SwitchPort {
 pub struct Representors {
     configured: Configured,
     readings: BTreeMap<Arc<str>, Reading>,
-    /// The present names of configured interfaces that were renamed.
+    /// Maps configured names to current names for interfaces that have been renamed.
     renamed: BTreeMap<Arc<str>, Arc<str>>,
 }
 
-/// The kinds of representors, the preferred one first.
+/// Representor types, in order of preference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Pf,
@@ -56,7 +55,7 @@ enum Rank {
 }
 
 impl Representors {
-    /// Starts with the configured representors, and no interface read.
+    /// Creates an instance with the given configuration and an empty lookup cache.
     #[must_use]
     pub fn new(configured: Configured) -> Self {
         Self {
@@ -71,34 +70,35 @@ impl Representors {
         &self.configured
     }
 
-    /// Whether an interface was read, or found unreadable.
+    /// Returns `true` if a lookup result, successful or not, is cached for `interface`.
     #[must_use]
     pub fn knows(&self, interface: &str) -> bool {
         self.readings.contains_key(interface)
     }
 
-    /// The interfaces that were read, or found unreadable.
+    /// Iterates over the cached lookup results, including failures.
     pub fn readings(&self) -> impl Iterator<Item = (&Arc<str>, &Reading)> {
         self.readings.iter()
     }
 
-    /// Stores an interface's eswitch port, the absence of one, or the error from reading it.
+    /// Caches the lookup result for `interface`.
     pub fn learn(&mut self, interface: &Arc<str>, reading: Reading) {
         self.readings.insert(Arc::clone(interface), reading);
     }
 
-    /// Forgets the readings of the interfaces for which `is_wanted` is false.
+    /// Retains only the cached results for which `is_wanted` returns `true`.
     pub fn retain(&mut self, is_wanted: impl Fn(&Arc<str>) -> bool) {
         self.readings.retain(|name, _| is_wanted(name));
     }
 
-    /// Records that the interface configured as `configured` is called `now`. Equal names remove
-    /// the record.
-    pub fn rename(&mut self, configured: &Arc<str>, now: &Arc<str>) {
-        if configured == now {
+    /// Records that interface `configured` has been renamed to `new_name`. Passing the same name
+    /// twice clears the mapping.
+    pub fn rename(&mut self, configured: &Arc<str>, new_name: &Arc<str>) {
+        if configured == new_name {
             self.renamed.remove(configured);
         } else {
-            self.renamed.insert(Arc::clone(configured), Arc::clone(now));
+            self.renamed
+                .insert(Arc::clone(configured), Arc::clone(new_name));
         }
     }
 
@@ -110,7 +110,8 @@ impl Representors {
         self.readings.get(interface)?.as_ref().ok()?.as_ref()
     }
 
-    /// Whether an interface is a representor, by configuration or by its port name.
+    /// Returns `true` if `interface` is configured as a representor or its port name identifies it
+    /// as one.
     #[must_use]
     pub fn faces_host(&self, interface: &str) -> bool {
         let mut configured = self.configured.names();
@@ -120,12 +121,12 @@ impl Representors {
                 .is_some_and(|port| port.name.is_representor())
     }
 
-    /// Which of a bridge's ports leads to the host. `ports` are the interfaces of its ordinary ports
-    /// by name; `is_default` says whether it is the default network's bridge.
+    /// Selects the host-facing port. `ports` lists the interface names for the bridge's regular
+    /// ports, and `is_default` is set for the default network's bridge.
     ///
     /// # Errors
-    /// If the configured representor is not in `ports`, no port leads to the host, or the best candidates are several
-    /// VFs or SFs. The message names the candidates and what to do.
+    /// Fails if the configured representor isn't in `ports`, there are no candidates, or several
+    /// VFs or SFs are tied. The message lists the candidates and suggests a fix.
     pub fn host_of<'a>(
         &self,
         bridge: &str,
@@ -139,13 +140,13 @@ impl Representors {
                 format!(
                     "the host's representor {name} (--host-representor) is not a port of this \
                      bridge, which has {}; add {name} to the bridge, or name another one",
-                    list(ports.iter().copied().map(str::to_owned))
+                    format_ports(ports.iter().copied().map(str::to_owned))
                 )
             });
         }
 
-        let known = ports.iter().filter_map(|port| self.port(port));
-        let uplinks = known.filter(|port| !port.name.is_representor());
+        let switch_ports = ports.iter().filter_map(|port| self.port(port));
+        let uplinks = switch_ports.filter(|port| !port.name.is_representor());
         let uplinks: Vec<_> = uplinks.map(|port| &port.switch).collect();
         let candidates = ports.iter().filter_map(|interface| {
             let SwitchPort { switch, name } = self.port(interface)?;
@@ -154,7 +155,7 @@ impl Representors {
                 LeadsTo::Outside(_) => return None,
                 LeadsTo::Pf(_) => (Rank::Pf, None),
                 LeadsTo::Vf(..) | LeadsTo::Sf(..) => (Rank::Function, None),
-                // By number: rep0-10 comes after rep0-9.
+                // Sort numerically so that rep0-10 follows rep0-9.
                 LeadsTo::Simulated(..) => (Rank::Simulated, Some(name)),
             };
             Some(((is_foreign, rank), number, *interface))
@@ -165,13 +166,13 @@ impl Representors {
             return Err(format!(
                 "none of its ports leads to the host ({}): add the host's representor to the \
                  bridge, or name its port by --host-representor",
-                list(ports.iter().map(|port| self.describe(port)))
+                format_ports(ports.iter().map(|port| self.describe(port)))
             ));
         };
 
         let tied = candidates.iter().take_while(|(rank, ..)| rank == first);
         if first.1 == Rank::Function && tied.clone().count() > 1 {
-            let names = list(tied.map(|(_, _, interface)| (*interface).to_owned()));
+            let names = format_ports(tied.map(|(_, _, interface)| (*interface).to_owned()));
             return Err(format!(
                 "the host may be behind any of {names}: name its port by --host-representor"
             ));
@@ -188,7 +189,7 @@ impl Representors {
     }
 }
 
-fn list(names: impl Iterator<Item = String>) -> String {
+fn format_ports(names: impl Iterator<Item = String>) -> String {
     let names: Vec<String> = names.collect();
     if names.is_empty() {
         "no port".to_owned()

@@ -1,22 +1,23 @@
-//! The configured representors.
+//! Parses and stores the `--host-representor` option, which specifies the host-facing interface for
+//! a bridge.
 
 use std::{collections::BTreeMap, str::FromStr, sync::Arc};
 
 /// One value of `--host-representor`: `NAME` or `BRIDGE=NAME`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostRepresentor {
-    /// The bridge; `None` for the default network's.
+    /// The bridge name, or `None` for the default bridge.
     pub bridge: Option<Arc<str>>,
-    /// The name of the representor's interface.
+    /// The representor's interface name.
     pub name: Arc<str>,
 }
 
-/// Whether the kernel accepts this name for an interface (`dev_valid_name`). A row of the database may
-/// hold any text.
+/// Returns `true` if the kernel would accept `text` as an interface name (`dev_valid_name`). Names
+/// from the database can be arbitrary strings.
 #[must_use]
 pub fn is_interface_name(text: &str) -> bool {
-    let is_plain = |byte: u8| !b"/:\0".contains(&byte) && !byte.is_ascii_whitespace();
-    (1..16).contains(&text.len()) && !matches!(text, "." | "..") && text.bytes().all(is_plain)
+    let is_allowed = |byte: u8| !b"/:\0".contains(&byte) && !byte.is_ascii_whitespace();
+    (1..16).contains(&text.len()) && !matches!(text, "." | "..") && text.bytes().all(is_allowed)
 }
 
 impl FromStr for HostRepresentor {
@@ -27,8 +28,8 @@ impl FromStr for HostRepresentor {
             Some((bridge, name)) => (Some(bridge), name),
             None => (None, text),
         };
-        let is_name = |text: &str| is_interface_name(text) && !text.contains(['=', ',']);
-        if !is_name(name) || !bridge.is_none_or(is_name) {
+        let is_valid_name = |text: &str| is_interface_name(text) && !text.contains(['=', ',']);
+        if !is_valid_name(name) || !bridge.is_none_or(is_valid_name) {
             return Err(format!(
                 "{text:?} is neither an interface nor <bridge>=<interface>"
             ));
@@ -40,40 +41,37 @@ impl FromStr for HostRepresentor {
     }
 }
 
-/// The configured representor of each bridge. The key `None` stands for the default network's
-/// bridge.
+/// Configured representors, keyed by bridge. `None` denotes the default network's bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configured(BTreeMap<Option<Arc<str>>, Arc<str>>);
 
 impl Configured {
-    /// The interface name that is configured for a bridge, even if the interface has been renamed
-    /// since.
+    /// Returns the interface name configured for `bridge`, ignoring any later renames.
     #[must_use]
     pub fn of(&self, bridge: &str, is_default: bool) -> Option<&Arc<str>> {
-        let named = self.0.get(&Some(bridge.into()));
-        if named.is_none() && is_default {
+        let explicit = self.0.get(&Some(bridge.into()));
+        if explicit.is_none() && is_default {
             return self.0.get(&None);
         }
-        named
+        explicit
     }
 
-    /// The bridges that the configuration names explicitly.
+    /// Iterates over the explicitly configured bridges.
     pub fn bridges(&self) -> impl Iterator<Item = &Arc<str>> {
         self.0.keys().flatten()
     }
 
-    /// Every configured interface.
+    /// Iterates over the configured interface names.
     pub fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.0.values()
     }
 }
 
 impl FromIterator<HostRepresentor> for Configured {
-    /// If a bridge is given several times, the last value counts.
-    fn from_iter<T: IntoIterator<Item = HostRepresentor>>(named: T) -> Self {
+    /// If a bridge appears more than once, the last value wins.
+    fn from_iter<T: IntoIterator<Item = HostRepresentor>>(iter: T) -> Self {
         Self(
-            named
-                .into_iter()
+            iter.into_iter()
                 .map(|host| (host.bridge, host.name))
                 .collect(),
         )

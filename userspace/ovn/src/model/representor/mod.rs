@@ -1,10 +1,9 @@
-//! Which port of a bridge leads to the host, on a DPU: there the host endpoint is the representor of
-//! one of the host's functions instead of the bridge's own port (OKEP-6691, "Generalizing for DPU
-//! mode").
+//! Finds the host-facing bridge port on a DPU. In DPU mode, the host is reached through a function
+//! representor rather than the bridge's local port (OKEP-6691, "Generalizing for DPU mode").
 //!
-//! The order of preference is: the configured representor; the bridge's first PF representor by
-//! name; its only VF or SF representor; its first simulated one. Representors on the uplink's
-//! embedded switch go before all but the configured one.
+//! An explicitly configured representor always wins. Otherwise, representors on the same embedded
+//! switch as the uplink take priority. Among those we prefer the first PF by name, then a VF or SF
+//! if there is only one, and finally the first simulated representor.
 
 mod choose;
 mod configured;

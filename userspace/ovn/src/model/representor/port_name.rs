@@ -1,37 +1,37 @@
-//! The kernel's names for the ports of an embedded switch.
+//! Parses the `phys_port_name` attribute that the kernel assigns to embedded switch ports.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A port of an embedded switch, by `phys_port_name`. Its forms are devlink's
+/// A parsed `phys_port_name`. The format is defined by devlink
 /// (`Documentation/networking/devlink/devlink-port.rst`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PortName {
-    /// The controller number, from a prefix such as `c1`. A nonzero one is that of the DPU's host.
+    /// The controller number, from a prefix such as `c1`. Nonzero values refer to the DPU's host.
     pub controller: Option<u32>,
-    /// What the port leads to.
+    /// What the port is connected to.
     pub leads_to: LeadsTo,
 }
 
-/// What a port of an embedded switch leads to.
+/// The endpoint that an embedded switch port is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LeadsTo {
-    /// `p0`: a physical port, which leads out of the node. It is no representor.
+    /// `p0`: an external physical port rather than a representor.
     Outside(u32),
-    /// `pf0`, and `pf0hpf` as older drivers of BlueField have it: a PF of the host.
+    /// `pf0`, or `pf0hpf` with older BlueField drivers: a host PF.
     Pf(u32),
-    /// `pf0vf3`: a VF by its PF and number; drivers before Linux 4.20 name the VF alone.
+    /// `pf0vf3`: a VF, as PF index and VF index. Drivers before Linux 4.20 omit the PF.
     Vf(Option<u32>, u32),
-    /// `pf0sf88`: a scalable function by its PF and number.
+    /// `pf0sf88`: a scalable function, as PF index and SF index.
     Sf(u32, u32),
-    /// `rep0-3`: a simulated function in OVN-Kubernetes' CI, by its PF and number.
+    /// `rep0-3`: a simulated function used in OVN-Kubernetes CI, as PF index and function index.
     Simulated(u32, u32),
 }
 
 impl PortName {
-    /// Reads a `phys_port_name`.
+    /// Parses a `phys_port_name`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (controller, text) = match text.strip_prefix('c') {
@@ -63,7 +63,7 @@ impl PortName {
         })
     }
 
-    /// Reads the name of a simulator's representor.
+    /// Parses a simulated representor name.
     #[must_use]
     pub fn simulated(text: &str) -> Option<Self> {
         let (pf, index) = text.strip_prefix("rep")?.split_once('-')?;
@@ -73,7 +73,7 @@ impl PortName {
         })
     }
 
-    /// Whether the host, or a guest of it, is behind the port.
+    /// Returns `true` if the port connects to the host or one of its guests.
     #[must_use]
     pub const fn is_representor(self) -> bool {
         !matches!(self.leads_to, LeadsTo::Outside(_))
@@ -99,7 +99,7 @@ impl fmt::Display for PortName {
     }
 }
 
-/// Parses a text that consists of decimal digits only.
+/// Parses a string consisting entirely of decimal digits.
 fn number(text: &str) -> Option<u32> {
     let (number, rest) = leading_number(text)?;
     if rest.is_empty() { Some(number) } else { None }
@@ -118,8 +118,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_names_are_read_and_others_are_not() {
-        for (text, shown) in [
+    fn parses_only_valid_port_names() {
+        for (text, expected) in [
             ("p0", "physical port 0"),
             ("p17", "physical port 17"),
             ("pf0", "PF 0"),
@@ -133,8 +133,8 @@ mod tests {
             ("12", "VF 12"),
             ("rep0-3", "simulated function 3 of PF 0"),
         ] {
-            let read = PortName::parse(text).map(|name| name.to_string());
-            assert_eq!(read.as_deref(), Some(shown), "{text}");
+            let actual = PortName::parse(text).map(|name| name.to_string());
+            assert_eq!(actual.as_deref(), Some(expected), "{text}");
         }
         for text in [
             "",

@@ -1,9 +1,11 @@
+//! Tests `--host-representor` parsing and the handling of renamed interfaces.
+
 use std::sync::Arc;
 
 use super::*;
 
 #[test]
-fn a_named_interface_is_followed_to_its_next_name_and_back() {
+fn configured_interface_is_tracked_across_renames() {
     let mut representors = Representors::new(["rep0-0".parse().unwrap()].into_iter().collect());
     let old: Arc<str> = "rep0-0".into();
     let new: Arc<str> = "host0".into();
@@ -21,16 +23,16 @@ fn a_named_interface_is_followed_to_its_next_name_and_back() {
 }
 
 #[test]
-fn names_are_parsed_with_or_without_a_bridge() {
+fn bridge_prefix_is_optional() {
     let parse = |text: &str| text.parse::<HostRepresentor>();
-    let named = |bridge: Option<&str>, name: &str| {
+    let representor = |bridge: Option<&str>, name: &str| {
         Ok(HostRepresentor {
             bridge: bridge.map(Arc::from),
             name: name.into(),
         })
     };
-    assert_eq!(parse("br-up=pf1vf0"), named(Some("br-up"), "pf1vf0"));
-    assert_eq!(parse("pf0hpf"), named(None, "pf0hpf"));
+    assert_eq!(parse("br-up=pf1vf0"), representor(Some("br-up"), "pf1vf0"));
+    assert_eq!(parse("pf0hpf"), representor(None, "pf0hpf"));
     for text in ["", "=", "br-ex=", "=pf0hpf", "a=b=c", "a b", "a/b", "a,b"] {
         assert!(parse(text).is_err(), "{text:?}");
     }

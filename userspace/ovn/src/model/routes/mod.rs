@@ -1,11 +1,12 @@
-//! The one model of routes: the routers' routes and policies, which of them northd uses, and what each next hop is.
+//! Stores logical routes and policies, works out which ones northd uses, and classifies their next
+//! hops. The rest of the crate accesses this shared model through the following views:
 //!
-//! | view | filled from | for |
+//! | view | built from | used by |
 //! | --- | --- | --- |
-//! | [`OnLink`](crate::model::topology::OnLink) | the routes that name an external port | the mirror and the resolver |
+//! | [`OnLink`](crate::model::topology::OnLink) | routes through an external port | the mirror and the resolver |
 //! | [`Routing`] | the agent's monitors | the redirect |
 //! | [`NextHops`] | the agent's monitors | incidents and `neighbors` |
-//! | [`Northbound`](crate::model::gateway::Northbound) | one read of the whole zone | `why` |
+//! | [`Northbound`](crate::model::gateway::Northbound) | a snapshot of the zone | `why` |
 
 mod next_hops;
 mod route_monitor;
@@ -32,10 +33,11 @@ pub(crate) const POLICY: &str = "Logical_Router_Policy";
 pub(crate) const NAT: &str = "NAT";
 pub(crate) const BFD: &str = "BFD";
 pub(crate) const ADDRESS_SET: &str = "Address_Set";
-/// The southbound table with the tunnel endpoints of all chassis. All other tables here are northbound.
+/// The southbound table that lists tunnel endpoints for every chassis. The other tables here are
+/// northbound.
 pub(crate) const ENCAP: &str = "Encap";
 
-/// The routers with their ports, routes, policies, SNAT rules and BFD sessions, each by the UUID of its row.
+/// Routers, ports, routes, policies, SNAT rules and BFD sessions, keyed by row UUID.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Routes {
     pub(crate) routers: BTreeMap<Uuid, Router>,
@@ -44,23 +46,25 @@ pub(crate) struct Routes {
     pub(crate) policies: BTreeMap<Uuid, Policy>,
     snat: BTreeMap<Uuid, Snat>,
     sessions: BTreeMap<Uuid, Session>,
-    /// The addresses of the cluster's nodes, by the UUID of the `Address_Set` or `Encap` row that lists them.
+    /// Cluster node addresses, keyed by the `Address_Set` or `Encap` row they came from.
     nodes: BTreeMap<Uuid, Vec<IpAddr>>,
 }
 
-/// The router port that leads to one next hop of a route or reroute policy, and whether northd uses that next hop.
+/// The egress port for a next hop, and whether northd uses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit<'a> {
-    /// northd uses the next hop, and packets leave by this port.
+    /// The next hop is in use and reached through this port.
     Used(&'a RouterPort),
     /// The next hop is behind this port, but northd does not use it because its BFD session is down.
     BfdDown(&'a RouterPort),
-    /// The router lacks the rule's `output_port`, or has no port in the next hop's network.
+    /// The rule's `output_port` doesn't exist on the router, or none of its ports is in the next
+    /// hop's subnet.
     NoPort,
 }
 
 impl Routes {
-    /// Stores a new or changed row, or removes it if `row` is `None`. Returns whether any stored value has changed.
+    /// Inserts or updates a row, or removes it if `row` is `None`. Returns `true` if anything
+    /// changed.
     pub(crate) fn apply(&mut self, table: &str, uuid: Uuid, row: Option<&Row>) -> bool {
         match table {
             ROUTER => put(&mut self.routers, uuid, row.map(Router::read)),
@@ -87,22 +91,22 @@ impl Routes {
         &'a self,
         router: &'a Router,
     ) -> impl Iterator<Item = &'a RouterPort> {
-        referred(&self.ports, &router.ports)
+        resolve_refs(&self.ports, &router.ports)
     }
 
     pub(crate) fn routes_of<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = &'a Route> {
-        referred(&self.routes, &router.routes)
+        resolve_refs(&self.routes, &router.routes)
     }
 
     pub(crate) fn policies_of<'a>(
         &'a self,
         router: &'a Router,
     ) -> impl Iterator<Item = &'a Policy> {
-        referred(&self.policies, &router.policies)
+        resolve_refs(&self.policies, &router.policies)
     }
 
     pub(crate) fn snat_of<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = &'a Snat> {
-        referred(&self.snat, &router.nat)
+        resolve_refs(&self.snat, &router.nat)
     }
 
     pub(crate) fn port_towards<'a>(
@@ -114,20 +118,20 @@ impl Routes {
         ports.find(|port| port.networks.iter().any(|network| network.contains(ip)))
     }
 
-    /// The port that leads to a route's next hop, and whether northd uses the route. Not for discard routes.
+    /// Resolves the egress port and BFD state for a route. Not meaningful for discard routes.
     pub(crate) fn exit_of_route<'a>(&'a self, router: &'a Router, route: &Route) -> Exit<'a> {
         let port = match (&route.output_port, route.next_hop) {
             (Some(name), _) => self.ports_of(router).find(|port| port.name == *name),
             (None, Some(hop)) => self.port_towards(router, hop),
             (None, None) => None,
         };
-        let mut sessions = referred(&self.sessions, route.bfd.as_slice());
+        let mut sessions = resolve_refs(&self.sessions, route.bfd.as_slice());
         let is_down =
             sessions.any(|session| session.is_down && Some(session.peer) == route.next_hop);
         exit(port, is_down)
     }
 
-    /// The port that leads to one next hop of a reroute policy, and whether northd uses that next hop.
+    /// Resolves the egress port and BFD state for one next hop in a reroute policy.
     pub(crate) fn exit_of_policy<'a>(
         &'a self,
         router: &'a Router,
@@ -138,7 +142,7 @@ impl Routes {
             Some(port) => self.ports.get(&port),
             None => self.port_towards(router, hop),
         };
-        let is_down = referred(&self.sessions, &policy.bfd).any(|session| {
+        let is_down = resolve_refs(&self.sessions, &policy.bfd).any(|session| {
             session.is_down
                 && session.peer == hop
                 && port.is_some_and(|port| port.name == session.port)
@@ -152,7 +156,7 @@ impl Routes {
         sessions.find(|session| *session.port == *port && session.peer == hop)
     }
 
-    /// The addresses of the cluster's nodes, from OVN-Kubernetes' address sets and the tunnel endpoints.
+    /// Iterates over the node addresses found in OVN-Kubernetes address sets and tunnel endpoints.
     pub(crate) fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.nodes.values().flatten().copied()
     }
@@ -166,7 +170,7 @@ const fn exit(port: Option<&RouterPort>, is_down: bool) -> Exit<'_> {
     }
 }
 
-fn referred<'a, T>(
+fn resolve_refs<'a, T>(
     rows: &'a BTreeMap<Uuid, T>,
     references: &'a [Uuid],
 ) -> impl Iterator<Item = &'a T> {

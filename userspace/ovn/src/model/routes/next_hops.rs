@@ -1,4 +1,5 @@
-//! What each next hop of a bridge's routers is, and so what its failure means.
+//! Classifies the next hops used by a bridge's routers, so that we can judge the impact when one
+//! fails.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,55 +13,56 @@ use crate::{
     model::{prefix::Prefix, routes::Routing, static_route::Route, topology::BridgeGroup},
 };
 
-/// The kind of a next hop. If its routes give it several kinds, the greatest variant counts.
+/// The role of a next hop. If several apply, the one declared last wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NextHop {
-    /// The next hop's BFD session is down, and other next hops of the same routes get the packets.
+    /// The BFD session is down and traffic has failed over to other next hops.
     Withdrawn,
-    /// The next hop is another node of the cluster, as with BGP and no overlay. Only that node's pods are behind it.
+    /// Another cluster node that only routes to its own pods, as in a BGP setup without an overlay.
     Node,
-    /// The BFD sessions to this next hop and to all other next hops of its route are down.
+    /// BFD is down for every next hop on the route, including this one.
     Lost,
-    /// One of several next hops that share the packets of a route.
+    /// One of several next hops that share a route's traffic.
     Ecmp,
     /// The only next hop that OVN uses for some route.
     Gateway,
 }
 
-/// Routes and policies that OVN has taken out, because the BFD sessions to all their next hops are down.
+/// Routes and policies that OVN has withdrawn because BFD is down for all their next hops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outage {
-    /// A description of the first such route or policy, for messages.
+    /// A human-readable description of the first affected route or policy.
     pub(crate) example: String,
-    /// The number of such routes and policies.
+    /// The number of affected routes and policies.
     pub(crate) count: usize,
-    /// The external ports of the routers that have these routes and policies.
+    /// External ports on the affected routers.
     pub(crate) ports: BTreeSet<Arc<str>>,
     pub(crate) since: Millis,
 }
 
-/// The kind of each next hop on a bridge's external network, and the routes that have lost all their next hops.
+/// Next hop classifications and route outages for a bridge's external network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NextHops {
     hops: BTreeMap<IpAddr, NextHop>,
-    /// The routes and policies without a working next hop, by their set of next hops.
+    /// Outages, keyed by the set of failed next hops.
     outages: BTreeMap<BTreeSet<IpAddr>, Outage>,
-    /// The external ports of the UDN routers without a policy. Each pod with an EgressIP gives such a router one.
+    /// External ports on UDN routers that don't have any policies. Every pod with an EgressIP adds
+    /// a policy, so these routers don't serve one.
     pub(crate) without_egress_ip: BTreeSet<Arc<str>>,
 }
 
-/// One ECMP group, which may have a single member: the next hops of a router's equal routes, or of one policy.
+/// The next hops for a policy or a set of equivalent routes. A group may have just one member.
 struct EcmpGroup<'a> {
     rule: &'a dyn ToString,
-    /// Whether a next hop that is a node may lead only to that node's pods. False for default routes and for routes by
-    /// source address.
+    /// Whether this could be a route to another node's pods. `false` for default and source-based
+    /// routes.
     may_be_for_pods: bool,
     exits: Vec<(IpAddr, Exit<'a>)>,
 }
 
 impl NextHops {
-    /// Recomputes the next hops of a group's routers from the routes. `nodes` are the addresses in the Node objects;
-    /// empty if those are not known.
+    /// Reclassifies the next hops for `group`. `nodes` lists the addresses from Node objects, or is
+    /// empty if they are unavailable.
     pub fn update(
         &mut self,
         routing: &Routing,
@@ -79,10 +81,10 @@ impl NextHops {
         nodes.extend(
             routers
                 .clone()
-                .flat_map(|(router, _)| routes.hops_of_one_pod_subnet(router)),
+                .flat_map(|(router, _)| routes.infer_node_hops(router)),
         );
 
-        let former = std::mem::take(self);
+        let previous = std::mem::take(self);
         for (router, port) in routers {
             if router.network.is_some()
                 && router.policies.is_empty()
@@ -95,7 +97,10 @@ impl NextHops {
             }
         }
         for (hops, outage) in &mut self.outages {
-            outage.since = former.outages.get(hops).map_or(now, |former| former.since);
+            outage.since = previous
+                .outages
+                .get(hops)
+                .map_or(now, |previous| previous.since);
         }
     }
 
@@ -106,7 +111,7 @@ impl NextHops {
         nodes: &BTreeSet<IpAddr>,
         now: Millis,
     ) {
-        let used: BTreeSet<_> = ecmp
+        let active_hops: BTreeSet<_> = ecmp
             .exits
             .iter()
             .filter(|(_, exit)| matches!(exit, Exit::Used(_)))
@@ -119,16 +124,16 @@ impl NextHops {
                 Exit::NoPort => continue,
                 Exit::Used(port) | Exit::BfdDown(port) if port.name != *external => continue,
                 _ if ecmp.may_be_for_pods && nodes.contains(&hop) => NextHop::Node,
-                Exit::BfdDown(_) if !used.is_empty() => NextHop::Withdrawn,
+                Exit::BfdDown(_) if !active_hops.is_empty() => NextHop::Withdrawn,
                 Exit::BfdDown(_) => {
                     lost.insert(hop);
                     NextHop::Lost
                 }
-                Exit::Used(_) if used.len() > 1 => NextHop::Ecmp,
+                Exit::Used(_) if active_hops.len() > 1 => NextHop::Ecmp,
                 Exit::Used(_) => NextHop::Gateway,
             };
-            let known = self.hops.entry(hop).or_insert(kind);
-            *known = kind.max(*known);
+            let existing = self.hops.entry(hop).or_insert(kind);
+            *existing = kind.max(*existing);
         }
 
         if !lost.is_empty() {
@@ -183,9 +188,10 @@ impl Routes {
         by_prefix.into_values().chain(policies)
     }
 
-    /// The next hops that look like nodes: each has exactly one route, for a part of the pod network that the router
-    /// SNATs. This also finds a node by its link-local address. A real router between nodes has several such routes.
-    fn hops_of_one_pod_subnet<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = IpAddr> {
+    /// Infers which next hops are cluster nodes. A node has exactly one route, covering part of the
+    /// pod network that the router SNATs, whereas a real router between nodes would have several.
+    /// This also works for link-local next hops.
+    fn infer_node_hops<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = IpAddr> {
         let is_pod_subnet = |prefix: Prefix| {
             let mut subnets = self.snat_of(router).map(|rule| rule.inside);
             subnets.any(|subnet| {

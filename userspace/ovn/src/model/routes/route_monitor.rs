@@ -1,7 +1,7 @@
-//! The agent's monitor of the gateway routers' routes, and the redirect's view of them.
+//! Monitors the gateway routers' routes and exposes the next hop information needed for redirects.
 //!
-//! A group has the next hops of the routes that name a port. A redirect must also know where else routers send packets
-//! for off-link addresses, or it would take those along.
+//! A bridge group only tracks next hops for routes with an explicit output port. Redirects need to
+//! account for all other off-link traffic too, or they would divert it by accident.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,25 +24,27 @@ use crate::{
     },
 };
 
-/// A next hop, and whether the packets that it gets are IPv4: OVN can route them through an address of the other family.
+/// A next hop, paired with whether it carries IPv4 traffic. The address doesn't imply this, because
+/// OVN can route through a next hop in the other family.
 pub(crate) type NextHop = (IpAddr, bool);
 
-/// Where the gateway routers of this chassis send packets for off-link addresses.
+/// Tracks where the local gateway routers send off-link traffic.
 #[derive(Debug, Default)]
 pub struct Routing {
     routes: Routes,
     has_changed: bool,
-    /// The monitor conditions that [`update`](Self::update) has last returned, by table.
+    /// The monitor conditions last returned by [`update`](Self::update), keyed by table.
     conditions: BTreeMap<&'static str, MonitorCondition>,
-    /// All next hops, including those whose BFD session is down: they may be back at any time.
+    /// All next hops. Hops that BFD reports as down are included because they may recover at any
+    /// time.
     next_hops: BTreeSet<NextHop>,
-    /// For each route without a next hop: whether it is for IPv4, and its output port. `None` stands for any port, and
-    /// is also the entry for a reroute policy with an `output_port`.
+    /// `(is_ipv4, output_port)` for each route without a next hop. A port of `None` matches any
+    /// port, and is also used for reroute policies that set `output_port`.
     untraceable: BTreeSet<(bool, Option<Arc<str>>)>,
 }
 
 impl Routing {
-    /// Extends a northbound monitor request by the tables and columns that [`Routing`] needs.
+    /// Adds the tables and columns that [`Routing`] needs to a northbound monitor request.
     #[must_use]
     pub fn monitored(mut request: MonitorRequest) -> MonitorRequest {
         let with_optional = |table, columns: &str| {
@@ -75,7 +77,7 @@ impl Routing {
             .table(TableRequest::new(BFD, ["logical_port", "dst_ip", "status"]))
     }
 
-    /// Extends a southbound monitor request by the tunnel endpoints, which are addresses of nodes.
+    /// Adds tunnel endpoints to a southbound monitor request, as a source of node addresses.
     #[doc(hidden)]
     #[must_use]
     pub fn monitored_in_southbound(request: MonitorRequest) -> MonitorRequest {
@@ -85,7 +87,7 @@ impl Routing {
     /// Stores changed northbound and southbound rows. Call [`update`](Self::update) afterwards.
     pub fn apply(&mut self, changes: &[Change]) {
         for change in changes {
-            // Each pod can add an SNAT rule to its gateway router, and `update` reads none.
+            // Ignore NAT changes. Any pod can add an SNAT rule, and `update` doesn't use them.
             let without_nat = |routes: &Routes| {
                 let router = routes.routers.get(&change.uuid).cloned();
                 router.map(|router| Router {
@@ -117,7 +119,7 @@ impl Routing {
         for route in self.routes.routes.values().filter(|route| !route.discards) {
             match route.next_hop {
                 Some(next_hop) => self.next_hops.insert((next_hop, route.is_ipv4)),
-                // The router resolves each destination.
+                // Without a next hop, the router resolves each destination directly.
                 None => self
                     .untraceable
                     .insert((route.is_ipv4, route.output_port.clone())),
@@ -130,7 +132,8 @@ impl Routing {
                 .flat_map(|&hop| [(hop, true), (hop, false)]);
             for (hop, is_ipv4) in hops.filter(|(_, is_ipv4)| policy.may_match(*is_ipv4)) {
                 self.next_hops.insert((hop, is_ipv4));
-                // With a port, the next hop may be any address, and the mirror does not have its rows.
+                // An explicit port allows an arbitrary next hop, whose rows the mirror doesn't
+                // track.
                 if policy.output_port.is_some() {
                     self.untraceable.insert((is_ipv4, None));
                 }
@@ -142,12 +145,12 @@ impl Routing {
             .routers
             .values()
             .flat_map(|router| &router.policies);
-        let wanted = [
+        let desired = [
             (ROUTE, self.route_clauses()),
             (POLICY, policies.map(uuid_clause).collect()),
         ];
         let mut changed = Vec::new();
-        for (table, clauses) in wanted {
+        for (table, clauses) in desired {
             let condition = MonitorCondition::AnyOf(clauses);
             let previous = self.conditions.insert(table, condition.clone());
             if previous.as_ref() != Some(&condition) {
@@ -157,8 +160,9 @@ impl Routing {
         changed
     }
 
-    /// The monitor clauses that select the gateway routers' routes, by port or by UUID. Other routers have routes for
-    /// every node and network, which are not wanted. All clauses are `==`: only then does ovsdb-server use an index.
+    /// Builds monitor clauses that select gateway router routes by port or UUID. This excludes
+    /// other routers, which have routes for every node and network. We only use `==`, because
+    /// ovsdb-server can't use an index otherwise.
     fn route_clauses(&self) -> Vec<Clause> {
         let routers = self.routes.routers.values();
         let ports = routers
@@ -183,12 +187,13 @@ impl Routing {
         &self.routes
     }
 
-    /// The next hops of all routes and reroute policies, on whichever network they are.
+    /// Iterates over the next hops for all routes and reroute policies, on any network.
     pub(crate) fn next_hops(&self) -> impl Iterator<Item = NextHop> {
         self.next_hops.iter().copied()
     }
 
-    /// The next hops on a group's external network, except the made-up one of the masquerade subnet.
+    /// Returns the next hops on the group's external network, excluding the dummy masquerade next
+    /// hop.
     #[doc(hidden)]
     #[must_use]
     pub fn next_hops_on(&self, group: &BridgeGroup) -> BTreeSet<IpAddr> {
@@ -201,7 +206,7 @@ impl Routing {
             .collect()
     }
 
-    /// The external addresses of the SNAT rules of a group's routers.
+    /// Returns the external SNAT addresses used by the group's routers.
     #[doc(hidden)]
     #[must_use]
     pub fn snat_addresses(&self, group: &BridgeGroup) -> BTreeSet<IpAddr> {
@@ -222,7 +227,8 @@ impl Routing {
             .is_some()
     }
 
-    /// Whether a router of the group may send off-link packets of this family to a MAC that no known next hop has.
+    /// Returns `true` if a router in `group` might send off-link traffic in this family to a MAC
+    /// other than a known next hop.
     pub(crate) fn has_untraceable_route(&self, group: &BridgeGroup, is_ipv4: bool) -> bool {
         let is_external =
             |port: &Arc<str>| group.routers().any(|router| router.external_port == *port);

@@ -1,5 +1,5 @@
-//! Parses the rows of routers, ports, policies, SNAT rules and BFD sessions. A column that the schema or a bundle lacks
-//! counts as empty.
+//! Parses router, port, policy, SNAT and BFD rows. Columns missing from the schema or from a bundle
+//! are treated as empty.
 
 use std::{fmt, net::IpAddr, str::FromStr, sync::Arc};
 
@@ -12,8 +12,8 @@ use crate::{
 pub(crate) struct Router {
     pub(crate) name: Arc<str>,
     pub(crate) network: Option<Arc<str>>,
-    /// Whether the pods' switches are attached to this router: the cluster router, or the transit router of a layer-2
-    /// network.
+    /// Whether pod switches attach to this router. True for cluster routers and layer-2 transit
+    /// routers.
     pub(crate) is_cluster_router: bool,
     pub(crate) ports: Vec<Uuid>,
     pub(crate) routes: Vec<Uuid>,
@@ -35,7 +35,7 @@ pub(crate) struct Policy {
     /// The next hops of a reroute policy; empty for other actions.
     pub(crate) next_hops: Vec<IpAddr>,
     pub(crate) output_port: Option<Uuid>,
-    /// Whether the policy is in a named chain, which packets reach only by a `jump`.
+    /// Whether the policy is in a named chain, and so only reachable through a `jump`.
     pub(crate) is_in_chain: bool,
     pub(super) bfd: Vec<Uuid>,
 }
@@ -47,12 +47,12 @@ pub(crate) struct Snat {
     pub(crate) has_match: bool,
 }
 
-/// A row of the table `BFD`.
+/// A row in the `BFD` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Session {
     pub(super) port: Arc<str>,
     pub(super) peer: IpAddr,
-    /// Whether northd leaves out the routes that depend on this session: in any state but `init` and `up`.
+    /// Set for any state other than `init` or `up`. northd omits routes whose session is down.
     pub(crate) is_down: bool,
 }
 
@@ -75,7 +75,7 @@ impl RouterPort {
     pub(super) fn read(row: &Row) -> Self {
         Self {
             name: text(row, "name"),
-            networks: parsed(row, "networks"),
+            networks: parse_column(row, "networks"),
         }
     }
 
@@ -104,7 +104,7 @@ impl Policy {
     pub(super) fn read(row: &Row) -> Self {
         let action = text(row, "action");
         let next_hops = if &*action == "reroute" {
-            [parsed(row, "nexthops"), parsed(row, "nexthop")].concat()
+            [parse_column(row, "nexthops"), parse_column(row, "nexthop")].concat()
         } else {
             Vec::new()
         };
@@ -119,15 +119,15 @@ impl Policy {
         }
     }
 
-    /// Whether the policy may match packets of this IP family. The next hops do not show that: OVN can route IPv4
-    /// through an IPv6 address, and the reverse.
+    /// Returns `true` if the policy could match this IP family. We can't infer that from the next
+    /// hops, since OVN can route IPv4 through an IPv6 address and vice versa.
     pub(crate) fn may_match(&self, is_ipv4: bool) -> bool {
-        let (own, other) = if is_ipv4 {
+        let (family, other_family) = if is_ipv4 {
             ("ip4", "ip6")
         } else {
             ("ip6", "ip4")
         };
-        self.matches.contains(own) || !self.matches.contains(other)
+        self.matches.contains(family) || !self.matches.contains(other_family)
     }
 }
 
@@ -137,8 +137,8 @@ impl Snat {
             return None;
         }
         Some(Self {
-            inside: parsed(row, "logical_ip").pop()?,
-            outside: parsed(row, "external_ip").pop()?,
+            inside: parse_column(row, "logical_ip").pop()?,
+            outside: parse_column(row, "external_ip").pop()?,
             has_match: !text(row, "match").is_empty(),
         })
     }
@@ -148,25 +148,27 @@ impl Session {
     pub(super) fn read(row: &Row) -> Option<Self> {
         Some(Self {
             port: text(row, "logical_port"),
-            peer: parsed(row, "dst_ip").pop()?,
+            peer: parse_column(row, "dst_ip").pop()?,
             is_down: !matches!(&*text(row, "status"), "init" | "up"),
         })
     }
 }
 
-/// The addresses in an `Address_Set` row, if the row is OVN-Kubernetes' set of all node IPs.
+/// Returns the addresses in an `Address_Set` row if it is the OVN-Kubernetes node IP set.
 pub(super) fn node_set(row: &Row) -> Option<Vec<IpAddr>> {
     let ids = row.string_map("external_ids").ok()?;
     let has = |(key, value): &(&str, &str)| ids.get(*key).is_some_and(|found| **found == **value);
-    let is_node_set = NODE_SETS.iter().any(|wanted| wanted.iter().all(has));
+    let is_node_set = NODE_SETS
+        .iter()
+        .any(|required_ids| required_ids.iter().all(has));
     if !is_node_set {
         return None;
     }
-    Some(parsed(row, "addresses"))
+    Some(parse_column(row, "addresses"))
 }
 
 pub(super) fn tunnel_endpoint(row: &Row) -> Option<Vec<IpAddr>> {
-    Some(parsed(row, "ip")).filter(|addresses| !addresses.is_empty())
+    Some(parse_column(row, "ip")).filter(|addresses| !addresses.is_empty())
 }
 
 impl fmt::Display for Policy {
@@ -187,14 +189,15 @@ fn references(row: &Row, column: &str) -> Vec<Uuid> {
     row.uuids(column).unwrap_or_default()
 }
 
-/// Parses each string in a column, and leaves out the invalid ones.
-fn parsed<T: FromStr>(row: &Row, column: &str) -> Vec<T> {
-    let texts = row.strings(column).unwrap_or_default();
-    texts.iter().filter_map(|text| text.parse().ok()).collect()
+/// Parses each string in a column, skipping invalid values.
+fn parse_column<T: FromStr>(row: &Row, column: &str) -> Vec<T> {
+    let values = row.strings(column).unwrap_or_default();
+    values.iter().filter_map(|text| text.parse().ok()).collect()
 }
 
-/// The `external_ids` of OVN-Kubernetes' address sets of all node IPs, in newer and in older releases. The name alone
-/// would also match the set of a namespace.
+/// The `external_ids` that identify the node IP address set in newer and older OVN-Kubernetes
+/// releases, respectively. The owner type is needed because a namespace's set could have the same
+/// name.
 pub(crate) const NODE_SETS: [[(&str, &str); 2]; 2] = [
     [(OWNER_TYPE, "ClusterNodeIPs"), NODE_SET_NAME],
     [(OWNER_TYPE, "EgressIP"), NODE_SET_NAME],

@@ -1,4 +1,5 @@
-//! Routes that are added to a recorded node, for the tests of each view.
+//! Tests for next hop classification. Also provides `Zone`, a fixture that other routing tests use
+//! to add routes to a recorded node.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -17,11 +18,11 @@ use crate::{
     ovsdb::{Change, Datum},
 };
 
-/// The addresses of one family.
+/// Test addresses for one IP family.
 #[derive(Clone, Copy)]
 pub(crate) struct Family {
     pub(crate) hops: [&'static str; 2],
-    /// A pod of the default network.
+    /// A pod on the default network.
     pub(crate) pod: &'static str,
     /// The pod subnets of two other nodes.
     pub(crate) subnets: [&'static str; 2],
@@ -52,7 +53,7 @@ pub(crate) fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
-/// A recorded node, and more rows for its default gateway router.
+/// A recorded node whose default gateway router can be extended with extra rows.
 pub(crate) struct Zone {
     pub(crate) group: BridgeGroup,
     rows: Vec<Change>,
@@ -79,16 +80,16 @@ impl Zone {
         uuid
     }
 
-    /// Adds a row that the router refers to by `column`.
+    /// Adds a row and references it from the router's `column`.
     fn add_to_router(&mut self, column: &str, table: &str, columns: &[(&str, Datum)]) {
-        let added = self.add(table, columns);
+        let row_id = self.add(table, columns);
         let mut rows = self
             .rows
             .iter_mut()
             .filter_map(|change| change.new.as_mut());
         let router = rows.find(|row| row.string("name").as_deref() == Ok("GR_node-1"));
         let router = router.unwrap();
-        let all = [router.uuids(column).unwrap_or_default(), vec![added]].concat();
+        let all = [router.uuids(column).unwrap_or_default(), vec![row_id]].concat();
         let others = router.iter().filter(|(name, _)| *name != column);
         let others = others.map(|(name, value)| (Arc::from(name), value.clone()));
         let (names, values): (Vec<_>, _) =
@@ -116,7 +117,8 @@ impl Zone {
         self.add_to_router("static_routes", ROUTE, &columns);
     }
 
-    /// Builds a zone whose pod has both next hops as external gateways, with BFD in these states unless they are empty.
+    /// Builds a zone where the pod uses both next hops as external gateways. `states` holds the BFD
+    /// status for each, with an empty string meaning no session.
     pub(crate) fn with_external_gateways(family: Family, states: [&str; 2]) -> Self {
         let mut zone = Self::new();
         for (hop, status) in family.hops.into_iter().zip(states) {
@@ -133,7 +135,7 @@ impl Zone {
         zone
     }
 
-    /// Adds a policy that reroutes all packets to these next hops, with BFD in these states.
+    /// Adds a policy that reroutes all packets to `hops`, with the given BFD `states`.
     pub(crate) fn reroute(&mut self, hops: &[&str], states: &[&str]) {
         let sessions = hops
             .iter()
@@ -177,7 +179,7 @@ impl Zone {
 }
 
 #[test]
-fn a_recorded_node_has_its_two_gateways_and_no_other_next_hop() {
+fn recorded_node_has_only_default_gateways() {
     let zone = Zone::new();
     let gateway = Gateway::of(&zone.group).with_routes(&zone.next_hops(&[]));
     let expected = FAMILIES.map(|family| ip(family.default_gateway));
@@ -185,7 +187,7 @@ fn a_recorded_node_has_its_two_gateways_and_no_other_next_hop() {
 }
 
 #[test]
-fn the_bfd_rows_decide_which_next_hops_of_a_route_or_policy_get_packets() {
+fn bfd_state_determines_next_hop_kind() {
     use NextHop::{Ecmp, Gateway, Lost, Withdrawn};
     for family in FAMILIES {
         for (states, expected, outages) in [
@@ -213,7 +215,7 @@ fn the_bfd_rows_decide_which_next_hops_of_a_route_or_policy_get_packets() {
 }
 
 #[test]
-fn a_withdrawn_next_hop_stays_a_gateway_if_another_route_needs_it() {
+fn withdrawn_hop_remains_gateway_for_other_routes() {
     for family in FAMILIES {
         let mut zone = Zone::with_external_gateways(family, ["up", "down"]);
         zone.route_without_port(family.remote, family.hops[1]);
@@ -222,19 +224,19 @@ fn a_withdrawn_next_hop_stays_a_gateway_if_another_route_needs_it() {
 }
 
 #[test]
-fn node_objects_the_set_of_node_ips_and_tunnel_endpoints_each_show_that_a_next_hop_is_a_node() {
+fn nodes_are_detected_from_objects_address_sets_and_encaps() {
     for Family { hops, remote, .. } in FAMILIES {
-        let routed = || {
+        let zone_with_route = || {
             let mut zone = Zone::new();
             zone.route(remote, hops[0]);
             zone
         };
-        assert_eq!(routed().kind(hops[0]), Some(NextHop::Gateway));
-        let next_hops = routed().next_hops(&hops);
-        let gateway = Gateway::of(&routed().group).with_routes(&next_hops);
+        assert_eq!(zone_with_route().kind(hops[0]), Some(NextHop::Gateway));
+        let next_hops = zone_with_route().next_hops(&hops);
+        let gateway = Gateway::of(&zone_with_route().group).with_routes(&next_hops);
         assert_eq!(gateway.role(ip(hops[0])), Role::Neighbor);
 
-        let mut zone = routed();
+        let mut zone = zone_with_route();
         zone.add(ENCAP, &[("ip", text(hops[0]))]);
         assert_eq!(zone.kind(hops[0]), Some(NextHop::Node));
 
@@ -243,7 +245,7 @@ fn node_objects_the_set_of_node_ips_and_tunnel_endpoints_each_show_that_a_next_h
             ("EgressIP", NextHop::Node),
             ("Namespace", NextHop::Gateway),
         ] {
-            let mut zone = routed();
+            let mut zone = zone_with_route();
             let ids = map(&[(OWNER_TYPE, owner), NODE_SET_NAME]);
             zone.add(
                 ADDRESS_SET,
@@ -255,7 +257,7 @@ fn node_objects_the_set_of_node_ips_and_tunnel_endpoints_each_show_that_a_next_h
 }
 
 #[test]
-fn the_next_hop_of_one_pod_subnet_is_a_node_and_that_of_several_is_a_router() {
+fn pod_subnet_count_distinguishes_nodes_from_routers() {
     let link_local = Family {
         hops: ["fe80::21", "fe80::22"],
         ..FAMILIES[1]
@@ -270,7 +272,7 @@ fn the_next_hop_of_one_pod_subnet_is_a_node_and_that_of_several_is_a_router() {
 }
 
 #[test]
-fn a_node_that_is_the_default_gateway_or_a_pods_external_gateway_stays_one() {
+fn gateway_role_takes_precedence_over_node_role() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["up", "down"]);
         let nodes = [family.default_gateway, family.hops[0]];

@@ -1,4 +1,5 @@
-//! Typed rows of the tables that the agent reads, and which of their columns it monitors. Pure.
+//! Defines which OVSDB tables and columns the agent monitors, and parses their rows into typed
+//! structs. This module does no I/O.
 
 mod monitored;
 mod store;

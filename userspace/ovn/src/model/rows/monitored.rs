@@ -1,22 +1,23 @@
-//! Which tables, columns and rows to monitor.
+//! Lists the tables and columns that the agent reads, and builds the OVSDB monitor requests for
+//! them.
 
 use std::sync::Arc;
 
 use crate::ovsdb::{Atom, Clause, Datum, Function, MonitorCondition, MonitorRequest, TableRequest};
 
-/// A database of the node or of its OVN zone.
+/// One of the OVS or OVN databases that the agent reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Database {
-    /// The configuration of Open vSwitch on this node.
+    /// The local Open vSwitch configuration.
     OpenVSwitch,
-    /// The configuration of OVN.
+    /// The OVN configuration.
     Northbound,
     /// The runtime state that northd and ovn-controller derive from the northbound database.
     Southbound,
 }
 
 impl Database {
-    /// The name of the database's schema, such as `OVN_Northbound`.
+    /// Returns the schema name, such as `OVN_Northbound`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -27,33 +28,34 @@ impl Database {
     }
 }
 
-/// A table that the agent reads, in order of the databases.
+/// A table that the agent reads. Variants are ordered by database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Table {
-    /// The root of the node's configuration: one row.
+    /// The single-row root table for the local configuration.
     OpenVSwitch,
-    /// Bridges of the node.
+    /// Local bridges.
     Bridge,
-    /// The ports of bridges.
+    /// Bridge ports.
     Port,
-    /// The network devices of ports.
+    /// The network devices backing each port.
     Interface,
-    /// The root of the northbound database: one row.
+    /// The single-row northbound root table.
     NbGlobal,
-    /// Logical routers of the zone.
+    /// Logical routers in this zone.
     LogicalRouter,
-    /// The ports of logical routers.
+    /// Logical router ports.
     LogicalRouterPort,
-    /// Static routes. `monitored` selects those with an `output_port`; `Routing` then selects the gateway routers'.
+    /// Static routes. `monitored` initially selects routes with an `output_port`, and `Routing`
+    /// later changes the filter to gateway router routes.
     StaticRoute,
-    /// Logical switches of the zone.
+    /// Logical switches in this zone.
     LogicalSwitch,
-    /// The ports of logical switches.
+    /// Logical switch ports.
     LogicalSwitchPort,
     /// Southbound ports.
     PortBinding,
-    /// The southbound datapaths of the monitored port bindings. The agent can monitor them only
-    /// once it knows these.
+    /// Southbound datapaths. These can only be monitored after the port bindings that reference
+    /// them have been loaded.
     DatapathBinding,
 }
 
@@ -93,7 +95,7 @@ impl Table {
         }
     }
 
-    /// The database that has this table.
+    /// Returns the database containing this table.
     #[must_use]
     pub fn database(self) -> Database {
         match self {
@@ -103,8 +105,8 @@ impl Table {
         }
     }
 
-    /// The columns that the agent reads. Interface has none that changes with traffic, so that a
-    /// node at rest sends no updates.
+    /// Returns the columns that the agent reads. Traffic-dependent `Interface` columns are excluded
+    /// so that a stable node doesn't generate updates.
     #[must_use]
     pub const fn columns(self) -> &'static [&'static str] {
         match self {
@@ -144,8 +146,9 @@ impl Table {
         }
     }
 
-    /// Whether the server's schema may lack a column: a node with a plain uplink can be steered without it.
-    fn may_lack(self, column: &str) -> bool {
+    /// Returns `true` if `column` may be absent from the server's schema. These columns aren't
+    /// needed to steer a node with a plain uplink.
+    fn is_optional(self, column: &str) -> bool {
         matches!(
             (self, column),
             (Self::PortBinding, "nat_addresses")
@@ -155,13 +158,11 @@ impl Table {
     }
 }
 
-/// The tables of one database to monitor on the node with this chassis name
-/// (`external_ids:system-id`).
+/// Builds the monitor request for `database`. `chassis` is the node's `external_ids:system-id`.
 ///
-/// The monitor conditions leave out what they can of other nodes and of pods: gateway routers of
-/// other chassis, routes without an output port, switch ports other than router and localnet ones,
-/// and port bindings other than those of this chassis' gateway routers. `Datapath_Binding` is not
-/// included: the agent monitors it separately, once it knows the port bindings.
+/// Rows for pods and other nodes are filtered out where possible. We only request local gateway
+/// routers and their port bindings, routes with an output port, and router and localnet switch
+/// ports. `Datapath_Binding` is monitored separately once the port bindings have been loaded.
 #[must_use]
 pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
     let text = |text: &str| Atom::String(Arc::from(text));
@@ -176,9 +177,9 @@ pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
         tables.filter(|table| table.database() == database && *table != Table::DatapathBinding);
     let requests = tables.map(|table| {
         let columns = table.columns().iter().copied();
-        let (optional, needed): (Vec<_>, Vec<_>) =
-            columns.partition(|column| table.may_lack(column));
-        let request = TableRequest::new(table.name(), needed);
+        let (optional, required): (Vec<_>, Vec<_>) =
+            columns.partition(|column| table.is_optional(column));
+        let request = TableRequest::new(table.name(), required);
         let request = optional
             .into_iter()
             .fold(request, TableRequest::optional_column);

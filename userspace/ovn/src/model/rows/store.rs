@@ -1,4 +1,5 @@
-//! The current rows of the monitored tables.
+//! An in-memory cache of the monitored tables. It parses each update and reports whether anything
+//! relevant changed.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -16,42 +17,43 @@ use crate::{
 pub enum Applied {
     /// A row was added or removed, or a value that the agent reads has changed.
     Changed,
-    /// No value that the agent reads has changed.
+    /// The update didn't affect any value that the agent reads.
     Unchanged,
-    /// The row cannot be parsed. It is left out, and its former version is removed.
+    /// The row failed to parse and was skipped. Any previous version has been removed.
     Skipped(RowError),
 }
 
-/// The rows of every table that the agent reads, by UUID.
+/// Parsed rows from every monitored table, keyed by UUID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rows {
-    /// Open_vSwitch.
+    /// The `Open_vSwitch` table.
     pub open_vswitch: BTreeMap<Uuid, OpenVSwitch>,
-    /// Bridge.
+    /// The `Bridge` table.
     pub bridges: BTreeMap<Uuid, Bridge>,
-    /// Port.
+    /// The `Port` table.
     pub ports: BTreeMap<Uuid, Port>,
-    /// Interface.
+    /// The `Interface` table.
     pub interfaces: BTreeMap<Uuid, Interface>,
-    /// NB_Global.
+    /// The `NB_Global` table.
     pub nb_global: BTreeMap<Uuid, NbGlobal>,
-    /// Logical_Router.
+    /// The `Logical_Router` table.
     pub routers: BTreeMap<Uuid, LogicalRouter>,
-    /// Logical_Router_Port.
+    /// The `Logical_Router_Port` table.
     pub router_ports: BTreeMap<Uuid, LogicalRouterPort>,
-    /// Logical_Router_Static_Route.
+    /// The `Logical_Router_Static_Route` table.
     pub routes: BTreeMap<Uuid, StaticRoute>,
-    /// Logical_Switch.
+    /// The `Logical_Switch` table.
     pub switches: BTreeMap<Uuid, LogicalSwitch>,
-    /// Logical_Switch_Port.
+    /// The `Logical_Switch_Port` table.
     pub switch_ports: BTreeMap<Uuid, LogicalSwitchPort>,
-    /// Port_Binding.
+    /// The `Port_Binding` table.
     pub port_bindings: BTreeMap<Uuid, PortBinding>,
-    /// `nat_addresses` of the Port_Binding rows that have some: what OVN announces for a router, with its MAC.
+    /// The MAC and IP pairs that OVN announces for each router, from `Port_Binding.nat_addresses`.
+    /// Empty lists are omitted.
     pub nat_addresses: BTreeMap<Uuid, Vec<(Mac, IpAddr)>>,
-    /// Datapath_Binding, only of the datapaths that `port_bindings` refer to.
+    /// The `Datapath_Binding` rows referenced by `port_bindings`.
     pub datapath_bindings: BTreeMap<Uuid, DatapathBinding>,
-    /// The rows that exist but cannot be parsed, each with its error.
+    /// Errors for rows that failed to parse.
     pub unreadable: BTreeMap<(Table, Uuid), RowError>,
 }
 
@@ -75,8 +77,8 @@ impl Rows {
             }
             Table::PortBinding => {
                 let addresses = row.map(typed_rows::nat_addresses).unwrap_or_default();
-                let former = self.nat_addresses.remove(&uuid).unwrap_or_default();
-                let nat_changed = former != addresses;
+                let previous = self.nat_addresses.remove(&uuid).unwrap_or_default();
+                let nat_changed = previous != addresses;
                 if !addresses.is_empty() {
                     self.nat_addresses.insert(uuid, addresses);
                 }
@@ -113,12 +115,12 @@ fn put<T: PartialEq>(
     rows: &mut BTreeMap<Uuid, T>,
     uuid: Uuid,
     row: Option<&Row>,
-    read: fn(&Row) -> Result<T, RowError>,
+    parse: fn(&Row) -> Result<T, RowError>,
 ) -> Result<bool, RowError> {
     let Some(row) = row else {
         return Ok(rows.remove(&uuid).is_some());
     };
-    match read(row) {
+    match parse(row) {
         Ok(new) if rows.get(&uuid) == Some(&new) => Ok(false),
         Ok(new) => {
             rows.insert(uuid, new);

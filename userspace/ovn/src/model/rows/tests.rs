@@ -1,3 +1,5 @@
+//! Tests row parsing, change detection and monitor request construction.
+
 use super::*;
 use crate::{
     fixtures::{map, number, row, text, uuid},
@@ -5,7 +7,7 @@ use crate::{
 };
 
 #[test]
-fn a_bad_row_is_left_out_with_its_reason_and_the_others_stay() {
+fn invalid_row_is_skipped_and_reported() {
     let mut rows = Rows::default();
     let port = |name: &str, ofport| {
         row(
@@ -32,7 +34,7 @@ fn a_bad_row_is_left_out_with_its_reason_and_the_others_stay() {
 }
 
 #[test]
-fn an_invalid_update_removes_the_previous_row() {
+fn invalid_update_removes_previous_row() {
     let mut rows = Rows::default();
     let good = row(Table::Port, &[("name", text("eth0"))]);
     rows.apply(Table::Port, uuid(1), Some(&good));
@@ -45,7 +47,7 @@ fn an_invalid_update_removes_the_previous_row() {
 }
 
 #[test]
-fn the_same_row_again_is_no_change() {
+fn reapplying_row_reports_unchanged() {
     let mut rows = Rows::default();
     let bridge = row(Table::Bridge, &[("name", text("br-ex"))]);
     let apply = |rows: &mut Rows, row| rows.apply(Table::Bridge, uuid(1), row);
@@ -56,7 +58,7 @@ fn the_same_row_again_is_no_change() {
 }
 
 #[test]
-fn an_ofport_of_minus_one_and_an_empty_one_are_no_port() {
+fn unassigned_or_reserved_ofport_parses_as_none() {
     for ofport in [Datum::Set(Vec::new()), number(-1), number(65534)] {
         let mut rows = Rows::default();
         let row = row(Table::Interface, &[("ofport", ofport)]);
@@ -66,7 +68,7 @@ fn an_ofport_of_minus_one_and_an_empty_one_are_no_port() {
 }
 
 #[test]
-fn a_tag_goes_before_the_requested_one_and_zero_is_none() {
+fn tag_overrides_tag_request_and_zero_means_untagged() {
     let tag_of = |tag, request| {
         let mut rows = Rows::default();
         let row = row(
@@ -85,7 +87,7 @@ fn a_tag_goes_before_the_requested_one_and_zero_is_none() {
 }
 
 #[test]
-fn each_database_is_monitored_only_for_its_own_tables() {
+fn monitor_requests_are_scoped_to_one_database() {
     let tables = |database| {
         let monitored = monitored(database, "node-1").tables.into_iter();
         monitored
@@ -113,6 +115,9 @@ fn each_database_is_monitored_only_for_its_own_tables() {
         .try_into()
         .unwrap();
     let chassis = map(&[("l3gateway-chassis", "node-1")]);
-    let is_ours = Clause::new("options", Function::Includes, chassis);
-    assert_eq!(bindings.condition, MonitorCondition::AnyOf(vec![is_ours]));
+    let chassis_clause = Clause::new("options", Function::Includes, chassis);
+    assert_eq!(
+        bindings.condition,
+        MonitorCondition::AnyOf(vec![chassis_clause])
+    );
 }

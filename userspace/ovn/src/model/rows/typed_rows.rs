@@ -1,4 +1,5 @@
-//! One type for each table, with the columns that the agent reads.
+//! Row structs and parsers for each monitored table. Only the columns that the agent uses are
+//! included.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,51 +9,51 @@ use crate::{
     ovsdb::{Row, RowError, Uuid},
 };
 
-/// A column such as `external_ids`.
+/// A string-to-string map column, such as `external_ids`.
 pub type StringMap = BTreeMap<Arc<str>, Arc<str>>;
 
-/// Open_vSwitch: the root of the node's configuration.
+/// The root row in the local `Open_vSwitch` database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenVSwitch {
-    /// The column `external_ids`, from which the agent reads `system-id` and `ovn-bridge-mappings`.
+    /// Contains `system-id` and `ovn-bridge-mappings`.
     pub external_ids: StringMap,
-    /// `hw-offload` turns hardware offload on.
+    /// Contains `hw-offload`, which enables hardware offload.
     pub other_config: StringMap,
 }
 
-/// Bridge of the Open_vSwitch database.
+/// A row in the Open vSwitch `Bridge` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bridge {
-    /// The bridge's name, which its local port has too.
+    /// The bridge name, which is also used for its local port.
     pub name: Arc<str>,
     /// References to Port.
     pub ports: Vec<Uuid>,
     /// `system` (or empty), `netdev`, …
     pub datapath_type: Arc<str>,
-    /// `bridge-uplink` names the uplink port.
+    /// Contains `bridge-uplink`, which identifies the uplink port.
     pub external_ids: StringMap,
-    /// `hwaddr` sets the address of the local port.
+    /// Contains `hwaddr`, which sets the local port's MAC.
     pub other_config: StringMap,
 }
 
-/// Port of the Open_vSwitch database.
+/// A row in the Open vSwitch `Port` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Port {
     /// The port's name.
     pub name: Arc<str>,
-    /// References to Interface: one, or more for a bond.
+    /// References to `Interface` rows. Only bonds have more than one.
     pub interfaces: Vec<Uuid>,
-    /// Whether the port has a nonzero `tag`, and so is in a VLAN of its own.
+    /// Whether a nonzero `tag` places the port in a separate VLAN.
     pub is_tagged: bool,
-    /// Which VLANs the port carries, and with which tags.
+    /// The port's VLAN configuration.
     pub vlans: PortVlans,
     /// The Ethernet address of a bond's active member.
     pub active_member: Option<Mac>,
-    /// `ovn-localnet-port` names the logical port whose patch port this is.
+    /// Contains `ovn-localnet-port`, which links a patch port to its logical port.
     pub external_ids: StringMap,
 }
 
-/// Interface of the Open_vSwitch database.
+/// A row in the Open vSwitch `Interface` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interface {
     /// The interface's name.
@@ -69,75 +70,76 @@ pub struct Interface {
     pub is_link_down: bool,
 }
 
-/// NB_Global: the root of the northbound database.
+/// The northbound root row (`NB_Global`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NbGlobal {
-    /// `northd_internal_version` says which northd was last active.
+    /// Contains `northd_internal_version`, as set by the most recently active northd.
     pub options: StringMap,
 }
 
-/// Logical_Router of the northbound database.
+/// A row in the northbound `Logical_Router` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogicalRouter {
     /// The router's name.
     pub name: Arc<str>,
     /// References to Logical_Router_Port.
     pub ports: Vec<Uuid>,
-    /// The column `options`. A router with the key `chassis` is a gateway router.
+    /// Router options. Gateway routers are identified by the `chassis` key.
     pub options: StringMap,
-    /// `k8s.ovn.org/network` and `k8s.ovn.org/role` name the router's network and its role.
+    /// Contains `k8s.ovn.org/network` and `k8s.ovn.org/role`.
     pub external_ids: StringMap,
 }
 
-/// Logical_Router_Port of the northbound database.
+/// A row in the northbound `Logical_Router_Port` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogicalRouterPort {
     /// The port's name.
     pub name: Arc<str>,
-    /// The port's MAC, as text.
+    /// The unparsed MAC address.
     pub mac: Arc<str>,
-    /// The port's addresses with their prefix lengths, as text.
+    /// The unparsed addresses, in CIDR notation.
     pub networks: Vec<Arc<str>>,
 }
 
-/// Logical_Router_Static_Route of the northbound database.
+/// A row in the northbound `Logical_Router_Static_Route` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticRoute {
     /// The addresses that the route matches: a prefix, or a single address.
     pub prefix: Arc<str>,
     /// Whether `prefix` matches a packet's source instead of its destination (`policy=src-ip`).
     pub is_by_source: bool,
-    /// The router that packets are sent to; `discard`, or empty, if there is none.
+    /// The next hop address. May also be `discard` or empty.
     pub next_hop: Arc<str>,
-    /// The name of the router port that packets leave by.
+    /// The name of the egress router port.
     pub output_port: Option<Arc<str>>,
 }
 
-/// Logical_Switch of the northbound database.
+/// A row in the northbound `Logical_Switch` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogicalSwitch {
     /// The switch's name.
     pub name: Arc<str>,
     /// References to Logical_Switch_Port.
     pub ports: Vec<Uuid>,
-    /// `k8s.ovn.org/network` and `k8s.ovn.org/topology` name the switch's network and its topology.
+    /// Contains `k8s.ovn.org/network` and `k8s.ovn.org/topology`.
     pub external_ids: StringMap,
 }
 
-/// Logical_Switch_Port of the northbound database.
+/// A row in the northbound `Logical_Switch_Port` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogicalSwitchPort {
     /// The port's name.
     pub name: Arc<str>,
     /// The `type` column: `router`, `localnet`, or empty for a pod.
     pub kind: Arc<str>,
-    /// `router-port` names a router port's peer, `network_name` a localnet port's physical network.
+    /// Contains `router-port` (the peer) for router ports, or `network_name` (the physical network)
+    /// for localnet ports.
     pub options: StringMap,
-    /// The port's VLAN: `tag`, else `tag_request`. `None` for 0.
+    /// The VLAN from `tag`, falling back to `tag_request`. Zero is mapped to `None`.
     pub tag: Option<u16>,
 }
 
-/// Port_Binding of the southbound database.
+/// A row in the southbound `Port_Binding` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortBinding {
     /// The name of the northbound port.
@@ -148,7 +150,7 @@ pub struct PortBinding {
     pub kind: Arc<str>,
 }
 
-/// Datapath_Binding of the southbound database.
+/// A row in the southbound `Datapath_Binding` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatapathBinding {
     /// The northbound router that the datapath belongs to; `None` for a switch's datapath.
@@ -266,8 +268,8 @@ pub(super) fn port_binding(row: &Row) -> Result<PortBinding, RowError> {
     })
 }
 
-/// Parses `nat_addresses`. Each entry is a MAC followed by IP addresses and, on a distributed
-/// router, by a condition, which is ignored.
+/// Parses `nat_addresses`. Each entry is a MAC followed by IP addresses. Distributed routers append
+/// a condition, which we ignore.
 pub(super) fn nat_addresses(row: &Row) -> Vec<(Mac, std::net::IpAddr)> {
     let entries = row.strings("nat_addresses").unwrap_or_default();
     let entries = entries.iter().filter_map(|entry| {

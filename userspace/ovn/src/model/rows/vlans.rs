@@ -1,8 +1,9 @@
-//! What a bridge that switches by `NORMAL` does with the VLAN tags of a port (ovs-vswitchd.conf.db(5)).
+//! Models how the `NORMAL` action adds, strips and filters VLAN tags on a port. See
+//! ovs-vswitchd.conf.db(5).
 
 use crate::ovsdb::{Atom, Datum, Row};
 
-/// `vlan_mode`, `tag` and `trunks` of a Port. VLAN 0 stands for frames without a tag.
+/// A port's `vlan_mode`, `tag` and `trunks` settings. VLAN 0 represents untagged frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortVlans {
     mode: Mode,
@@ -18,14 +19,18 @@ enum Mode {
     Access,
     NativeTagged,
     NativeUntagged,
-    /// `dot1q-tunnel`, or a mode of a newer release.
+    /// `dot1q-tunnel`, or a mode added in a later release.
     Other,
 }
 
 impl PortVlans {
     pub(super) fn read(row: &Row) -> Self {
-        let id = |number: i64| u16::try_from(number).ok();
-        let tag = row.optional_integer("tag").ok().flatten().and_then(id);
+        let to_vlan_id = |number: i64| u16::try_from(number).ok();
+        let tag = row
+            .optional_integer("tag")
+            .ok()
+            .flatten()
+            .and_then(to_vlan_id);
         let mode = row.optional_string("vlan_mode").ok().flatten();
         let mode = match mode.as_deref() {
             None if tag.is_some() => Mode::Access,
@@ -41,7 +46,7 @@ impl PortVlans {
             _ => &[],
         };
         let trunks = trunks.iter().filter_map(|atom| match atom {
-            Atom::Integer(number) => id(*number),
+            Atom::Integer(number) => to_vlan_id(*number),
             _ => None,
         });
         Self {
@@ -51,7 +56,8 @@ impl PortVlans {
         }
     }
 
-    /// The VLAN of a frame that comes in with this tag; `None` if it is dropped, or the mode is not understood.
+    /// Returns the VLAN assigned to an incoming frame with `tag`, or `None` if the frame is dropped
+    /// or the mode is unsupported.
     pub(crate) fn vlan_of(&self, tag: u16) -> Option<u16> {
         let vlan = match (self.mode, tag) {
             (Mode::Access | Mode::NativeTagged | Mode::NativeUntagged, 0) => self.tag,
@@ -61,8 +67,8 @@ impl PortVlans {
         if self.carries(vlan) { Some(vlan) } else { None }
     }
 
-    /// The tag with which a frame of this VLAN leaves the port; `None` if the port does not carry
-    /// the VLAN, or the mode is not understood.
+    /// Returns the tag applied to an outgoing frame on `vlan`, or `None` if the port doesn't carry
+    /// that VLAN or the mode is unsupported.
     pub(crate) fn tag_of(&self, vlan: u16) -> Option<u16> {
         let is_untagged =
             matches!(self.mode, Mode::Access | Mode::NativeUntagged) && vlan == self.tag;

@@ -1,17 +1,19 @@
-//! When a router's bindings expire.
+//! Parses the router option that controls when MAC bindings expire.
 
 use std::{cmp::Reverse, net::IpAddr, sync::Arc, time::Duration};
 
 use crate::model::prefix::Prefix;
 
-/// `Logical_Router.options:mac_binding_age_threshold` (ovn-nb(5)): seconds, or with OVN ≥ 24.03 a
-/// list `[CIDR:]seconds;…` in which the longest prefix wins and an entry without a prefix is for all
-/// other addresses. 0 means that bindings do not expire, and so does a text that OVN cannot read.
+/// A parsed `Logical_Router.options:mac_binding_age_threshold` (ovn-nb(5)).
+///
+/// The value is either a number of seconds or, since OVN 24.03, a `[CIDR:]seconds;…` list. The
+/// longest matching prefix wins, and an entry without a prefix acts as the default. Zero or an
+/// invalid value disables expiry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[serde(transparent)]
 pub struct AgeThreshold {
     text: Option<Arc<str>>,
-    /// The thresholds in seconds: the longest prefix first, entries without a prefix last.
+    /// Thresholds in seconds, sorted by descending prefix length with defaults last.
     #[serde(skip)]
     entries: Vec<(Option<Prefix>, u32)>,
 }
@@ -25,7 +27,7 @@ impl AgeThreshold {
             .flat_map(|text| text.split(';'))
             .map(str::trim)
             .filter(|entry| !entry.is_empty())
-            .map(read_entry)
+            .map(parse_entry)
             .collect();
         let mut entries = parsed.unwrap_or_default();
         entries.sort_by_key(|(prefix, _)| Reverse(prefix.map(|prefix| prefix.length)));
@@ -33,15 +35,15 @@ impl AgeThreshold {
         Self { text, entries }
     }
 
-    /// The time without a refresh after which a binding of this address expires; `None` if it never
-    /// does.
+    /// Returns how long a binding for `address` lives without a refresh, or `None` if it never
+    /// expires.
     #[must_use]
     pub fn of(&self, address: IpAddr) -> Option<Duration> {
         let covers =
             |prefix: &Option<Prefix>| prefix.is_some_and(|prefix| prefix.contains(address));
-        let covering = self.entries.iter().find(|(prefix, _)| covers(prefix));
+        let longest_match = self.entries.iter().find(|(prefix, _)| covers(prefix));
         let default = || self.entries.last().filter(|(prefix, _)| prefix.is_none());
-        let (_, seconds) = covering.or_else(default)?;
+        let (_, seconds) = longest_match.or_else(default)?;
         if *seconds == 0 {
             return None;
         }
@@ -49,8 +51,8 @@ impl AgeThreshold {
     }
 }
 
-/// Parses `[CIDR:]seconds`. It splits at the last colon, because an IPv6 prefix has colons too.
-fn read_entry(entry: &str) -> Option<(Option<Prefix>, u32)> {
+/// Parses `[CIDR:]seconds`, splitting on the last colon to allow for IPv6 prefixes.
+fn parse_entry(entry: &str) -> Option<(Option<Prefix>, u32)> {
     match entry.rsplit_once(':') {
         Some((prefix, seconds)) => Some((Some(prefix.parse().ok()?), seconds.parse().ok()?)),
         None => Some((None, entry.parse().ok()?)),

@@ -1,4 +1,5 @@
-//! The gateway routers that share one bridge: the source and its followers.
+//! Defines [`BridgeGroup`], which describes a bridge and the gateway routers attached to it: one
+//! source and its followers.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -13,58 +14,58 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// The gateway routers that share one bridge, and with it one Ethernet address.
+/// A set of gateway routers that share a bridge and a MAC address.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct BridgeGroup {
     /// The bridge's name.
     pub bridge: Arc<str>,
-    /// The Ethernet address that every gateway router has, and the host too. On a DPU it is not that of
-    /// the bridge's own port.
+    /// The MAC shared by the host and all gateway routers. On a DPU, the bridge's local port uses a
+    /// different one.
     pub bridge_mac: Mac,
-    /// The MAC of the bridge's own port, if it differs from [`bridge_mac`](Self::bridge_mac): the
-    /// bridge's MAC has changed, and the routers still have the former one. Always `None` on a DPU.
+    /// The local port's MAC, if it differs from [`bridge_mac`](Self::bridge_mac). This happens when
+    /// the bridge's MAC changes and the routers keep the old one. Always `None` on a DPU.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_mac: Option<Mac>,
-    /// The `Bridge.datapath_type` column: empty or `system` for the kernel's, `netdev` for the
-    /// userspace datapath.
+    /// `Bridge.datapath_type`: empty or `system` for the kernel datapath, `netdev` for userspace.
     pub datapath_type: Arc<str>,
-    /// The port that the host is behind.
+    /// The host-facing port.
     pub host: HostEndpoint,
-    /// Whether this is the egress-gateway bridge: its routers have their first external port on another bridge.
+    /// Whether this is the egress-gateway bridge, in which case the routers' primary external ports
+    /// are on another bridge.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_egress_gateway: bool,
-    /// The way out of the node: a network interface, a patch port, or a bond's active member.
+    /// The port facing the external network: an interface, a patch port or a bond's active member.
     pub uplink: IngressPort,
-    /// The bond or the other bridge behind the uplink; `None` if the uplink is one network
-    /// interface.
+    /// The bond or bridge behind the uplink, or `None` for a plain interface.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uplink_path: Option<UplinkPath>,
-    /// Up to 16 untagged ports of type system beside the uplink, such as those of virtual machines. Bonds are left out.
+    /// Up to 16 additional untagged system ports, such as VM ports. Excludes the uplink and bonds.
     /// Empty on a DPU.
     pub other_ports: Vec<Arc<str>>,
     /// The patch ports of secondary localnet networks, sorted by port number. Empty unless the source is the default
     /// network's router.
     pub secondary: Vec<IngressPort>,
-    /// The router that gets steered ARP and NDP, and whose bindings are mirrored.
+    /// The router that receives steered ARP and NDP traffic. Its bindings are mirrored to the
+    /// followers.
     pub source: GatewayRouter,
-    /// The other gateway routers, which get copies of the source's bindings; sorted by name.
+    /// The remaining gateway routers, sorted by name.
     pub followers: Vec<GatewayRouter>,
     /// The VLAN that the group's routers are in.
     pub gateway_vlan: Option<u16>,
     /// Whether the source has an IPv4 address on the bridge's network.
     pub ipv4: bool,
-    /// Whether the source has an IPv6 address on the bridge's network; never on a DPU, whose gateway
-    /// has IPv4 only.
+    /// Whether the source has an IPv6 address on the bridge's network. Always `false` on a DPU,
+    /// where the gateway is IPv4-only.
     pub ipv6: bool,
-    /// The node's addresses on the bridge's network, which every router of the group shares.
+    /// The node's addresses on this network, shared by all routers in the group.
     pub node_addresses: Vec<IpAddr>,
-    /// The neighbours that the routers can need a binding for.
+    /// The addresses that the routers may need to resolve.
     #[serde(skip)]
     pub on_link: Arc<OnLink>,
 }
 
 impl BridgeGroup {
-    /// The MAC, VLAN and node addresses against which neighsteer validates ARP and NDP frames on the bridge.
+    /// Returns the policy used to validate ARP and NDP frames on this bridge.
     #[must_use]
     pub fn policy(&self) -> Policy {
         Policy {
@@ -74,26 +75,26 @@ impl BridgeGroup {
         }
     }
 
-    /// Whether the default network has its first external port on this bridge.
+    /// Returns `true` if this is the default network's primary bridge.
     #[must_use]
     pub const fn is_default_bridge(&self) -> bool {
         self.source.network.is_none() && !self.is_egress_gateway
     }
 
-    /// The node's first address in the IP family of `other`.
+    /// Returns the first node address in the same IP family as `other`.
     #[must_use]
     pub fn own_address(&self, other: IpAddr) -> Option<IpAddr> {
         let mut own = self.node_addresses.iter().copied();
         own.find(|own| own.is_ipv4() == other.is_ipv4())
     }
 
-    /// All gateway routers, the source first.
+    /// Iterates over all gateway routers, starting with the source.
     pub fn routers(&self) -> impl Iterator<Item = &GatewayRouter> {
         std::iter::once(&self.source).chain(&self.followers)
     }
 
-    /// The uplink, then the other members of its bond, then the secondary localnet ports. The host's port and
-    /// `other_ports` are not included.
+    /// Iterates over the uplink, any other bond members and the secondary localnet ports, in that
+    /// order. Excludes the host port and `other_ports`.
     pub fn ingress_ports(&self) -> impl Iterator<Item = &IngressPort> {
         let members = self.uplink_path.iter().flat_map(|path| &path.other_members);
         let uplink = std::iter::once(&self.uplink).chain(members);
@@ -101,19 +102,20 @@ impl BridgeGroup {
     }
 }
 
-/// A gateway router of this node.
+/// A gateway router on this node.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct GatewayRouter {
     /// The router's northbound name, `GR_…`.
     pub name: Arc<str>,
     /// The router's user-defined network, `None` for the default network.
     pub network: Option<Arc<str>>,
-    /// The router port that faces the bridge, `rtoe-…` or `exgw-rtoe-…`: the `logical_port` of its bindings.
+    /// The bridge-facing router port (`rtoe-…` or `exgw-rtoe-…`). MAC bindings use this as their
+    /// `logical_port`.
     pub external_port: Arc<str>,
-    /// The MAC of the external port; `None` if its column holds no valid MAC.
+    /// The external port's MAC, or `None` if it is invalid.
     pub external_mac: Option<Mac>,
-    /// The router's southbound datapath. `None` until northd has made the external port, and while
-    /// that port still belongs to a former router of the same name.
+    /// The southbound datapath. `None` if northd hasn't created the external port yet, or the port
+    /// still belongs to a deleted router with the same name.
     pub datapath: Option<Uuid>,
     /// The patch port on the bridge.
     pub patch_port: Arc<str>,

@@ -1,4 +1,4 @@
-//! Finds the uplink, the patch ports and the MAC of a bridge in Open vSwitch's rows.
+//! Indexes a bridge's Open vSwitch rows in order to look up its uplink, patch ports and MAC.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,12 +17,12 @@ use crate::{
 /// The maximum number of ports that [`BridgeView::other_ports`] returns.
 const MAX_OTHER_PORTS: usize = 16;
 
-/// A bridge with the interfaces of its ports, in order of the ports' names.
+/// A bridge with its ports and interfaces indexed by port name.
 pub(super) struct BridgeView<'a> {
     pub(super) bridge: &'a Bridge,
     ports: BTreeMap<&'a str, Vec<&'a Interface>>,
     rows: BTreeMap<&'a str, &'a Port>,
-    /// The names of the bridge's patch ports, by the localnet port that they belong to.
+    /// Patch port names, keyed by localnet port.
     pub(super) by_localnet: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
@@ -52,7 +52,7 @@ impl<'a> BridgeView<'a> {
         }
     }
 
-    /// The patch port that ovn-controller made for a localnet port.
+    /// Finds the patch port that ovn-controller created for `localnet`.
     pub(super) fn patch_port(&self, localnet: &str) -> Result<IngressPort, SkipReason> {
         let names = self.by_localnet.get(localnet).into_iter().flatten();
         let ports = match names.copied().collect::<Vec<_>>().as_slice() {
@@ -66,13 +66,13 @@ impl<'a> BridgeView<'a> {
         )))
     }
 
-    /// A port and its interfaces, which are sorted by name.
+    /// Returns a port along with its interfaces, sorted by name.
     pub(super) fn port(&self, name: &str) -> Option<(&'a Port, &[&'a Interface])> {
         Some((self.rows.get(name)?, self.ports.get(name)?))
     }
 
-    /// The port that leads to the physical network: the uplink, else the only bond. `None` unless
-    /// it is of type system. This is for a bridge behind an uplink that is a patch port.
+    /// Finds the physical port on a bridge that sits behind a patch uplink. Uses that bridge's
+    /// uplink, falling back to its only bond. Returns `None` unless the result is a system port.
     pub(super) fn physical_port(&self) -> Option<(&'a Port, &[&'a Interface])> {
         let only_bond = || {
             let bonds = self
@@ -88,7 +88,7 @@ impl<'a> BridgeView<'a> {
         self.port(name)
     }
 
-    /// The name and OpenFlow number of a port's only interface. A bond is an error.
+    /// Returns the interface name and OpenFlow number for a port. Fails for bonds.
     pub(super) fn numbered(&self, name: &str) -> Result<IngressPort, SkipReason> {
         let found = match self.ports.get(name).map(Vec::as_slice) {
             Some([only]) => only.ofport.map(|ofport| (&only.name, ofport)),
@@ -103,27 +103,27 @@ impl<'a> BridgeView<'a> {
         })
     }
 
-    /// The MAC of the bridge's own port: `mac_in_use`, else `other_config:hwaddr`.
+    /// Returns the local port's MAC from `mac_in_use`, falling back to `other_config:hwaddr`.
     pub(super) fn mac(&self) -> Option<Mac> {
-        let own = self.ports.get(&*self.bridge.name).into_iter().flatten();
-        let mut own = own.filter(|interface| interface.name == self.bridge.name);
-        let in_use = own.find_map(|interface| interface.mac_in_use);
+        let local_interfaces = self.ports.get(&*self.bridge.name).into_iter().flatten();
+        let mut local_interfaces =
+            local_interfaces.filter(|interface| interface.name == self.bridge.name);
+        let in_use = local_interfaces.find_map(|interface| interface.mac_in_use);
         in_use.or_else(|| Mac::from_column(self.bridge.other_config.get("hwaddr")?).ok())
     }
 
-    /// The ports that are neither patch ports nor internal ones, such as the uplink and, on a DPU,
-    /// the host's representors.
+    /// Returns all ports except patch and internal ports. This includes the uplink and, on a DPU,
+    /// the host representors.
     pub(super) fn outside_ports(&self) -> Vec<&'a str> {
-        let is_inside = |interface: &&Interface| matches!(&*interface.kind, "patch" | "internal");
+        let is_internal = |interface: &&Interface| matches!(&*interface.kind, "patch" | "internal");
         let ports = self.ports.iter();
-        let outside = ports.filter(|(_, interfaces)| !interfaces.iter().any(is_inside));
+        let outside = ports.filter(|(_, interfaces)| !interfaces.iter().any(is_internal));
         let names = outside.map(|(name, _)| *name);
         names.filter(|name| **name != *self.bridge.name).collect()
     }
 
-    /// The ports other than the uplink that lead to hosts outside OVN, such as virtual machines and
-    /// containers. Bonds are left out, and so are ports with a VLAN tag, which are not on the
-    /// gateway routers' network.
+    /// Returns non-uplink ports for hosts outside OVN, such as VMs and containers. Excludes bonds,
+    /// as well as VLAN-tagged ports since they aren't on the gateway routers' network.
     pub(super) fn other_ports(&self, uplink: &str) -> Vec<Arc<str>> {
         let outside = self.outside_ports().into_iter();
         let is_single = |name: &str| {
@@ -140,34 +140,37 @@ impl<'a> BridgeView<'a> {
         others.take(MAX_OTHER_PORTS).map(Arc::from).collect()
     }
 
-    /// The uplink's name: the port that `external_ids:bridge-uplink` names, else the only port of type
-    /// system that does not face the host, else the port that has the bridge's name without `br`
-    /// before it, else [`Self::dpdk_uplink`].
+    /// Determines which port is the uplink.
+    ///
+    /// `external_ids:bridge-uplink` takes precedence. Otherwise we look for a single system port
+    /// that doesn't face the host, then for the port the bridge is named after (`eth0` for
+    /// `breth0`), and finally try [`Self::dpdk_uplink`].
     pub(super) fn uplink(&self, faces_host: impl Fn(&str) -> bool) -> Result<&'a str, SkipReason> {
         let no_uplink = |reason| Err(SkipReason::NoUplink(reason));
-        let name = if let Some(named) = self.bridge.external_ids.get("bridge-uplink") {
-            let key = format!("external_ids:bridge-uplink names {named}, which is");
-            match self.rows.get(&**named) {
-                None => return no_uplink(format!("{key} not a port of this bridge")),
+        let name = if let Some(configured_name) = self.bridge.external_ids.get("bridge-uplink") {
+            let message_prefix =
+                format!("external_ids:bridge-uplink names {configured_name}, which is");
+            match self.rows.get(&**configured_name) {
+                None => return no_uplink(format!("{message_prefix} not a port of this bridge")),
                 Some(port)
-                    if *named == self.bridge.name
+                    if *configured_name == self.bridge.name
                         || port.external_ids.contains_key(LOCALNET_PORT_KEY) =>
                 {
                     return no_uplink(format!(
-                        "{key} a patch port of OVN or the bridge's own port: it leads to no \
+                        "{message_prefix} a patch port of OVN or the bridge's own port: it leads to no \
                          network outside"
                     ));
                 }
-                Some(_) => &**named,
+                Some(_) => &**configured_name,
             }
         } else {
-            let named_after = self.bridge.name.strip_prefix("br").unwrap_or_default();
+            let implied_name = self.bridge.name.strip_prefix("br").unwrap_or_default();
             let outside = self.outside_ports().into_iter();
             let (host, mut system): (Vec<_>, Vec<_>) = outside.partition(|name| faces_host(name));
             system.retain(|name| self.is_system(name));
             match system.as_slice() {
                 [only] => *only,
-                _ if self.ports.contains_key(named_after) => named_after,
+                _ if self.ports.contains_key(implied_name) => implied_name,
                 [] if let Some(name) = self.dpdk_uplink(&host) => name,
                 [] if host.is_empty() => {
                     let reason = "it has no uplink: name one in \
@@ -193,8 +196,8 @@ impl<'a> BridgeView<'a> {
         Ok(name)
     }
 
-    /// On a bridge with DPDK ports, the only DPDK or patch port that leads neither to the host nor to OVN. NVIDIA's DPF
-    /// sets no `bridge-uplink`.
+    /// Infers the uplink on a DPDK bridge, since NVIDIA DPF doesn't set `bridge-uplink`. There must
+    /// be exactly one DPDK or patch port that isn't connected to the host or OVN.
     fn dpdk_uplink(&self, host: &[&str]) -> Option<&'a str> {
         self.dpdk_ports().next()?;
         let dpdk = self.dpdk_ports().filter(|name| !host.contains(name));
@@ -210,7 +213,7 @@ impl<'a> BridgeView<'a> {
         ports.map(|(name, _)| *name)
     }
 
-    /// The patch ports that belong to no localnet port of OVN.
+    /// Iterates over patch ports that aren't associated with an OVN localnet port.
     pub(super) fn foreign_patches(&self) -> impl Iterator<Item = (&'a str, &'a Interface)> {
         self.ports.iter().filter_map(|(name, interfaces)| {
             let patch = interfaces.first().filter(|first| &*first.kind == "patch")?;
@@ -227,12 +230,12 @@ impl<'a> BridgeView<'a> {
         })
     }
 
-    /// Whether any port could have an eBPF program.
+    /// Returns `true` if there is a port that an eBPF program could attach to.
     pub(super) fn has_system_port(&self) -> bool {
         self.outside_ports().iter().any(|name| self.is_system(name))
     }
 
-    /// Whether the port has interfaces, and the `type` of each is `system` or empty.
+    /// Returns `true` if the port has interfaces and they all have a `system` or empty `type`.
     fn is_system(&self, name: &str) -> bool {
         let interfaces = self.ports.get(name).map_or(&[][..], Vec::as_slice);
         let is_system = |interface: &&Interface| matches!(&*interface.kind, "" | "system");
@@ -240,7 +243,7 @@ impl<'a> BridgeView<'a> {
     }
 }
 
-/// Returns the only item; `None` if there are none or several.
+/// Returns the item if the iterator yields exactly one.
 fn exactly_one<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     let first = items.next()?;
     if items.next().is_some() {

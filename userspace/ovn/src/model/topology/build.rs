@@ -1,4 +1,5 @@
-//! Computes the groups from the rows.
+//! Builds the topology from database rows by following each local gateway router's external port to
+//! its bridge.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -23,14 +24,15 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// A router's port on the egress-gateway bridge is named like its first external port, with this
-/// prefix.
+/// Prepended to a router's primary external port name to form its egress-gateway port name.
 pub(super) const EGRESS_GATEWAY_PREFIX: &str = "exgw-";
 
-/// Groups this node's gateway routers by bridge. The same rows give the same topology, whatever order they came in.
+/// Groups this node's gateway routers by bridge. The result doesn't depend on the order in which
+/// rows arrived.
 ///
-/// A group's source is the default network's router if that is on the bridge, else the former source in `incumbents` if
-/// still in the group, else the first router by name. So a UDN that joins never changes the source.
+/// The default network's router is always the source if it is on the bridge. Otherwise we keep the
+/// previous source from `incumbents`, falling back to the first router by name. Adding a UDN
+/// therefore never changes the source.
 #[must_use]
 pub fn build(rows: &Rows, incumbents: &Incumbents) -> Topology {
     Builder::new(rows, None).build(incumbents)
@@ -42,8 +44,8 @@ pub fn build_on_dpu(rows: &Rows, incumbents: &Incumbents, dpu: &Dpu) -> Topology
     Builder::new(rows, Some(dpu)).build(incumbents)
 }
 
-/// Whether `ovn-bridge-mappings` names this bridge; false while `system-id` is not set. Only such a bridge gets a
-/// group.
+/// Returns `true` if `bridge` appears in `ovn-bridge-mappings`, which is required for it to form a
+/// group. Always `false` until `system-id` is set.
 #[must_use]
 pub fn is_mapped(rows: &Rows, bridge: &str) -> bool {
     mappings(rows).any(|pair| {
@@ -60,14 +62,14 @@ pub(super) fn chassis(rows: &Rows) -> Option<&Arc<str>> {
     id.filter(|id| !id.is_empty())
 }
 
-/// The `network:bridge` entries of `ovn-bridge-mappings-<chassis>` or, without that key, of
+/// Iterates over the `network:bridge` entries in `ovn-bridge-mappings-<chassis>`, falling back to
 /// `ovn-bridge-mappings` (ovn-controller(8)).
 fn mappings(rows: &Rows) -> impl Iterator<Item = &str> {
     let text = chassis(rows).and_then(|chassis| {
-        let own = format!("ovn-bridge-mappings-{chassis}");
+        let chassis_key = format!("ovn-bridge-mappings-{chassis}");
         rows.open_vswitch.values().find_map(|row| {
             let ids = &row.external_ids;
-            ids.get(own.as_str())
+            ids.get(chassis_key.as_str())
                 .or_else(|| ids.get("ovn-bridge-mappings"))
         })
     });
@@ -75,39 +77,37 @@ fn mappings(rows: &Rows) -> impl Iterator<Item = &str> {
     pairs.map(str::trim).filter(|pair| !pair.is_empty())
 }
 
-/// A gateway router with the VLAN, addresses and kind of its external port, from which its `BridgeGroup` is built.
+/// A candidate for a `BridgeGroup`: a gateway router plus details about its external port.
 pub(super) struct Member {
     pub(super) router: GatewayRouter,
     pub(super) vlan: Option<u16>,
-    /// Whether the router's network has an uplink of its own: its physical network has the same
-    /// name (OKEP-6019). Its bridge is then not the default network's.
+    /// Whether the network uses a dedicated uplink rather than the default bridge. Such networks
+    /// share a name with their physical network (OKEP-6019).
     pub(super) has_uplink: bool,
-    /// Whether the router joins this group by its second external port, on the egress-gateway
-    /// bridge.
+    /// Whether this entry is for the router's second external port, on the egress-gateway bridge.
     pub(super) is_egress_gateway: bool,
     pub(super) networks: Vec<Prefix>,
 }
 
 pub(super) struct Builder<'a> {
     pub(super) rows: &'a Rows,
-    /// What is known of the host, if the agent runs on a DPU.
+    /// Host information, when running on a DPU.
     pub(super) dpu: Option<&'a Dpu>,
     pub(super) skipped: BTreeSet<Skipped>,
     /// Bridges by physical network.
     pub(super) mappings: BTreeMap<&'a str, Arc<str>>,
     /// Mapped bridges by name.
     pub(super) bridges: BTreeMap<&'a str, BridgeView<'a>>,
-    /// Logical switches, by the name of the router port that is connected to them.
+    /// Logical switches, keyed by the attached router port's name.
     switches: HashMap<&'a str, &'a LogicalSwitch>,
     /// The localnet ports of secondary localnet networks.
     pub(super) secondary: BTreeSet<&'a str>,
-    /// By `logical_port`: the datapath, and the router that northd made it for, if that is known.
+    /// Maps each `logical_port` to its datapath and, if known, the owning router.
     datapaths: HashMap<&'a str, (Uuid, Option<Uuid>)>,
-    /// The localnet ports that a gateway router of this chassis leads to, even if that router is in
-    /// no group.
+    /// Localnet ports used by local gateway routers, including routers that were skipped.
     pub(super) claimed: BTreeSet<&'a str>,
     /// The name of the default network's gateway router, if it exists but was skipped.
-    pub(super) default_left_out: Option<Arc<str>>,
+    pub(super) skipped_default_router: Option<Arc<str>>,
 }
 
 impl<'a> Builder<'a> {
@@ -146,7 +146,7 @@ impl<'a> Builder<'a> {
             secondary,
             datapaths: datapaths.collect(),
             claimed: BTreeSet::new(),
-            default_left_out: None,
+            skipped_default_router: None,
         }
     }
 
@@ -180,8 +180,8 @@ impl<'a> Builder<'a> {
         self.skipped.insert(Skipped::new(object, reason));
     }
 
-    /// Fills `mappings` and `bridges`. If a physical network is mapped twice, the first bridge
-    /// counts.
+    /// Populates `mappings` and `bridges`. If a physical network is mapped twice, the first entry
+    /// wins.
     pub(super) fn read_mappings(&mut self) {
         for pair in mappings(self.rows) {
             match pair.split_once(':') {
@@ -203,19 +203,19 @@ impl<'a> Builder<'a> {
         self.bridges = views.collect();
     }
 
-    /// The usable gateway routers of this chassis by bridge, in order of their names.
+    /// Collects the usable local gateway routers for each bridge, sorted by name.
     fn members(&mut self, chassis: &str) -> BTreeMap<Arc<str>, Vec<Member>> {
         let mut routers: Vec<(&Uuid, &LogicalRouter)> = self.rows.routers.iter().collect();
         routers.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name));
         let mut members: BTreeMap<Arc<str>, Vec<Member>> = BTreeMap::new();
         let mut egress_gateway = Vec::new();
         for (row, router) in routers {
-            // A router that is pinned to no chassis is a distributed one.
-            let Some(pinned) = router.options.get("chassis") else {
+            // Routers without a chassis are distributed routers.
+            let Some(router_chassis) = router.options.get("chassis") else {
                 continue;
             };
-            if **pinned != *chassis {
-                let reason = SkipReason::OtherChassis(Arc::clone(pinned));
+            if **router_chassis != *chassis {
+                let reason = SkipReason::OtherChassis(Arc::clone(router_chassis));
                 self.skip(&router.name, reason);
                 continue;
             }
@@ -226,7 +226,7 @@ impl<'a> Builder<'a> {
                     if router.name.starts_with(GATEWAY_ROUTER_PREFIX)
                         && !router.external_ids.contains_key(NETWORK_KEY)
                     {
-                        self.default_left_out = Some(Arc::clone(&router.name));
+                        self.skipped_default_router = Some(Arc::clone(&router.name));
                     }
                     self.skip(&router.name, reason);
                 }
@@ -246,8 +246,8 @@ impl<'a> Builder<'a> {
         members
     }
 
-    /// A router's egress-gateway bridge and its membership there, if it has a usable port on one. A
-    /// DPU has no such bridge.
+    /// Like `member`, but for the egress-gateway port. Returns `None` if the router lacks a usable
+    /// one, which is always the case on a DPU.
     fn egress_gateway_member(
         &mut self,
         row: Uuid,
@@ -332,8 +332,9 @@ impl<'a> Builder<'a> {
         Ok((bridge, member))
     }
 
-    /// The southbound datapath of a router's port; `None` until northd has made it. `Err` if the port still belongs to
-    /// a former router of the same name, which northd has not yet removed.
+    /// Returns the southbound datapath for a router port, or `None` if northd hasn't created it
+    /// yet. Fails if the port still belongs to a deleted router with the same name that northd has
+    /// yet to clean up.
     pub(super) fn datapath(&self, router: Uuid, port: &str) -> Result<Option<Uuid>, ()> {
         match self.datapaths.get(port) {
             Some((_, Some(owner))) if *owner != router => Err(()),
@@ -361,7 +362,7 @@ impl<'a> Builder<'a> {
             .ok_or_else(|| SkipReason::Other(format!("it has no external port {name}")))
     }
 
-    /// The localnet port of the switch that a router's external port is on.
+    /// Finds the localnet port on the switch attached to router port `external`.
     pub(super) fn localnet_port(
         &self,
         external: &Arc<str>,

@@ -1,4 +1,4 @@
-//! Makes the group of each bridge from its routers, and chooses the source.
+//! Assembles each bridge's routers into a group and selects one of them as the source.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,11 +42,12 @@ impl Builder<'_> {
                 self.skip(&bridge, SkipReason::Other(reason.to_owned()));
                 continue;
             }
-            if let Some(default) = &self.default_left_out
+            if let Some(default) = &self.skipped_default_router
                 && !is_default
                 && !source.has_uplink
             {
-                // Steered to another router, replies would never reach the default one.
+                // If we steered to a different router, the default router would never receive
+                // replies.
                 let reason = format!(
                     "{default}, the default network's gateway router, is left out: without it \
                      nothing is steered"
@@ -62,13 +63,13 @@ impl Builder<'_> {
                 Err(reason) => self.skip(&bridge, reason),
             }
         }
-        self.note_other_patch_ports(&default_bridges);
+        self.skip_unclaimed_patch_ports(&default_bridges);
         uplink::assign_interfaces(&mut groups);
         groups
     }
 
-    /// Leaves out the routers that use the patch port of an earlier one, as happens on a shared external switch. The
-    /// default network's router goes first, then the others by name.
+    /// Keeps only one router per patch port. Duplicates occur when routers share an external
+    /// switch. The default network's router takes priority, followed by the others in name order.
     fn without_shared_ports(&mut self, mut members: Vec<Member>) -> Vec<Member> {
         members.sort_by_key(|member| !member.is_default());
         let mut owners = BTreeMap::new();
@@ -97,12 +98,12 @@ impl Builder<'_> {
             .ok_or_else(|| SkipReason::Other(format!("the bridge {bridge} does not exist")))?;
         let is_default = source.is_default();
 
-        // The address that counts is the gateway routers'. They keep it when the bridge gets another one,
-        // and on a DPU it is the host's, which the bridge's own port does not have.
+        // Prefer the routers' MAC over the local port's. Routers keep their MAC when the bridge's
+        // changes, and on a DPU they use the host's MAC instead.
         let is_valid_mac = |mac: &Mac| !mac.is_zero() && !mac.is_multicast();
         let no_mac = || SkipReason::Other("its Ethernet address is not known (yet)".to_owned());
         let mac = source.router.external_mac.filter(is_valid_mac);
-        let (host, uplink, own_mac) = if let Some(dpu) = self.dpu {
+        let (host, uplink, local_port_mac) = if let Some(dpu) = self.dpu {
             let (host, uplink) = dpu.ports(view, is_default)?;
             (host, uplink, None)
         } else {
@@ -110,7 +111,7 @@ impl Builder<'_> {
             (HostEndpoint::Local, view.uplink(|_| false)?, Some(own))
         };
         let (uplink, uplink_path) = uplink::of_port(self.rows, view, uplink)?;
-        let bridge_mac = mac.or(own_mac).ok_or_else(no_mac)?;
+        let bridge_mac = mac.or(local_port_mac).ok_or_else(no_mac)?;
         let datapath_type = Arc::clone(&view.bridge.datapath_type);
 
         let mut secondary = Vec::new();
@@ -139,9 +140,10 @@ impl Builder<'_> {
                     "router {source} is the default network's gateway router on this bridge already"
                 ))
             } else if other.vlan != source.vlan {
-                let text = |id: Option<u16>| id.map_or("no VLAN".into(), |id| format!("VLAN {id}"));
-                let own = text(other.vlan);
-                let group = text(source.vlan);
+                let format_vlan =
+                    |id: Option<u16>| id.map_or("no VLAN".into(), |id| format!("VLAN {id}"));
+                let own = format_vlan(other.vlan);
+                let group = format_vlan(source.vlan);
                 SkipReason::NoFollower(format!(
                     "it is in {own}, and its bridge's source in {group}"
                 ))
@@ -168,7 +170,7 @@ impl Builder<'_> {
             on_link: Arc::new(on_link),
             bridge: Arc::clone(bridge),
             bridge_mac,
-            other_mac: own_mac.filter(|own| *own != bridge_mac),
+            other_mac: local_port_mac.filter(|own| *own != bridge_mac),
             datapath_type,
             host,
             other_ports,
@@ -185,7 +187,7 @@ impl Builder<'_> {
         })
     }
 
-    /// The routes that leave by these router ports.
+    /// Returns the routes whose output port is in `ports`.
     fn routes(&self, ports: &BTreeSet<&str>) -> impl Iterator<Item = Route> {
         let rows = self.rows.routes.values().filter(|route| {
             let port = route.output_port.as_deref();
@@ -194,9 +196,9 @@ impl Builder<'_> {
         rows.filter_map(Route::of)
     }
 
-    /// Adds to `skipped` the patch ports of mapped bridges that belong to no gateway router. Those of secondary
-    /// localnet networks are added only if their bridge is not in `default_bridges`.
-    fn note_other_patch_ports(&mut self, default_bridges: &BTreeSet<Arc<str>>) {
+    /// Records patch ports on mapped bridges as skipped if they don't belong to a gateway router.
+    /// Secondary localnet ports on `default_bridges` are exempt.
+    fn skip_unclaimed_patch_ports(&mut self, default_bridges: &BTreeSet<Arc<str>>) {
         for (bridge, view) in &self.bridges {
             for (localnet, names) in &view.by_localnet {
                 let reason = if self.claimed.contains(localnet) {
@@ -227,8 +229,8 @@ impl Member {
         self.router.network.is_none()
     }
 
-    /// The name under which this member is listed if it is skipped: the router's, or on the egress-gateway bridge its
-    /// port's, since the router itself stays in its first group.
+    /// Returns the name to report if this member is skipped. Egress-gateway members use the port
+    /// name, since the router itself remains in its primary group.
     pub(super) fn name(&self) -> &str {
         if self.is_egress_gateway {
             &self.router.external_port
@@ -238,9 +240,11 @@ impl Member {
     }
 }
 
-/// The node's addresses among those of the source's external port. A user-defined network's router has a
-/// masquerade address of each family there too: a single address beside a network, or link-local if the
-/// node itself has a single address, as in some clouds.
+/// Extracts the node's addresses from the source's external port.
+///
+/// UDN routers also have one masquerade address per family on that port, which must be filtered
+/// out. We recognise it as a host prefix that either appears alongside a real subnet or is
+/// link-local. The latter covers clouds where the node itself has a host prefix.
 fn node_addresses(source: &Member) -> Vec<IpAddr> {
     let networks = &source.networks;
     let has_network = |prefix: &Prefix| {

@@ -1,32 +1,33 @@
-//! Finds the host's representor and the uplink among the ports of a DPU's bridge.
+//! Identifies the host representor and the uplink on a DPU bridge.
 
 use std::net::Ipv4Addr;
 
 use super::{IngressPort, SkipReason, bridge_ports::BridgeView, host_endpoint::HostEndpoint};
 use crate::model::representor::Representors;
 
-/// The settings by which an agent on a DPU finds its host's bridge ports and IP address.
+/// Describes the host's ports and IP address when the agent runs on a DPU.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dpu {
-    /// The interfaces that lead to the host.
+    /// The host-facing interfaces.
     pub representors: Representors,
-    /// The host's address (`k8s.ovn.org/primary-dpu-host-addr`), for the default network's bridge. If `None`, and on
-    /// other bridges, the IPv4 addresses of the source's external port are used.
+    /// The host's address on the default bridge (`k8s.ovn.org/primary-dpu-host-addr`). Other
+    /// bridges use the IPv4 addresses on the source's external port, as does the default bridge if
+    /// this is `None`.
     pub address: Option<Ipv4Addr>,
 }
 
 impl Dpu {
-    /// The bridge's port that leads to the host, and the name of the bridge's uplink. `is_default` is true for the
-    /// default network's bridge.
+    /// Returns the host-facing port and the uplink name. `is_default` is set for the default
+    /// network's bridge.
     pub(super) fn ports<'a>(
         &self,
         view: &BridgeView<'a>,
         is_default: bool,
     ) -> Result<(HostEndpoint, &'a str), SkipReason> {
-        let outside = view.outside_ports();
+        let candidates = view.outside_ports();
         let name = self
             .representors
-            .host_of(&view.bridge.name, is_default, &outside)
+            .host_of(&view.bridge.name, is_default, &candidates)
             .map_err(SkipReason::NoRepresentor)?;
         let IngressPort { name, ofport } = view.numbered(name)?;
         let uplink = view.uplink(|name| self.representors.faces_host(name))?;

@@ -1,4 +1,5 @@
-//! Finds the gateway routers' external ports in a northbound database alone, without the node's bridges.
+//! Lists gateway router external ports using only the northbound database, without needing any
+//! bridge information.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ pub struct ExternalPort {
     pub vlan: Option<u16>,
 }
 
-/// The external ports of the gateway routers of all chassis. A port that leads to no localnet port is left out.
+/// Returns the external ports for gateway routers on every chassis, skipping any that aren't
+/// connected to a localnet port.
 #[must_use]
 pub fn external_ports(rows: &Rows) -> Vec<ExternalPort> {
     let builder = Builder::new(rows, None);

@@ -1,5 +1,5 @@
-//! Where the host is on a bridge: behind the bridge's own port, or on a DPU behind the representor of
-//! one of its functions (OKEP-6691, "Generalizing for DPU mode").
+//! Describes how the host attaches to a bridge. This is normally the bridge's local port, but on a
+//! DPU it is a function representor (OKEP-6691, "Generalizing for DPU mode").
 
 use std::sync::Arc;
 
@@ -7,24 +7,25 @@ use serde::Serialize;
 
 use crate::{ids::OfPort, openflow::Port};
 
-/// The port of a bridge that the host is behind.
+/// The bridge port that connects to the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HostEndpoint {
-    /// The bridge's own port.
+    /// The bridge's local port.
     #[default]
     Local,
-    /// On a DPU, the representor of the host. It is no ingress port, because its frames come from this node.
+    /// The host representor on a DPU. This isn't considered an ingress port, because its traffic
+    /// originates on this node.
     Representor {
-        /// The name of the representor's interface.
+        /// The interface name.
         name: Arc<str>,
-        /// The representor's OpenFlow number on the bridge.
+        /// The OpenFlow port number.
         ofport: OfPort,
     },
 }
 
 impl HostEndpoint {
-    /// The representor's name; `None` if the host is behind the bridge's own port.
+    /// Returns the representor name, or `None` if the host uses the local port.
     #[must_use]
     pub const fn representor(&self) -> Option<&Arc<str>> {
         match self {
@@ -34,7 +35,7 @@ impl HostEndpoint {
     }
 }
 
-/// The port of a bridge that the host is behind.
+/// Returns the OpenFlow port for `host`.
 #[must_use]
 pub const fn host_port(host: &HostEndpoint) -> Port {
     match host {

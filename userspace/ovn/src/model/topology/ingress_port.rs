@@ -1,11 +1,11 @@
-//! A port by which ARP and NDP reach a bridge from outside its gateway routers.
+//! Defines [`IngressPort`], which identifies where external ARP and NDP traffic enters a bridge.
 
 use std::sync::Arc;
 
 use crate::ids::OfPort;
 
-/// A bridge port by which ARP and NDP arrive from outside the gateway routers: the uplink, or the patch port of a
-/// secondary localnet network.
+/// A bridge port that receives ARP and NDP traffic from neighbours. This is either the uplink or a
+/// secondary localnet patch port.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct IngressPort {
     /// The name of the interface.

@@ -1,4 +1,4 @@
-//! Finds this node's gateway routers without regard to the bridges' ports.
+//! Lists this node's gateway routers, regardless of whether they are attached to a bridge.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// A gateway router of this chassis, whether or not it is in a group or has a patch port.
+/// A gateway router on this chassis. It may not have a patch port or belong to a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalRouter {
     /// The router's name.
@@ -23,19 +23,18 @@ pub struct LocalRouter {
     pub port: Arc<str>,
     /// The UUID of the external port's `Logical_Router_Port` row.
     pub port_row: Uuid,
-    /// Whether the southbound port still belongs to a former router of the same name: northd has not yet
-    /// removed that one.
+    /// Set if the southbound port still belongs to a deleted router with the same name that northd
+    /// has yet to clean up.
     pub is_former_in_southbound: bool,
-    /// The external port's addresses, sorted; those that cannot be parsed are left out.
+    /// The external port's addresses in sorted order, excluding any that failed to parse.
     pub networks: Vec<Prefix>,
-    /// The bridge that `ovn-bridge-mappings` names for the router's physical network.
+    /// The bridge that the router's physical network maps to in `ovn-bridge-mappings`.
     pub bridge: Option<Arc<str>>,
-    /// Whether the router's network has an uplink of its own (OKEP-6019), instead of the default
-    /// network's bridge.
+    /// Whether the network uses a dedicated uplink (OKEP-6019) rather than the default bridge.
     pub has_uplink: bool,
 }
 
-/// The gateway routers of this chassis that have an external port, sorted by name.
+/// Returns the local gateway routers that have an external port, sorted by name.
 #[must_use]
 pub fn local_routers(rows: &Rows) -> Vec<LocalRouter> {
     let mut builder = Builder::new(rows, None);

@@ -1,14 +1,15 @@
-//! The problem that a bridge's own port has another MAC than its gateway routers.
+//! Reports a MAC mismatch between a bridge's local port and its gateway routers.
 
 use super::BridgeGroup;
 
 impl BridgeGroup {
-    /// If the bridge's own port has another MAC than the gateway routers: a description of that problem, and its fix.
+    /// Returns a description and a suggested fix if the local port and the gateway routers use
+    /// different MACs.
     #[must_use]
     pub fn mac_trouble(&self) -> Option<(String, String)> {
         let other = self.other_mac?;
         let routers = self.bridge_mac;
-        let found = format!(
+        let description = format!(
             "its own port has the MAC {other}, its gateway routers still have {routers}: hosts \
              outside learn both for the node's address, but {other} reaches only the host, and \
              {routers} only the pods"
@@ -17,6 +18,6 @@ impl BridgeGroup {
             "restart ovnkube-node, which gives the routers the bridge's address, or give the \
              bridge {routers} back by other_config:hwaddr"
         );
-        Some((found, advice))
+        Some((description, advice))
     }
 }

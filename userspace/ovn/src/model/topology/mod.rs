@@ -1,10 +1,13 @@
-//! Which gateway routers share which bridge on this node (OKEP-6691). Pure: rows in, groups out.
+//! Groups this node's gateway routers by the bridge they share (OKEP-6691). The topology is
+//! computed purely from database rows.
 //!
-//! The agent never splits a name. A gateway router is one that `options:chassis` pins to this node's chassis.
-//! Its network and role are in `external_ids`. The way from its external port to the bridge follows
-//! references: router port → switch port (`options:router-port`) → the switch's localnet port → the bridge
-//! port whose `external_ids:ovn-localnet-port` names it. A router with a second external port is also in the
-//! group of the egress-gateway bridge.
+//! Relationships are never inferred by splitting names. Local gateway routers are identified by
+//! `options:chassis`, and their network and role are read from `external_ids`. To find a router's
+//! bridge, we follow its external port to the peer switch port (`options:router-port`), then to
+//! that switch's localnet port, and finally to the bridge port with a matching
+//! `external_ids:ovn-localnet-port`.
+//!
+//! A router with a second external port also joins the egress-gateway bridge's group.
 
 mod age_threshold;
 mod bridge_group;
@@ -45,8 +48,8 @@ pub use pod_ports::apply_row;
 pub use skip::{SkipReason, Skipped};
 pub use uplink_path::{UplinkInterface, UplinkPath};
 
-/// The name of each group's source, by bridge name. [`build()`] keeps a source that is still usable, unless the bridge
-/// has the default network's router.
+/// The current source router for each bridge. [`build()`] keeps these while they remain usable,
+/// although the default network's router always takes precedence.
 pub type Incumbents = BTreeMap<Arc<str>, Arc<str>>;
 
 /// This node's gateway routers on shared bridges.
@@ -54,17 +57,16 @@ pub type Incumbents = BTreeMap<Arc<str>, Arc<str>>;
 pub struct Topology {
     /// This node's chassis name (`external_ids:system-id`).
     pub chassis: Option<Arc<str>>,
-    /// Whether the hardware may forward frames that Open vSwitch has a flow for
-    /// (`other_config:hw-offload`).
+    /// Whether flows may be offloaded to hardware (`other_config:hw-offload`).
     pub hardware_offload: bool,
     /// One group for each bridge, sorted by bridge name.
     pub groups: Vec<BridgeGroup>,
-    /// The objects that were left out, and why.
+    /// Objects excluded from the topology, with reasons.
     pub skipped: Vec<Skipped>,
 }
 
 impl Topology {
-    /// The source of each group, for the next [`build()`].
+    /// Returns the current sources, to be passed to the next [`build()`].
     #[must_use]
     pub fn incumbents(&self) -> Incumbents {
         let sources = self.groups.iter();
@@ -73,7 +75,7 @@ impl Topology {
             .collect()
     }
 
-    /// The group of a bridge.
+    /// Looks up the group for `bridge`.
     #[must_use]
     pub fn group(&self, bridge: &str) -> Option<&BridgeGroup> {
         self.groups.iter().find(|group| &*group.bridge == bridge)

@@ -1,13 +1,15 @@
-//! Which neighbours the routers of a group can need a binding for.
+//! Determines which addresses are on-link for a group's routers, and may therefore need a MAC
+//! binding.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::model::{prefix::Prefix, static_route::Route};
 
-/// The neighbours of a gateway router on its external network: the hosts of its port's networks, IPv6 link-local
-/// addresses, and the next hops of its static routes, even outside those networks.
+/// The addresses a gateway router can reach directly on its external network. This covers hosts in
+/// the port's subnets, IPv6 link-local addresses, and static route next hops even if they are
+/// outside those subnets.
 ///
-/// OVN learns any address that an ARP reply names. A router resolves only these.
+/// OVN will learn any address from an ARP reply, but routers only ever resolve on-link ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OnLink {
     networks: Vec<Prefix>,
@@ -16,9 +18,11 @@ pub struct OnLink {
 }
 
 impl OnLink {
-    /// The networks of an external port and the next hops behind it. A network of a single address
-    /// has no neighbours: a masquerade address, or the node's own if the cloud routes all traffic
-    /// through a next hop outside.
+    /// Creates the set from an external port's networks and next hops.
+    ///
+    /// Host prefixes are ignored because they can't contain neighbours. They are used for
+    /// masquerade addresses, and for the node address in clouds that route everything through an
+    /// off-subnet next hop.
     #[must_use]
     pub fn new(
         networks: impl IntoIterator<Item = Prefix>,
@@ -32,8 +36,8 @@ impl OnLink {
         }
     }
 
-    /// Like [`new`](Self::new), with the next hops and masquerade subnets of the routes that leave by the external
-    /// port.
+    /// Like [`new`](Self::new), but derives the next hops and masquerade subnets from the external
+    /// port's routes.
     pub(super) fn of_routes(
         networks: impl IntoIterator<Item = Prefix>,
         routes: impl Iterator<Item = Route>,
@@ -41,8 +45,9 @@ impl OnLink {
         let mut on_link = Self::new(networks, []);
         for route in routes {
             on_link.next_hops.extend(route.next_hop);
-            // A route through a real neighbour can look like the masquerade route: 10.0.0.0/8 via 10.0.0.4. On a node
-            // without an uplink, the masquerade subnet itself is a network of the port.
+            // An ordinary route such as 10.0.0.0/8 via 10.0.0.4 can look like the masquerade route,
+            // so rule out next hops in a connected subnet. The exception is a node without an
+            // uplink, where the masquerade subnet itself is connected.
             let subnet = route.masquerade.filter(|subnet| {
                 !on_link.networks().any(|network| {
                     network.length != subnet.length
@@ -65,14 +70,15 @@ impl OnLink {
         self
     }
 
-    /// Whether an address is in a masquerade subnet. Every node uses the same masquerade addresses, with made-up MACs.
+    /// Returns `true` if `ip` is in a masquerade subnet. These addresses are the same on every node
+    /// and use synthetic MACs.
     #[must_use]
     pub fn is_masquerade(&self, ip: IpAddr) -> bool {
         self.masquerade.iter().any(|subnet| subnet.contains(ip))
     }
 
-    /// Whether routers resolve `ip` with ARP or NDP: it is a next hop, IPv6 link-local, or in one of their networks and
-    /// not its network or broadcast address.
+    /// Returns `true` if routers would resolve `ip` with ARP or NDP. That applies to next hops,
+    /// IPv6 link-local addresses and connected subnets, excluding network and broadcast addresses.
     #[must_use]
     pub fn contains(&self, ip: IpAddr) -> bool {
         let is_link_local = match ip {
@@ -85,7 +91,7 @@ impl OnLink {
             || self.is_next_hop(ip)
     }
 
-    /// The networks of the external port, except /32 and /128.
+    /// Iterates over the connected subnets, excluding /32 and /128.
     pub fn networks(&self) -> impl Iterator<Item = Prefix> {
         self.networks.iter().copied()
     }
@@ -95,12 +101,12 @@ impl OnLink {
         self.masquerade.iter().copied()
     }
 
-    /// The addresses that routes lead through.
+    /// Iterates over the next hops.
     pub fn next_hops(&self) -> impl Iterator<Item = IpAddr> {
         self.next_hops.iter().copied()
     }
 
-    /// Whether routes lead through an address.
+    /// Returns `true` if `ip` is the next hop for any route.
     #[must_use]
     pub fn is_next_hop(&self, ip: IpAddr) -> bool {
         self.next_hops.contains(&ip)
@@ -112,7 +118,7 @@ mod tests {
     use super::*;
     use crate::model::rows::StaticRoute;
 
-    /// Builds an `OnLink` from addresses in text form.
+    /// Builds an `OnLink` from strings.
     fn on_link(networks: &[&str], next_hops: &[&str]) -> OnLink {
         OnLink::new(
             networks.iter().map(|text| text.parse().unwrap()),
@@ -121,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_of_the_external_networks_and_next_hops_are_neighbours_and_nothing_else() {
+    fn only_connected_hosts_and_next_hops_are_on_link() {
         let networks = [
             "169.254.0.11/32",
             "172.18.0.3/24",
@@ -151,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_through_the_fourth_host_of_the_external_network_names_no_masquerade_subnet() {
+    fn ordinary_route_is_not_mistaken_for_masquerade_route() {
         for (network, prefix, next_hop, is_masquerade) in [
             ("10.0.0.9/24", "10.0.0.0/8", "10.0.0.4", false),
             ("fd00::9/64", "fd00::/48", "fd00::4", false),
@@ -170,9 +176,9 @@ mod tests {
         }
     }
 
-    /// Some clouds give a node a single address and a next hop outside of it.
+    /// Some clouds assign the node a /32 with an off-subnet next hop.
     #[test]
-    fn a_port_with_a_single_address_has_its_next_hop_for_a_neighbour() {
+    fn next_hop_is_on_link_with_host_prefix() {
         let on_link = on_link(&["10.0.0.5/32"], &["10.0.0.1"]);
         assert!(on_link.contains("10.0.0.1".parse().unwrap()));
         assert!(!on_link.contains("10.0.0.6".parse().unwrap()));

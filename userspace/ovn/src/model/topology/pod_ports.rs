@@ -1,5 +1,5 @@
-//! Recognises the row changes that a pod's start or end causes. They cannot change the topology, and rebuilding it takes
-//! time in proportion to networks × nodes.
+//! Filters out row changes caused by pods starting and stopping. These can't affect the topology,
+//! and a rebuild costs O(networks × nodes).
 
 use super::build::is_mapped;
 use crate::{
@@ -10,15 +10,18 @@ use crate::{
     ovsdb::{Row, Uuid},
 };
 
-/// Like [`Rows::apply`], but returns `Unchanged` if the change only concerns unmonitored ports of a logical switch, or
-/// ports of the integration bridge other than patch ports. The row is stored in any case.
+/// Like [`Rows::apply`], but returns `Unchanged` if the update only touches unmonitored logical
+/// switch ports or non-patch ports on the integration bridge. The row is stored either way.
 ///
-/// The order of rows does not matter: of a row and the reference to it, the later one counts as a change.
+/// A row and the reference to it may arrive in either order. Whichever arrives second is reported
+/// as the change.
 #[doc(hidden)]
 pub fn apply_row(rows: &mut Rows, table: Table, uuid: Uuid, row: Option<&Row>) -> Applied {
-    let before = relevant(rows, table, uuid);
+    let before = relevant_part(rows, table, uuid);
     match rows.apply(table, uuid, row) {
-        Applied::Changed if before != Relevant::All && before == relevant(rows, table, uuid) => {
+        Applied::Changed
+            if before != Relevant::All && before == relevant_part(rows, table, uuid) =>
+        {
             Applied::Unchanged
         }
         applied => applied,
@@ -36,13 +39,13 @@ enum Relevant {
     Bridge(Bridge),
 }
 
-fn relevant(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
-    let other_bridges_ports = || {
+fn relevant_part(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
+    let non_integration_ports = || {
         let bridges = rows.bridges.values();
         let bridges = bridges.filter(|bridge| !is_integration_bridge(rows, bridge));
         bridges.flat_map(|bridge| &bridge.ports)
     };
-    // An uplink that is a patch port has its peer looked up on all bridges.
+    // Patch ports matter on every bridge, since any of them could be the uplink's peer.
     let is_patch = |uuid: &Uuid| {
         rows.interfaces
             .get(uuid)
@@ -75,12 +78,14 @@ fn relevant(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
                 .retain(|key, _| !key.starts_with("ct-zone-"));
             Relevant::Bridge(bridge)
         }
-        Table::Port if !is_patch_port(&uuid) && other_bridges_ports().all(|port| *port != uuid) => {
+        Table::Port
+            if !is_patch_port(&uuid) && non_integration_ports().all(|port| *port != uuid) =>
+        {
             Relevant::Nothing
         }
         Table::Interface
             if !is_patch(&uuid)
-                && other_bridges_ports().all(|port| !interfaces(port).contains(&uuid)) =>
+                && non_integration_ports().all(|port| !interfaces(port).contains(&uuid)) =>
         {
             Relevant::Nothing
         }
@@ -90,7 +95,7 @@ fn relevant(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
 
 fn is_integration_bridge(rows: &Rows, bridge: &Bridge) -> bool {
     let mut roots = rows.open_vswitch.values();
-    let named = roots.find_map(|row| row.external_ids.get("ovn-bridge"));
-    let name = named.map_or(DEFAULT_INTEGRATION_BRIDGE, |name| name);
+    let configured_name = roots.find_map(|row| row.external_ids.get("ovn-bridge"));
+    let name = configured_name.map_or(DEFAULT_INTEGRATION_BRIDGE, |name| name);
     *bridge.name == *name && !is_mapped(rows, name)
 }

@@ -1,15 +1,15 @@
-//! What a topology leaves out.
+//! Types for reporting which objects were excluded from the topology, and why.
 
 use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A router, port, bridge or setting that the topology leaves out, with the reason.
+/// A router, port, bridge or setting that was excluded from the topology.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Skipped {
     /// The name of the router, port, bridge or key, or the UUID of an unreadable row.
     pub object: Arc<str>,
-    /// Why the object is left out.
+    /// Why the object was skipped.
     pub reason: SkipReason,
 }
 
@@ -26,20 +26,21 @@ impl fmt::Display for Skipped {
     }
 }
 
-/// Why an object is left out of the topology. Reasons that no code distinguishes are plain text.
+/// Why an object was skipped. Only reasons that callers need to match on have a dedicated variant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum SkipReason {
     /// A router that is pinned to another chassis.
     #[error("it is pinned to chassis {0}")]
     OtherChassis(Arc<str>),
-    /// A router that cannot be a follower by its northbound configuration: its network is not
-    /// primary, it is not connected to a localnet port, or its VLAN is not the source's.
+    /// The router's northbound configuration makes it ineligible as a follower. Its network isn't
+    /// primary, it isn't connected to a localnet port, or it is on a different VLAN from the
+    /// source.
     #[error("{0}")]
     NoFollower(String),
-    /// A bridge with gateway routers has no uplink, or several ports could be it.
+    /// The bridge has gateway routers, but its uplink is missing or ambiguous.
     #[error("{0}")]
     NoUplink(String),
-    /// On a DPU, no port of a bridge is the host's representor, or several could be.
+    /// The host representor on a DPU bridge is missing or ambiguous.
     #[error("{0}")]
     NoRepresentor(String),
     /// Any other reason.
@@ -54,7 +55,7 @@ impl Serialize for SkipReason {
 }
 
 impl<'de> Deserialize<'de> for SkipReason {
-    /// JSON holds only the text, so every reason is read as [`SkipReason::Other`].
+    /// Only the message is serialised, so this always produces [`SkipReason::Other`].
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer).map(Self::Other)
     }

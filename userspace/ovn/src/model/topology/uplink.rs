@@ -1,7 +1,8 @@
-//! Uplinks that are not one network interface: a patch port to another bridge, or an Open vSwitch bond.
+//! Resolves uplinks that are Open vSwitch bonds or patch ports to their underlying network
+//! interfaces.
 //!
-//! Flows match the port of the group's bridge. The eBPF program runs on the network interfaces behind it, where a frame
-//! may have another VLAN tag.
+//! Flows match on the bridge port, but the eBPF program attaches to the underlying interfaces,
+//! where frames may carry a different VLAN tag.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,10 +21,10 @@ use crate::{
     model::rows::{Bridge, Interface, Port, Rows},
 };
 
-/// A group's uplink, and its path unless it is one network interface.
+/// An uplink port and the path behind it. The path is `None` for a plain interface.
 pub(super) type Uplink = (IngressPort, Option<UplinkPath>);
 
-/// Describes the bridge's port `name` as an uplink: a bond, a patch port or a plain interface.
+/// Resolves the uplink port `name`, which may be a bond, a patch port or a plain interface.
 pub(super) fn of_port(
     rows: &Rows,
     view: &BridgeView<'_>,
@@ -47,8 +48,8 @@ pub(super) fn of_port(
     Ok((uplink, path))
 }
 
-/// Describes a bond as an uplink. Each member has an OpenFlow number of its own. The active member
-/// stands for the bond, because `NORMAL` accepts broadcast frames only from it.
+/// Resolves a bonded uplink. Each member has its own OpenFlow number, and we use the active
+/// member's because `NORMAL` only accepts broadcasts from that one.
 fn bond_uplink(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason> {
     let mut numbered: Vec<_> = members.iter().take(MAX_MEMBERS).collect();
     numbered.sort_by_key(|member| (member.is_link_down, member.mac_in_use != port.active_member));
@@ -70,7 +71,7 @@ fn bond_uplink(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason
     Ok((active, Some(path)))
 }
 
-/// A patch port's peer on another bridge.
+/// Finds a patch port's peer on another bridge.
 fn peer_of<'a>(
     rows: &'a Rows,
     view: &BridgeView<'_>,
@@ -93,9 +94,10 @@ fn peer_of<'a>(
     })
 }
 
-/// Whether `first` or a bridge behind its patch ports has a DPDK port. The search does not return to `own`.
-fn leads_to_dpdk<'a>(rows: &'a Rows, own: &'a Bridge, first: &'a Bridge) -> bool {
-    let mut seen = BTreeSet::from([&own.name, &first.name]);
+/// Returns `true` if a DPDK port is reachable from `first` by following patch ports, without
+/// passing back through `origin`.
+fn leads_to_dpdk<'a>(rows: &'a Rows, origin: &'a Bridge, first: &'a Bridge) -> bool {
+    let mut seen = BTreeSet::from([&origin.name, &first.name]);
     let mut pending = vec![first];
     while let Some(bridge) = pending.pop() {
         let view = BridgeView::new(rows, bridge);
@@ -126,7 +128,7 @@ fn path_behind_patch(
         )));
     };
 
-    let own = view.bridge;
+    let origin = view.bridge;
     let view = BridgeView::new(rows, bridge);
     let name = &bridge.name;
     let not_counted = |reason| UplinkPath {
@@ -139,7 +141,7 @@ fn path_behind_patch(
             outer: port.vlans.clone(),
             ..UplinkPath::through(port, interfaces)
         },
-        None if leads_to_dpdk(rows, own, bridge) => UplinkPath {
+        None if leads_to_dpdk(rows, origin, bridge) => UplinkPath {
             is_dpdk: true,
             ..not_counted(UplinkPath::DPDK.to_owned())
         },
@@ -155,8 +157,9 @@ fn path_behind_patch(
     })
 }
 
-/// Sets `not_counted` for each group whose VLAN on the wire is unknown, or whose interface counts for another bridge.
-/// The bridge with the interface as a port goes first, then the default network's.
+/// Assigns each interface's eBPF counters to a single group. A bridge that contains the interface
+/// directly takes priority, followed by the default bridge. Sets `not_counted` on groups that lose
+/// out or whose on-wire VLAN is unknown.
 pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
     let mut groups: Vec<_> = groups.iter_mut().collect();
     groups.sort_by_key(|group| {
@@ -168,12 +171,12 @@ pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
 
     let mut owners = BTreeMap::<Arc<str>, Arc<str>>::new();
     for group in groups {
-        let taken = group
+        let conflict = group
             .counted_interfaces()
             .find_map(|name| owners.get_key_value(name));
         let vlan = group.gateway_vlan;
         if let Some(path) = &mut group.uplink_path {
-            if let Some((interface, owner)) = taken {
+            if let Some((interface, owner)) = conflict {
                 path.not_counted = Some(format!(
                     "the eBPF program on {interface} counts for bridge {owner}"
                 ));
@@ -191,38 +194,40 @@ pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
 }
 
 impl BridgeGroup {
-    /// The uplink's name for display: the bond's name if the uplink is a bond's active member.
+    /// Returns the uplink's display name. For a bond, this is the bond name rather than the active
+    /// member.
     #[must_use]
     pub fn uplink_name(&self) -> &Arc<str> {
-        let own = self
+        let local_path = self
             .uplink_path
             .as_ref()
             .filter(|path| path.bridge.is_none());
-        let bond = own.and_then(|path| path.bond.as_ref());
+        let bond = local_path.and_then(|path| path.bond.as_ref());
         bond.unwrap_or(&self.uplink.name)
     }
 
-    /// The bridge behind an uplink that is a patch port.
+    /// Returns the peer bridge if the uplink is a patch port.
     #[must_use]
     pub fn physical_bridge(&self) -> Option<&Arc<str>> {
         self.uplink_path.as_ref()?.bridge.as_ref()
     }
 
-    /// The uplink itself or, for a bond or a patch port, the network interfaces behind it. Missing devices are left
-    /// out; those without a carrier are not.
+    /// Iterates over the network interfaces backing the uplink. Skips missing devices, but includes
+    /// ones that have lost carrier.
     pub fn uplink_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
         let plain_uplink = match self.uplink_path {
             None => Some(&self.uplink.name),
             Some(_) => None,
         };
-        let behind = self.uplink_path.iter().flat_map(|path| &path.interfaces);
-        let behind = behind
+        let underlying = self.uplink_path.iter().flat_map(|path| &path.interfaces);
+        let underlying = underlying
             .filter(|interface| interface.exists)
             .map(|interface| &interface.name);
-        plain_uplink.into_iter().chain(behind)
+        plain_uplink.into_iter().chain(underlying)
     }
 
-    /// The uplink's interfaces whose eBPF programs count this group's frames: all or none.
+    /// Iterates over the interfaces on which eBPF counts frames for this group. This is either all
+    /// uplink interfaces or none.
     pub fn counted_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
         let is_counted = self
             .uplink_path
@@ -260,8 +265,8 @@ impl BridgeGroup {
         matches!(&*self.datapath_type, "" | "system")
     }
 
-    /// The VLAN tag of the routers' frames on the uplink's interfaces. `None` if they are untagged, or if the bridge
-    /// behind a patch port drops them or has an unsupported VLAN mode.
+    /// Returns the VLAN tag that router traffic carries on the wire. Returns `None` if it is
+    /// untagged, or if the peer bridge drops it or uses an unsupported VLAN mode.
     #[must_use]
     pub fn wire_vlan(&self) -> Option<u16> {
         match &self.uplink_path {
@@ -272,7 +277,7 @@ impl BridgeGroup {
         }
     }
 
-    /// The group's settings for the eBPF frame classifier, with the VLAN that frames have on the uplink's interfaces.
+    /// Returns the policy for the eBPF frame classifier, adjusted to use the on-wire VLAN.
     #[must_use]
     pub fn wire_policy(&self) -> Policy {
         Policy {
@@ -281,8 +286,8 @@ impl BridgeGroup {
         }
     }
 
-    /// Translates a frame's VLAN on the uplink's interfaces into its VLAN on this bridge; 0 is
-    /// untagged. `None` if the frame does not reach this bridge.
+    /// Translates an on-wire VLAN (0 if untagged) to the VLAN seen on this bridge. Returns `None`
+    /// if such frames don't reach the bridge.
     #[must_use]
     pub fn vlan_from_wire(&self, vlan: u16) -> Option<u16> {
         match &self.uplink_path {
@@ -291,7 +296,8 @@ impl BridgeGroup {
         }
     }
 
-    /// The uplink and its path, such as `patch-ex-to-phy to bridge br-phy, bond bond0 of eth0, eth1 (no carrier)`.
+    /// Formats the uplink and its path, e.g. `patch-ex-to-phy to bridge br-phy, bond bond0 of eth0,
+    /// eth1 (no carrier)`.
     #[must_use]
     pub fn describe_uplink(&self) -> String {
         let name = self.uplink_name();
@@ -314,13 +320,13 @@ impl BridgeGroup {
                 None => interfaces,
             };
         };
-        let behind = match &path.bond {
+        let underlying = match &path.bond {
             Some(bond) => format!(", bond {bond} of {interfaces}"),
             None if interfaces.is_empty() => String::new(),
             None => format!(", interface {interfaces}"),
         };
         let vlan = self.wire_vlan().filter(|id| Some(*id) != self.gateway_vlan);
         let vlan = vlan.map(|id| format!(", VLAN {id}")).unwrap_or_default();
-        format!("{name} to bridge {bridge}{vlan}{behind}")
+        format!("{name} to bridge {bridge}{vlan}{underlying}")
     }
 }

@@ -1,4 +1,5 @@
-//! The bridge, bond and interfaces between a group's uplink port and the physical network.
+//! Types that describe how an uplink reaches the physical network when a bond or another bridge
+//! sits in between.
 
 use std::sync::Arc;
 
@@ -7,41 +8,41 @@ use serde::Serialize;
 use super::IngressPort;
 use crate::model::rows::{Interface, Port, PortVlans};
 
-/// Members of a bond beyond this number are ignored.
+/// Maximum number of bond members to track. Any others are ignored.
 pub(super) const MAX_MEMBERS: usize = 16;
 
 /// The bridge, bond and interfaces between a group's uplink port and the physical network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct UplinkPath {
-    /// The bridge that the uplink leads to; `None` unless the uplink is a patch port.
+    /// The peer bridge, if the uplink is a patch port.
     pub bridge: Option<Arc<str>>,
     /// The Open vSwitch bond that the interfaces are members of.
     pub bond: Option<Arc<str>>,
     /// The network interfaces, sorted by name.
     pub interfaces: Vec<UplinkInterface>,
-    /// Why no eBPF program counts this group's frames; `None` if one does. Steering needs no
-    /// program.
+    /// The reason eBPF counters are unavailable for this group, if they are. Steering works without
+    /// them.
     pub not_counted: Option<String>,
     /// Whether the uplink is a DPDK port, or leads to one.
     #[serde(skip)]
     pub(super) is_dpdk: bool,
-    /// The members other than the active one, if the bond is on the group's own bridge.
+    /// The remaining (non-active) members, if the bond is directly on the group's bridge.
     #[serde(skip)]
     pub(super) other_members: Vec<IngressPort>,
-    /// The VLAN settings of the patch port's peer on the other bridge.
+    /// VLAN settings for the peer patch port.
     #[serde(skip)]
     pub(super) inner: PortVlans,
-    /// The VLAN settings of the other bridge's uplink.
+    /// VLAN settings for the peer bridge's uplink.
     #[serde(skip)]
     pub(super) outer: PortVlans,
 }
 
-/// A network interface of an uplink.
+/// A network interface backing an uplink.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct UplinkInterface {
     /// The interface's name.
     pub name: Arc<str>,
-    /// Whether Open vSwitch has found the device, and given it an OpenFlow number.
+    /// Whether Open vSwitch found the device and assigned it an OpenFlow number.
     pub exists: bool,
     /// Whether the device exists, and its link is up.
     pub has_carrier: bool,
@@ -59,12 +60,12 @@ impl UplinkInterface {
 }
 
 impl UplinkPath {
-    /// The value of `not_counted` for DPDK. It is no fault, and has no cure.
-    /// Do not reword it: `status` recognises DPDK by this text in the JSON of any release.
+    /// The `not_counted` reason for DPDK, which is an inherent limitation rather than a fault.
+    /// Don't change this string: `status` matches on it to detect DPDK in JSON from any release.
     #[doc(hidden)]
     pub const DPDK: &str = "ports of type dpdk bypass the kernel and its eBPF programs";
 
-    /// The path through a port's interfaces.
+    /// Creates a path from a port and its interfaces.
     pub(super) fn through(port: &Port, interfaces: &[&Interface]) -> Self {
         let members = interfaces.iter().take(MAX_MEMBERS);
         Self {
@@ -83,8 +84,8 @@ impl UplinkPath {
         failed.map(|interface| &interface.name)
     }
 
-    /// The VLAN tag on the wire of a frame that leaves the group's bridge with `tag` (0 for none).
-    /// `None` if the other bridge drops the frame, or its VLAN mode is not understood.
+    /// Translates an outgoing frame's `tag` (0 if untagged) to its on-wire tag. Returns `None` if
+    /// the peer bridge drops the frame or uses an unsupported VLAN mode.
     pub(super) fn wire_tag(&self, tag: u16) -> Option<u16> {
         self.outer.tag_of(self.inner.vlan_of(tag)?)
     }

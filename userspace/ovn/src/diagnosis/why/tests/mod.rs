@@ -1,3 +1,5 @@
+//! Tests the outcomes and advice that `why` produces, using recorded nodes with injected faults.
+
 mod open_incidents;
 mod routes;
 
@@ -13,7 +15,8 @@ use crate::{
 const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 
-/// The checks of a follower's healthy neighbour on a recorded node, after a change of the evidence.
+/// Builds evidence for a follower with a healthy neighbour on a recorded node, applies `change` and
+/// runs the checks.
 fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
     let topology = Recorded::EGRESS_IP.topology();
     let group = &topology.groups[0];
@@ -67,7 +70,7 @@ fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
 }
 
 #[test]
-fn a_learnt_mac_goes_before_a_static_row_unless_that_overrides_it() {
+fn learnt_mac_wins_unless_static_binding_overrides() {
     for (overrides, expected) in [(false, Outcome::Ok), (true, Outcome::Wrong)] {
         let checks = checks(|evidence| {
             evidence.before = [Some(A); 2];
@@ -83,7 +86,7 @@ fn a_learnt_mac_goes_before_a_static_row_unless_that_overrides_it() {
 }
 
 #[test]
-fn flooded_packets_are_no_fault_if_ovnkubes_own_flow_causes_that_within_the_limit() {
+fn flooding_by_manager_flow_is_ok_below_resubmit_limit() {
     for (is_managers_flow, is_over_limit, expected) in [
         (true, false, Outcome::Ok),
         (true, true, Outcome::Wrong),
@@ -99,13 +102,13 @@ fn flooded_packets_are_no_fault_if_ovnkubes_own_flow_causes_that_within_the_limi
             evidence.is_managers_flow = is_managers_flow;
         });
         assert_eq!(verdict(&checks), expected, "{checks:?}");
-        let is_named = |check: &Check| check.found.contains("floods every packet");
-        assert!(checks.iter().any(is_named), "{checks:?}");
+        let reports_flooding = |check: &Check| check.found.contains("floods every packet");
+        assert!(checks.iter().any(reports_flooding), "{checks:?}");
     }
 }
 
 #[test]
-fn a_reply_for_the_routers_anycast_address_is_not_called_missing() {
+fn anycast_reply_is_not_reported_as_missing() {
     let checks = checks(|evidence| {
         evidence.neighbor = "fd00:172:18::".parse().unwrap();
         if let OnWire::Probed(frames) = &mut evidence.wire {
@@ -117,7 +120,7 @@ fn a_reply_for_the_routers_anycast_address_is_not_called_missing() {
 }
 
 #[test]
-fn a_follower_without_a_binding_is_ok_only_if_something_hands_it_the_reply() {
+fn follower_without_binding_needs_reply_path() {
     for (steering, agent, expected) in [
         (Steering::Ours, Agent::Absent, Outcome::Ok),
         (Steering::Incomplete, Agent::Steering, Outcome::Unknown),
@@ -134,7 +137,7 @@ fn a_follower_without_a_binding_is_ok_only_if_something_hands_it_the_reply() {
 }
 
 #[test]
-fn no_route_of_a_recorded_node_is_wrong_and_each_kind_of_address_is_named() {
+fn route_check_classifies_addresses_on_recorded_nodes() {
     for node in [Recorded::EGRESS_IP, Recorded::VLAN, Recorded::LOCAL_GATEWAY] {
         let topology = node.topology();
         let northbound = node.northbound().unwrap();
@@ -187,7 +190,7 @@ fn no_route_of_a_recorded_node_is_wrong_and_each_kind_of_address_is_named() {
 }
 
 #[test]
-fn a_stale_row_is_wrong_unless_a_redirect_takes_its_packets_to_the_right_mac() {
+fn stale_binding_fails_unless_redirected() {
     for (redirected, expected) in [((B, A), Outcome::Ok), ((A, B), Outcome::Wrong)] {
         let checks = checks(|evidence| {
             evidence.before = [Some(B); 2];
@@ -199,7 +202,7 @@ fn a_stale_row_is_wrong_unless_a_redirect_takes_its_packets_to_the_right_mac() {
 }
 
 #[test]
-fn a_row_with_the_mac_that_sends_the_replies_for_a_virtual_mac_is_not_wrong() {
+fn binding_to_physical_mac_of_virtual_router_passes() {
     let checks = checks(|evidence| {
         evidence.before = [Some(B); 2];
         evidence.after = [Some(A); 2];
@@ -215,7 +218,7 @@ fn a_row_with_the_mac_that_sends_the_replies_for_a_virtual_mac_is_not_wrong() {
     ));
 }
 
-/// Whether a check with this outcome has the text, in what it found or in its advice.
+/// Returns `true` if any check with this `outcome` contains `text` in its description or advice.
 fn mentions(checks: &[Check], outcome: Outcome, text: &str) -> bool {
     let mut checks = checks.iter().filter(|check| check.outcome == outcome);
     checks.any(|check| {
@@ -228,7 +231,7 @@ fn mentions(checks: &[Check], outcome: Outcome, text: &str) -> bool {
 }
 
 #[test]
-fn a_stale_fdb_entry_is_named_as_it_was_before_the_probe_and_is_wrong_if_the_router_uses_it() {
+fn stale_fdb_entry_is_reported_but_fails_only_if_used() {
     for (is_switched, is_corrected) in [(true, true), (true, false), (false, true)] {
         let checks = checks(|evidence| {
             let localnet = Some(Arc::clone(&evidence.group.secondary[0].name));
@@ -256,7 +259,7 @@ fn a_stale_fdb_entry_is_named_as_it_was_before_the_probe_and_is_wrong_if_the_rou
 }
 
 #[test]
-fn advice_fits_the_address_family() {
+fn advice_matches_address_family() {
     for (address, expected_word, wrong_word) in [
         ("172.18.0.9", "arp_notify", "ndisc"),
         ("fd00:172:18::9", "ndisc_notify", "arp"),
@@ -278,7 +281,7 @@ fn advice_fits_the_address_family() {
 }
 
 #[test]
-fn advice_does_not_rely_on_an_agent_that_leaves_the_bridge_to_another_program() {
+fn advice_points_to_other_program_when_agent_stands_down() {
     let checks = checks(|evidence| {
         evidence.reply.steering = Steering::None;
         evidence.is_standing_down = true;
@@ -290,7 +293,7 @@ fn advice_does_not_rely_on_an_agent_that_leaves_the_bridge_to_another_program() 
 }
 
 #[test]
-fn in_local_gateway_mode_the_advice_looks_up_the_route_in_the_networks_table() {
+fn local_gateway_advice_uses_per_network_routing_table() {
     let node = Recorded::LOCAL_GATEWAY;
     let topology = node.topology();
     let northbound = node.northbound().unwrap();
@@ -314,7 +317,7 @@ fn in_local_gateway_mode_the_advice_looks_up_the_route_in_the_networks_table() {
 }
 
 #[test]
-fn a_mac_that_only_some_routers_have_learnt_is_not_blamed_on_the_host() {
+fn partially_learnt_mac_is_blamed_on_meter() {
     let checks = checks(|evidence| {
         evidence.before = [Some(B); 2];
         evidence.after = [Some(A); 2];

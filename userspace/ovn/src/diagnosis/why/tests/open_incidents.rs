@@ -1,4 +1,4 @@
-//! An incident fails the paths that it affects, and no others.
+//! Tests that `why` only fails a path for open incidents that actually affect it.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,8 @@ use super::*;
 const IPV4: &str = "172.18.0.9";
 const IPV6: &str = "fd00:172:18::9";
 
-/// Whether an incident fails the path to an address: without a probe or row, with a reply, and with a reply and a row.
+/// Returns whether `incident` fails the path to `address` in three scenarios: no reply or binding,
+/// a reply only, and both.
 fn fails(incident: Value, address: &str) -> [bool; 3] {
     checks(incident, address).map(|checks| verdict(&checks) == Outcome::Wrong)
 }
@@ -42,7 +43,7 @@ fn checks(incident: Value, address: &str) -> [Vec<Check>; 3] {
 }
 
 #[test]
-fn why_does_not_pass_on_the_advice_to_run_why() {
+fn advice_never_suggests_rerunning_why() {
     for cause in ["silent-host", "address-disputed", "answer-lost"] {
         let incident = json!({
             "cause": cause,
@@ -57,7 +58,7 @@ fn why_does_not_pass_on_the_advice_to_run_why() {
 }
 
 #[test]
-fn an_incident_fails_only_the_paths_that_it_affects() {
+fn incident_fails_only_affected_paths() {
     let never = [false; 3];
     let always = [true; 3];
     let unprobed = [true, false, false];

@@ -1,9 +1,10 @@
-//! The route check with ECMP, BFD, next hops that no port leads to, and Services of other networks.
+//! Tests how the route check handles ECMP, BFD, unreachable next hops and Services in other
+//! networks.
 
 use super::*;
 use crate::model::routes::tests::{FAMILIES, Family, Zone, ip};
 
-fn route_of_pod(zone: &Zone, family: Family) -> Route {
+fn pod_route(zone: &Zone, family: Family) -> Route {
     let group = &zone.group;
     let northbound = zone.northbound();
     let gateway = Gateway::of(group);
@@ -13,7 +14,7 @@ fn route_of_pod(zone: &Zone, family: Family) -> Route {
 }
 
 #[test]
-fn only_next_hops_whose_bfd_session_is_not_down_are_checked_and_none_left_is_wrong() {
+fn skips_bfd_down_hops_and_fails_if_none_remain() {
     for family @ Family { hops, .. } in FAMILIES {
         for (states, outcome, neighbors, found) in [
             (
@@ -43,7 +44,7 @@ fn only_next_hops_whose_bfd_session_is_not_down_are_checked_and_none_left_is_wro
             let mut by_policy = Zone::new();
             by_policy.reroute(&hops, &states);
             for zone in [Zone::with_external_gateways(family, states), by_policy] {
-                let route = route_of_pod(&zone, family);
+                let route = pod_route(&zone, family);
                 assert_eq!(route.check.outcome, outcome, "{route:?}");
                 assert!(route.check.found.contains(&found), "{route:?}");
                 assert_eq!(
@@ -56,11 +57,11 @@ fn only_next_hops_whose_bfd_session_is_not_down_are_checked_and_none_left_is_wro
 }
 
 #[test]
-fn routes_that_bfd_has_taken_out_do_not_matter_if_a_policy_reroutes_the_packet() {
+fn bfd_outage_is_ignored_when_policy_reroutes() {
     for family in FAMILIES {
         let mut zone = Zone::with_external_gateways(family, ["down", "down"]);
         zone.reroute(&[family.default_gateway], &[]);
-        let check = route_of_pod(&zone, family).check;
+        let check = pod_route(&zone, family).check;
         assert!(
             check.outcome == Outcome::Ok && !check.found.contains("BFD"),
             "{check:?}"
@@ -69,14 +70,14 @@ fn routes_that_bfd_has_taken_out_do_not_matter_if_a_policy_reroutes_the_packet()
 }
 
 #[test]
-fn a_route_or_policy_whose_next_hop_is_in_no_network_of_the_router_is_ignored_and_named() {
+fn off_link_next_hop_is_skipped_and_reported() {
     for (family, hop) in FAMILIES.into_iter().zip(["203.0.113.1", "2001:db8:f::1"]) {
         let mut by_route = Zone::new();
         let mut by_policy = Zone::new();
         by_route.route_without_port(family.remote, hop);
         by_policy.reroute(&[hop], &[]);
         for zone in [by_route, by_policy] {
-            let route = route_of_pod(&zone, family);
+            let route = pod_route(&zone, family);
             assert_eq!(route.neighbors, [ip(family.default_gateway)]);
             let found = format!("northd ignores the next hop {hop} of the");
             assert!(route.check.found.contains(&found), "{route:?}");
@@ -85,11 +86,11 @@ fn a_route_or_policy_whose_next_hop_is_in_no_network_of_the_router_is_ignored_an
 }
 
 #[test]
-fn a_dead_next_hop_that_keeps_its_route_is_explained_by_its_bfd_row_or_the_lack_of_one() {
+fn dead_next_hop_note_explains_bfd_state() {
     for family in FAMILIES {
         for (status, cause) in [("", "without BFD"), ("up", "does not say `down`")] {
             let zone = Zone::with_external_gateways(family, [status; 2]);
-            let hops = route_of_pod(&zone, family).neighbors;
+            let hops = pod_route(&zone, family).neighbors;
             let note =
                 explain_dead_next_hop(&zone.northbound(), &zone.group.source, &hops, hops[0]);
             let found = note.unwrap().found;
@@ -104,13 +105,13 @@ fn a_dead_next_hop_that_keeps_its_route_is_explained_by_its_bfd_row_or_the_lack_
 }
 
 #[test]
-fn the_external_address_of_a_service_of_another_network_is_named_as_that_networks() {
+fn service_address_is_attributed_to_owning_network() {
     let node = Recorded::EGRESS_IP;
     let topology = node.topology();
     let northbound = node.northbound().unwrap();
     let group = &topology.groups[0];
     let blue = group.routers().find(|router| router.name.contains("blue"));
-    for (router, addresses, end) in [
+    for (router, addresses, expected_suffix) in [
         (
             &group.source,
             ["172.18.0.51", "fd00:172:18::51"],
@@ -135,7 +136,7 @@ fn the_external_address_of_a_service_of_another_network_is_named_as_that_network
                 &[],
                 ip(address),
             );
-            assert!(route.check.found.ends_with(end), "{route:?}");
+            assert!(route.check.found.ends_with(expected_suffix), "{route:?}");
             assert_eq!(
                 (route.check.outcome, route.neighbors),
                 (Outcome::Unknown, vec![])

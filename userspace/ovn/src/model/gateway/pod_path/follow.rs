@@ -1,4 +1,4 @@
-//! Follows a pod's packet from router to router.
+//! Simulates a pod's packet hop by hop through the logical routers to determine where it ends up.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -9,20 +9,20 @@ use crate::model::{
     topology::GatewayRouter,
 };
 
-/// The maximum number of routers that a packet is followed through. Normally it passes two: the cluster router and the gateway
-/// router.
+/// Hop limit for the simulation. A packet normally crosses two routers: the cluster router and the
+/// gateway router.
 const MAX_ROUTERS: usize = 3;
 
 impl Northbound {
-    /// The path of a packet to `destination` from a pod in the network of `gateway`. `pod` holds that pod's addresses;
-    /// if it is empty, the path is that of any pod on this node.
+    /// Computes the path to `destination` from a pod in `gateway`'s network. `pod` holds the pod's
+    /// addresses, or is empty to model an arbitrary pod on this node.
     #[must_use]
     pub fn path(&self, gateway: &GatewayRouter, pod: &[IpAddr], destination: IpAddr) -> Path {
         self.follow(gateway, pod, destination, &mut Vec::new())
     }
 
-    /// Like [`path`](Self::path), and adds to `unused` the next hops that match the packet but that northd does not
-    /// use.
+    /// Like [`path`](Self::path), but also collects matching next hops that northd ignores into
+    /// `unused`.
     pub(crate) fn follow(
         &self,
         gateway: &GatewayRouter,
@@ -52,7 +52,8 @@ impl Northbound {
             .filter(|port| !is_external(port) && !port.name.ends_with(&external))
             .flat_map(|port| &port.networks)
             .map(|network| network.address);
-        // The management port is in the subnet of this node's pods, and has no policies of a pod's own.
+        // The management port can stand in for an arbitrary pod, since it is in the node's pod
+        // subnet and isn't subject to per-pod policies.
         let mut sources = pod
             .iter()
             .chain(management)
@@ -122,7 +123,8 @@ impl Northbound {
         Some(rules.max_by_key(|rule| rule.inside.length)?.outside)
     }
 
-    /// The addresses of the management port in a gateway router's network: `k8s-SUFFIX` for the router `GR_SUFFIX`.
+    /// Returns the management port addresses for a gateway router. Router `GR_SUFFIX` corresponds
+    /// to port `k8s-SUFFIX`.
     fn management_addresses(&self, gateway: &str) -> &[IpAddr] {
         let suffix = gateway.strip_prefix(GATEWAY_ROUTER_PREFIX);
         let addresses = suffix.and_then(|suffix| self.management.get(suffix));

@@ -1,4 +1,5 @@
-//! The path that a pod's packet takes through its network's logical routers.
+//! Predicts the path a pod's packet takes through its network's logical routers, using the routes
+//! and policies in the northbound database.
 
 mod follow;
 mod northbound;
@@ -13,41 +14,39 @@ pub use self::northbound::{Northbound, Pod};
 pub(crate) use self::route_choice::Unused;
 use crate::model::prefix::Prefix;
 
-/// Where a pod's packet goes, according to the routes and policies of its network.
+/// The outcome of routing a pod's packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Path {
-    /// The packet leaves by the gateway router's external port.
+    /// The packet leaves through the gateway router's external port.
     External {
-        /// The neighbours that may get the packet: its destination if that is on-link, else all next hops of the best
-        /// routes.
+        /// The destination itself if it is on-link, otherwise every next hop on the best routes.
         next_hops: Vec<IpAddr>,
-        /// The packet's source address after the router's SNAT, if that is known.
+        /// The source address after SNAT, if known.
         source: Option<IpAddr>,
     },
-    /// The packet goes to the host through the management port, as in gateway mode `local`.
+    /// The packet is forwarded to the host through the management port, as in local gateway mode.
     Host,
-    /// The destination is in this pod subnet, or other internal subnet, of the pod's network.
+    /// The destination is in a pod subnet or another subnet internal to the network.
     Internal(Prefix),
-    /// The destination is the address of a Service, named here as `namespace/name`.
+    /// The destination is a Service, identified as `namespace/name`.
     Service(Arc<str>),
-    /// A route or policy sends the packet to this next hop inside OVN, which is taken to be on another node, such as
-    /// the one that has the pod's `EgressIP`.
+    /// The packet is routed to a next hop inside OVN. We assume this is on another node, such as
+    /// the one hosting the pod's `EgressIP`.
     OtherNode(IpAddr),
-    /// The router with this name has no route for the packet.
+    /// The named router doesn't have a matching route.
     NoRoute(Arc<str>),
     /// A route or policy drops the packet.
     Dropped {
-        /// The name of the router that has the rule.
+        /// The router that the rule belongs to.
         router: Arc<str>,
-        /// A description of the route or policy, for messages.
+        /// A human-readable description of the route or policy.
         rule: String,
     },
-    /// The path is unknown, because it depends on a policy whose match or action is not evaluated, such as a match on
-    /// TCP ports or a `jump`.
+    /// The path depends on a policy we can't evaluate, such as a TCP port match or a `jump` action.
     Undecided {
-        /// The name of the router that has the rule.
+        /// The router that the rule belongs to.
         router: Arc<str>,
-        /// A description of the policy, for messages.
+        /// A human-readable description of the policy.
         rule: String,
     },
 }

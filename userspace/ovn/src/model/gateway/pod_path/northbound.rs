@@ -1,5 +1,5 @@
-//! The northbound rows that a pod's path depends on. Pods, Services and address sets change often, so commands read
-//! them once, and the agent does not monitor them.
+//! Loads the northbound rows needed to compute a pod's path. Pods, Services and address sets change
+//! often, so commands take a one-off snapshot rather than having the agent monitor them.
 
 use std::{collections::BTreeMap, net::IpAddr, net::SocketAddr, sync::Arc};
 
@@ -16,7 +16,7 @@ use crate::{
 const SWITCH_PORT: &str = Table::LogicalSwitchPort.name();
 const LOAD_BALANCER: &str = "Load_Balancer";
 
-/// The northbound tables to read, each with its columns, separated by spaces.
+/// Tables to read, each with a space-separated list of columns.
 const TABLES: [(&str, &str); 9] = [
     (
         routes::ROUTER,
@@ -42,9 +42,9 @@ const TABLES: [(&str, &str); 9] = [
 #[derive(Clone, Debug, Default)]
 pub struct Northbound {
     pub(crate) routes: Routes,
-    /// The addresses of each management port, by the port's name without the prefix `k8s-`.
+    /// Management port addresses, keyed by port name without the `k8s-` prefix.
     pub(super) management: BTreeMap<String, Vec<IpAddr>>,
-    /// The Services as `namespace/name`, by their address and then by their network.
+    /// Service names (`namespace/name`), keyed by address and then network.
     services: BTreeMap<IpAddr, BTreeMap<Network, Arc<str>>>,
     pub(super) address_sets: BTreeMap<Arc<str>, Vec<Prefix>>,
     pods: Vec<Pod>,
@@ -56,7 +56,7 @@ type Network = Option<Arc<str>>;
 /// A pod's port on one network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
-    /// The port's name: `NAMESPACE_POD`, with a prefix on other networks than the default one.
+    /// The port name: `NAMESPACE_POD`, with an extra prefix on non-default networks.
     port: Arc<str>,
     /// The network's name in OVN, `None` for the default network.
     pub network: Option<Arc<str>>,
@@ -65,8 +65,8 @@ pub struct Pod {
 }
 
 impl Northbound {
-    /// The request for the tables and columns that [`insert`](Self::insert) needs. Columns that an older schema lacks
-    /// count as empty.
+    /// Builds a request for the data that [`insert`](Self::insert) needs. Columns missing from
+    /// older schemas are treated as empty.
     #[must_use]
     pub fn request() -> MonitorRequest {
         let tables = TABLES.into_iter().map(|(table, columns)| {
@@ -77,15 +77,15 @@ impl Northbound {
         tables.fold(MonitorRequest::new(), MonitorRequest::table)
     }
 
-    /// Adds a northbound row. Addresses that cannot be parsed are ignored, as northd ignores them.
+    /// Adds a northbound row. Like northd, this ignores invalid addresses.
     pub fn insert(&mut self, table: &str, uuid: Uuid, row: &Row) {
         self.routes.apply(table, uuid, Some(row));
-        let texts = |column| row.strings(column).unwrap_or_default();
+        let column_strings = |column| row.strings(column).unwrap_or_default();
         let ids: StringMap = row.string_map("external_ids").unwrap_or_default();
-        let name = texts("name").pop().unwrap_or_default();
+        let name = column_strings("name").pop().unwrap_or_default();
         match table {
             SWITCH_PORT => {
-                let words = texts("addresses").join(" ");
+                let words = column_strings("addresses").join(" ");
                 let addresses = words
                     .split(' ')
                     .filter_map(|word| word.parse().ok())
@@ -114,7 +114,7 @@ impl Northbound {
                 }
             }
             routes::ADDRESS_SET => {
-                let addresses = texts("addresses");
+                let addresses = column_strings("addresses");
                 let prefixes = addresses.iter().filter_map(|text| text.parse().ok());
                 self.address_sets.insert(name, prefixes.collect());
             }
@@ -122,12 +122,13 @@ impl Northbound {
         }
     }
 
-    /// The pods: all switch ports with IP addresses, except management ports.
+    /// Iterates over pods, meaning all non-management switch ports that have an IP address.
     pub fn pods(&self) -> impl Iterator<Item = &Pod> {
         self.pods.iter().filter(|pod| !pod.addresses.is_empty())
     }
 
-    /// The network and the name of a Service that has `address`. A Service in `network` is preferred.
+    /// Looks up a Service by address and returns its network and name. Prefers a match in
+    /// `network`.
     pub(crate) fn service(
         &self,
         address: IpAddr,
@@ -141,7 +142,8 @@ impl Northbound {
 }
 
 impl Pod {
-    /// The pod's namespace and name, from the name of its port; `None` if that has another form.
+    /// Parses the pod's namespace and name from its port name. Returns `None` if the format isn't
+    /// recognised.
     #[must_use]
     pub fn name(&self) -> Option<(&str, &str)> {
         let mut parts = self.port.rsplit('_');

@@ -1,15 +1,16 @@
-//! Evaluates the match of a router policy (ovn-sb(5), "match") as far as addresses and the input port decide it.
+//! A partial evaluator for router policy match expressions (see "match" in ovn-sb(5)). It handles
+//! conditions on addresses and the input port, and treats unsupported conditions as unknown.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use crate::model::prefix::Prefix;
 
-/// The deepest nesting of a policy's match that is evaluated. The result of a deeper one is unknown.
+/// Recursion limit. More deeply nested expressions evaluate to unknown.
 const MAX_DEPTH: usize = 16;
 
 type AddressSets = BTreeMap<Arc<str>, Vec<Prefix>>;
 
-/// The fields of a pod's packet that router policies can match. Its `pkt.mark` is taken to be 0.
+/// The packet fields available for matching. `pkt.mark` is assumed to be 0.
 pub(super) struct Packet<'a> {
     pub(super) inport: Option<&'a str>,
     pub(super) source: IpAddr,
@@ -17,8 +18,8 @@ pub(super) struct Packet<'a> {
 }
 
 impl Packet<'_> {
-    /// Whether the packet matches the expression `text`; `None` if that depends on fields which [`Packet`] lacks, an
-    /// unknown address set, or unsupported syntax.
+    /// Evaluates the expression `text` against this packet. Returns `None` if the result depends on
+    /// a field missing from [`Packet`], an unknown address set, or unsupported syntax.
     pub(super) fn matches(&self, text: &str, sets: &AddressSets) -> Option<bool> {
         // Strip comments.
         let mut parts = text.split("/*");
@@ -31,20 +32,20 @@ impl Packet<'_> {
     fn expression(&self, text: &str, sets: &AddressSets, depth: usize) -> Option<bool> {
         let text = text.trim();
         let depth = depth.checked_sub(1)?;
-        // One operand with the decisive value settles the result, even if others are unknown.
-        for (operator, decisive) in [("||", true), ("&&", false)] {
+        // Three-valued logic: `true || unknown` is true, and `false && unknown` is false.
+        for (operator, short_circuit) in [("||", true), ("&&", false)] {
             let operands = operands(text, operator);
             if operands.len() > 1 {
                 let values = operands
                     .iter()
                     .map(|operand| self.expression(operand, sets, depth));
                 let values: Vec<_> = values.collect();
-                return if values.contains(&Some(decisive)) {
-                    Some(decisive)
+                return if values.contains(&Some(short_circuit)) {
+                    Some(short_circuit)
                 } else if values.contains(&None) {
                     None
                 } else {
-                    Some(!decisive)
+                    Some(!short_circuit)
                 };
             }
         }
@@ -100,7 +101,7 @@ fn contains(value: &str, ip: IpAddr, sets: &AddressSets) -> Option<bool> {
     }
 }
 
-/// Splits an expression at each `operator` that is outside of parentheses.
+/// Splits an expression on `operator`, ignoring occurrences inside parentheses.
 fn operands(text: &str, operator: &str) -> Vec<String> {
     let mut operands: Vec<String> = Vec::new();
     let mut open_parens = 0_usize;
@@ -120,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_match_is_decided_only_if_addresses_and_the_input_port_decide_it() {
+    fn expressions_evaluate_to_true_false_or_unknown() {
         let packet = Packet {
             inport: Some("rtos"),
             source: "10.0.0.3".parse().unwrap(),

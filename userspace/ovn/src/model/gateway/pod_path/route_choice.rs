@@ -1,4 +1,5 @@
-//! One router's choice for a packet: routes by longest prefix, then policies.
+//! Simulates a single router's forwarding decision: a longest-prefix route lookup followed by
+//! policy evaluation.
 
 use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -8,11 +9,16 @@ use crate::model::{
     routes::{Exit, Policy, Router, RouterPort},
 };
 
+// Tie-breakers for routes with the same prefix length. The highest rank wins.
+const CONNECTED_RANK: u8 = 2;
+const DESTINATION_ROUTE_RANK: u8 = 1;
+const SOURCE_ROUTE_RANK: u8 = 0;
+
 /// Where a router sends a packet.
 pub(super) struct Forwarding<'a> {
-    /// The prefix of the route, if it was chosen by destination and no policy overrides it.
+    /// The matched destination prefix. `None` for source-based routes and policy reroutes.
     pub(super) subnet: Option<Prefix>,
-    /// The next hops that may get the packet; empty if the destination is directly connected.
+    /// Candidate next hops. Empty if the destination is directly connected.
     pub(super) next_hops: BTreeSet<IpAddr>,
     pub(super) port: Option<&'a RouterPort>,
 }
@@ -21,12 +27,13 @@ pub(super) struct Forwarding<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Unused {
     pub(crate) router: Arc<str>,
-    /// A description of the route or policy, for messages.
+    /// A human-readable description of the route or policy.
     pub(crate) rule: String,
     pub(crate) next_hop: IpAddr,
-    /// Whether the next hop is unused because its BFD session is down. If not, no port of the router leads to it.
+    /// `true` if the BFD session is down, `false` if the next hop is unreachable from any router
+    /// port.
     pub(crate) is_bfd_down: bool,
-    /// Whether another next hop of the same route or policy gets the packet.
+    /// Whether the same route or policy has another next hop that is used instead.
     pub(crate) is_replaced: bool,
 }
 
@@ -41,7 +48,7 @@ impl Unused {
         let is_bfd_down = match exit {
             Exit::Used(_) => return None,
             Exit::BfdDown(_) => true,
-            // Every port is in the link-local network, and northd takes any of them.
+            // Link-local next hops are reachable from every port, and northd picks one arbitrarily.
             Exit::NoPort if matches!(next_hop, IpAddr::V6(ip) if ip.is_unicast_link_local()) => {
                 return None;
             }
@@ -58,22 +65,24 @@ impl Unused {
 }
 
 impl Northbound {
-    /// Applies a router's routes and then its policies to a packet. `Err` holds the end of the packet's path, if the
-    /// router does not forward it. Matching next hops that northd does not use are added to `unused`.
+    /// Applies the router's routes and then its policies. If the packet isn't forwarded, the final
+    /// outcome is returned as `Err`. Matching next hops that northd ignores are appended to
+    /// `unused`.
     pub(super) fn forward<'a>(
         &'a self,
         router: &'a Router,
         packet: &Packet<'_>,
         unused: &mut Vec<Unused>,
     ) -> Result<Forwarding<'a>, Path> {
-        let before = unused.len();
+        let initial_len = unused.len();
         let routed = self.route(router, packet, unused)?;
-        let added_by_routes = before..unused.len();
+        let added_by_routes = initial_len..unused.len();
 
         let policies = self.routes.policies_of(router);
         let mut policies: Vec<_> = policies.filter(|policy| !policy.is_in_chain).collect();
         policies.sort_by_key(|policy| Reverse(policy.priority));
-        // An `allow` that may match matters only above a policy that changes the path.
+        // An `allow` that we can't evaluate only matters if a lower-priority policy would change
+        // the path.
         let mut uncertain_allow: Option<&Policy> = None;
         for policy in policies {
             let matches = packet.matches(&policy.matches, &self.address_sets);
@@ -110,7 +119,7 @@ impl Northbound {
         Ok(routed)
     }
 
-    /// Where a reroute policy sends packets; `None` if northd uses none of the policy's next hops.
+    /// Applies a reroute policy. Returns `None` if northd ignores all of its next hops.
     fn reroute<'a>(&'a self, router: &'a Router, policy: &Policy) -> Option<Forwarding<'a>> {
         let used = policy.next_hops.iter().filter_map(|&hop| {
             match self.routes.exit_of_policy(router, policy, hop) {
@@ -126,8 +135,8 @@ impl Northbound {
         })
     }
 
-    /// Looks a packet up in a router's main routing table. The longest prefix wins. Among equally long prefixes, a
-    /// connected network goes first, and a route by source address last.
+    /// Performs a longest-prefix lookup in the main routing table. Ties prefer connected networks,
+    /// then destination routes, then source routes.
     fn route<'a>(
         &'a self,
         router: &'a Router,
@@ -140,7 +149,7 @@ impl Northbound {
             let networks = networks.filter(|network| network.contains(packet.destination));
             networks.map(move |network| {
                 (
-                    (network.length, 2),
+                    (network.length, CONNECTED_RANK),
                     Some(network.network()),
                     None,
                     Some(port),
@@ -148,16 +157,16 @@ impl Northbound {
             })
         });
         let mut best: Vec<_> = connected.collect();
-        let mut left_out = Vec::new();
+        let mut unusable = Vec::new();
         for route in self
             .routes
             .routes_of(router)
             .filter(|route| route.table.is_empty())
         {
             let (address, rank, subnet) = if route.is_by_source {
-                (packet.source, 0, None)
+                (packet.source, SOURCE_ROUTE_RANK, None)
             } else {
-                (packet.destination, 1, route.prefix)
+                (packet.destination, DESTINATION_ROUTE_RANK, route.prefix)
             };
             let Some(prefix) = route.prefix.filter(|prefix| prefix.contains(address)) else {
                 continue;
@@ -166,14 +175,14 @@ impl Northbound {
             match self.routes.exit_of_route(router, route) {
                 _ if route.discards => best.push((rank, subnet, Some(route), None)),
                 Exit::Used(port) => best.push((rank, subnet, Some(route), Some(port))),
-                exit => left_out.push((Some(rank), route, exit)),
+                exit => unusable.push((Some(rank), route, exit)),
             }
         }
 
         let rank = best.iter().map(|(rank, ..)| *rank).max();
         best.retain(|(other, ..)| Some(*other) == rank);
-        left_out.retain(|(other, ..)| *other >= rank);
-        unused.extend(left_out.into_iter().filter_map(|(other, route, exit)| {
+        unusable.retain(|(other, ..)| *other >= rank);
+        unused.extend(unusable.into_iter().filter_map(|(other, route, exit)| {
             Unused::of(router, route, route.next_hop?, exit, other == rank)
         }));
         let router = Arc::clone(&router.name);

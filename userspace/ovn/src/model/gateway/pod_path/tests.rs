@@ -1,7 +1,10 @@
+//! Tests pod path prediction against routes and policies recorded from real nodes.
+
 use super::*;
 use crate::{fixtures::Recorded, model::gateway::is_network_named};
 
-/// The path on a recorded node, from any pod of a network or from the one with an address.
+/// Formats the path to `destination` on a recorded node. If `pod` is `None`, the sender is an
+/// arbitrary pod in `network`.
 fn path(node: Recorded, network: &str, pod: Option<&str>, destination: &str) -> String {
     let topology = node.topology();
     let mut routers = topology.groups[0].routers();
@@ -16,7 +19,7 @@ fn path(node: Recorded, network: &str, pod: Option<&str>, destination: &str) -> 
 }
 
 #[test]
-fn recorded_networks_route_by_longest_prefix_and_know_their_pod_and_service_addresses() {
+fn resolves_external_pod_and_service_destinations() {
     for (network, destination, expected) in [
         ("default", "192.0.2.1", "[172.18.0.1] from 172.18.0.3"),
         (
@@ -48,7 +51,7 @@ fn recorded_networks_route_by_longest_prefix_and_know_their_pod_and_service_addr
 }
 
 #[test]
-fn in_gateway_mode_local_pods_leave_by_the_host() {
+fn local_gateway_mode_routes_through_host() {
     for network in ["default", "blue/blue-net", "green/green-net"] {
         for destination in ["192.0.2.1", "172.18.0.9", "2001:db8::1"] {
             assert_eq!(
@@ -60,7 +63,7 @@ fn in_gateway_mode_local_pods_leave_by_the_host() {
 }
 
 #[test]
-fn a_pod_with_an_egress_ip_leaves_with_it() {
+fn egress_ip_is_used_as_source_address() {
     let mut node = Recorded::EGRESS_IP.northbound().unwrap();
     let topology = Recorded::EGRESS_IP.topology();
     let path = |node: &Northbound| {
@@ -71,7 +74,8 @@ fn a_pod_with_an_egress_ip_leaves_with_it() {
             "192.0.2.1".parse().unwrap(),
         )
     };
-    // The recording has no address sets, and an `allow` above the EgressIP's policy names some.
+    // An `allow` policy that outranks the EgressIP policy refers to address sets, which weren't
+    // recorded.
     assert!(matches!(path(&node), Path::Undecided { .. }));
     node.routes
         .policies

@@ -1,3 +1,5 @@
+//! Tests how routers are grouped by bridge and how the source, uplink and addresses are chosen.
+
 use std::{collections::BTreeSet, time::Duration};
 
 use proptest::prelude::*;
@@ -15,7 +17,7 @@ fn names(group: &BridgeGroup) -> (String, Vec<String>) {
     (group.source.name.to_string(), followers.collect())
 }
 
-/// The only group of a topology from which nothing was left out.
+/// Asserts that nothing was skipped and returns the topology's only group.
 fn only_group(topology: Topology) -> BridgeGroup {
     assert_eq!(topology.skipped, []);
     let [group] = topology.groups.try_into().unwrap();
@@ -23,7 +25,7 @@ fn only_group(topology: Topology) -> BridgeGroup {
 }
 
 #[test]
-fn the_default_router_is_the_source_and_primary_networks_follow() {
+fn default_router_is_source_and_udns_are_followers() {
     let node = Node::new(&[
         Network::user_defined("cluster.udn.blue", 4),
         Network::default_network(),
@@ -51,11 +53,11 @@ fn the_default_router_is_the_source_and_primary_networks_follow() {
         Some("cluster.udn.amber")
     );
     assert!(group.source.datapath.is_some());
-    let expires = group
+    let max_age = group
         .source
         .mac_binding_age_threshold
         .of([172, 18, 0, 1].into());
-    assert_eq!(expires, Some(Duration::from_secs(300)));
+    assert_eq!(max_age, Some(Duration::from_secs(300)));
     assert!(group.ipv4 && group.ipv6);
     assert_eq!(group.gateway_vlan, None);
     let addresses: Vec<_> = group
@@ -87,24 +89,24 @@ fn varied_node() -> Node {
 
 proptest! {
     #[test]
-    fn rows_in_any_order_give_the_same_topology(
+    fn topology_is_independent_of_row_order(
         rows in Just(varied_node().finished()).prop_shuffle(),
     ) {
         let mut store = crate::model::rows::Rows::default();
-        for (table, identity, row) in &rows {
-            store.apply(*table, *identity, Some(row));
+        for (table, uuid, row) in &rows {
+            store.apply(*table, *uuid, Some(row));
         }
         prop_assert_eq!(build(&store, &Incumbents::new()), varied_node().topology());
     }
 
     #[test]
-    fn any_part_of_the_rows_gives_a_topology_whose_ports_are_all_numbered_and_distinct(
+    fn port_numbers_are_unique_for_any_row_subset(
         rows in Just(varied_node().finished()).prop_shuffle(),
-        kept in any::<proptest::sample::Index>(),
+        cutoff in any::<proptest::sample::Index>(),
     ) {
         let mut store = crate::model::rows::Rows::default();
-        for (table, identity, row) in rows.iter().take(kept.index(rows.len())) {
-            store.apply(*table, *identity, Some(row));
+        for (table, uuid, row) in rows.iter().take(cutoff.index(rows.len())) {
+            store.apply(*table, *uuid, Some(row));
         }
         for group in build(&store, &Incumbents::new()).groups {
             let followers = group.followers.iter().map(|router| router.ofport);
@@ -117,7 +119,7 @@ proptest! {
 }
 
 #[test]
-fn an_uplink_bridge_gets_a_group_of_its_own_with_a_designated_source() {
+fn uplink_bridge_forms_separate_group() {
     let mut node = Node::new(&[Network::default_network(), Network::user_defined("blue", 3)]);
     node.bridge("br-up", "ens7", &[]);
     node.map("net-br-up", "br-up");
@@ -137,8 +139,8 @@ fn an_uplink_bridge_gets_a_group_of_its_own_with_a_designated_source() {
 }
 
 #[test]
-fn masquerade_addresses_of_an_uplinks_source_are_not_the_nodes() {
-    for (own, wanted) in [
+fn node_addresses_exclude_masquerade_addresses() {
+    for (node_networks, wanted) in [
         (
             ["172.28.0.2/24", "fd00:172:28::2/64"],
             ["172.28.0.2", "fd00:172:28::2"],
@@ -151,7 +153,7 @@ fn masquerade_addresses_of_an_uplinks_source_are_not_the_nodes() {
     ] {
         let mut network = Network::user_defined("coral", 6).on_uplink("br-up");
         let masquerade = ["169.254.0.33/32", "fd69::21/128"];
-        let addresses = own.iter().chain(&masquerade);
+        let addresses = node_networks.iter().chain(&masquerade);
         network.addresses = addresses.map(ToString::to_string).collect();
         let mut node = Node::default();
         node.bridge("br-up", "ens7", &[]);
@@ -164,7 +166,7 @@ fn masquerade_addresses_of_an_uplinks_source_are_not_the_nodes() {
 }
 
 #[test]
-fn a_router_that_joins_does_not_move_the_source_and_one_that_leaves_does() {
+fn source_is_stable_until_removed() {
     let uplink = |networks: &[&str]| {
         let mut node = Node::new(&[]);
         node.bridge("br-up", "ens7", &[]);
@@ -177,14 +179,14 @@ fn a_router_that_joins_does_not_move_the_source_and_one_that_leaves_does() {
     let source = |topology: &Topology| topology.groups[0].source.name.to_string();
     let first = build(&uplink(&["coral", "delta"]), &Incumbents::new());
     assert_eq!(source(&first), "GR_coral_node-1");
-    let joined = build(&uplink(&["amber", "coral", "delta"]), &first.incumbents());
-    assert_eq!(source(&joined), "GR_coral_node-1");
-    let left = build(&uplink(&["amber", "delta"]), &joined.incumbents());
-    assert_eq!(source(&left), "GR_amber_node-1");
+    let after_add = build(&uplink(&["amber", "coral", "delta"]), &first.incumbents());
+    assert_eq!(source(&after_add), "GR_coral_node-1");
+    let after_removal = build(&uplink(&["amber", "delta"]), &after_add.incumbents());
+    assert_eq!(source(&after_removal), "GR_amber_node-1");
 }
 
 #[test]
-fn the_default_router_replaces_any_previous_source() {
+fn default_router_replaces_previous_source() {
     let incumbents = Incumbents::from([("breth0".into(), "GR_blue_node-1".into())]);
     let node = Node::new(&[Network::user_defined("blue", 3), Network::default_network()]);
     let group = only_group(build(&node.rows(), &incumbents));
@@ -192,7 +194,7 @@ fn the_default_router_replaces_any_previous_source() {
 }
 
 #[test]
-fn secondary_localnet_patch_ports_are_ingress_ports_of_the_default_bridge() {
+fn ingress_ports_include_secondary_localnets() {
     let mut node = Node::new(&[Network::default_network()]);
     node.secondary_localnet("vlan2003", "breth0", Some(9));
     node.secondary_localnet("vlan2001", "breth0", Some(8));
@@ -212,7 +214,7 @@ fn secondary_localnet_patch_ports_are_ingress_ports_of_the_default_bridge() {
 }
 
 #[test]
-fn the_group_has_the_vlan_of_its_source() {
+fn group_inherits_source_vlan() {
     let mut network = Network::default_network();
     network.vlan = 1024;
     let group = only_group(Node::new(&[network]).topology());
@@ -220,7 +222,7 @@ fn the_group_has_the_vlan_of_its_source() {
 }
 
 #[test]
-fn families_are_those_of_the_source() {
+fn group_inherits_source_ip_families() {
     for (addresses, ipv4, ipv6) in [
         (vec!["172.18.0.3/16"], true, false),
         (vec!["fd00::3/64"], false, true),
@@ -235,7 +237,7 @@ fn families_are_those_of_the_source() {
 }
 
 #[test]
-fn a_named_uplink_goes_before_the_only_system_port_and_that_before_the_name_rule() {
+fn uplink_is_inferred_unless_configured() {
     let uplink = |extra: &[(&str, &str)], ids: &[(&str, &str)]| {
         let mut node = Node::default();
         node.map("physnet", "breth0");
@@ -260,7 +262,7 @@ fn a_named_uplink_goes_before_the_only_system_port_and_that_before_the_name_rule
 }
 
 #[test]
-fn a_bridge_whose_default_router_is_left_out_is_not_steered_at_another_one() {
+fn bridge_is_skipped_if_default_router_is_unusable() {
     let mut default = Network::default_network();
     default.ofport = -1;
     let mut node = Node::new(&[]);
@@ -277,7 +279,7 @@ fn a_bridge_whose_default_router_is_left_out_is_not_steered_at_another_one() {
 }
 
 #[test]
-fn next_hops_behind_the_external_ports_are_neighbours_wherever_they_are() {
+fn external_next_hops_are_on_link_regardless_of_subnet() {
     let networks = [Network::default_network(), Network::user_defined("blue", 3)];
     let mut node = Node::new(&networks);
     let [default, blue] = networks.map(|network| format!("rtoe-{}", network.router()));

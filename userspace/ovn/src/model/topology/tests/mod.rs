@@ -1,4 +1,4 @@
-//! Topologies of complete and of partly configured OVN-Kubernetes nodes.
+//! Tests topology discovery on fully and partially configured OVN-Kubernetes nodes.
 
 mod egress_gateway;
 mod groups;

@@ -1,4 +1,4 @@
-//! Nodes of OVN-Kubernetes that were recorded.
+//! Tests topology discovery against recordings from real OVN-Kubernetes nodes.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ fn ip(text: &str) -> IpAddr {
 }
 
 #[test]
-fn every_router_is_found_beside_egress_ips_in_local_mode_and_on_a_vlan() {
+fn discovers_all_routers_on_recorded_nodes() {
     for (node, followers, vlan) in [
         (Recorded::EGRESS_IP, 12, None),
         (Recorded::LOCAL_GATEWAY, 10, None),
@@ -40,7 +40,7 @@ fn every_router_is_found_beside_egress_ips_in_local_mode_and_on_a_vlan() {
 }
 
 #[test]
-fn the_masquerade_subnets_are_known_by_their_routes() {
+fn masquerade_subnets_are_derived_from_routes() {
     for node in [
         Recorded::WITHOUT_AGENT,
         Recorded::LOCAL_GATEWAY,

@@ -1,3 +1,5 @@
+//! Tests that unusable routers, ports and bridges are skipped with the right reason.
+
 use crate::{
     fixtures::{Network, Node, map, number, text},
     model::{rows::Table, topology::Topology},
@@ -20,7 +22,7 @@ fn skipped_after(change: impl Fn(&mut Node)) -> Vec<String> {
 }
 
 #[test]
-fn a_router_of_another_chassis_is_skipped() {
+fn router_on_other_chassis_is_skipped() {
     let mut network = Network::user_defined("blue", 4);
     network.chassis = "chassis-2".to_owned();
     assert_eq!(
@@ -30,7 +32,7 @@ fn a_router_of_another_chassis_is_skipped() {
 }
 
 #[test]
-fn a_secondary_networks_router_is_no_follower() {
+fn secondary_network_router_is_skipped() {
     let mut network = Network::user_defined("blue", 4);
     network.role = "secondary".to_owned();
     assert_eq!(
@@ -41,8 +43,8 @@ fn a_secondary_networks_router_is_no_follower() {
 }
 
 #[test]
-fn routers_other_than_gateway_routers_are_skipped() {
-    let other = |name: &'static str, options: &'static [(&str, &str)]| {
+fn non_gateway_routers_are_skipped() {
+    let with_router = |name: &'static str, options: &'static [(&str, &str)]| {
         skipped_after(move |node| {
             node.add(
                 Table::LogicalRouter,
@@ -50,19 +52,19 @@ fn routers_other_than_gateway_routers_are_skipped() {
             );
         })
     };
-    assert_eq!(other("ovn_cluster_router", &[]), [""; 0]);
+    assert_eq!(with_router("ovn_cluster_router", &[]), [""; 0]);
     assert_eq!(
-        other("some_router", &[("chassis", "chassis-1")]),
+        with_router("some_router", &[("chassis", "chassis-1")]),
         ["some_router: it is on this chassis and its name does not begin with GR_"]
     );
     assert_eq!(
-        other("GR_x", &[("chassis", "chassis-1")]),
+        with_router("GR_x", &[("chassis", "chassis-1")]),
         ["GR_x: it has no external port rtoe-GR_x"]
     );
 }
 
 #[test]
-fn a_router_on_an_odd_external_switch_is_left_out() {
+fn router_with_misconfigured_external_switch_is_skipped() {
     let network = Network::user_defined("blue", 4);
     assert_eq!(
         skipped_after(|node| node.external_side(&network, "ext_blue", &[])),
@@ -96,9 +98,9 @@ fn a_router_on_an_odd_external_switch_is_left_out() {
 }
 
 #[test]
-fn a_router_without_a_usable_patch_port_is_left_out() {
+fn router_without_usable_patch_port_is_skipped() {
     let network = Network::user_defined("blue", 4);
-    let half_built = |ofports: &[Datum]| {
+    let with_patch_ports = |ofports: &[Datum]| {
         skipped_after(|node| {
             let localnet = node.localnet("one", "physnet", 0);
             node.external_side(&network, "ext_blue", &[localnet]);
@@ -108,19 +110,19 @@ fn a_router_without_a_usable_patch_port_is_left_out() {
         })
     };
     assert_eq!(
-        half_built(&[]),
+        with_patch_ports(&[]),
         ["GR_blue_node-1: bridge breth0 has no patch port for the localnet port one"]
     );
     for ofport in [Datum::Set(Vec::new()), number(-1)] {
         assert_eq!(
-            half_built(&[ofport]),
+            with_patch_ports(&[ofport]),
             ["GR_blue_node-1: port patch-one-to-br-int has no OpenFlow number (yet)"]
         );
     }
 }
 
 #[test]
-fn two_ports_for_one_localnet_port_are_refused() {
+fn duplicate_patch_ports_are_rejected() {
     let network = Network::user_defined("blue", 4);
     assert_eq!(
         skipped_after(|node| {
@@ -136,7 +138,7 @@ fn two_ports_for_one_localnet_port_are_refused() {
 }
 
 #[test]
-fn routers_that_share_an_external_switch_do_not_both_follow() {
+fn second_router_on_shared_patch_port_is_skipped() {
     let first = Network::user_defined("aqua", 4);
     let mut second = Network::user_defined("blue", 4);
     second.ofport = 5;
@@ -154,7 +156,7 @@ fn routers_that_share_an_external_switch_do_not_both_follow() {
 }
 
 #[test]
-fn a_patch_port_that_leads_nowhere_is_named() {
+fn orphaned_or_unnumbered_patch_port_is_reported() {
     assert_eq!(
         skipped_after(|node| node.patch("breth0", "gone", number(9))),
         [
@@ -170,7 +172,7 @@ fn a_patch_port_that_leads_nowhere_is_named() {
 }
 
 #[test]
-fn a_secondary_localnet_network_on_an_uplink_bridge_is_no_ingress() {
+fn secondary_localnet_on_uplink_bridge_is_skipped() {
     let found = skipped_after(|node| {
         node.bridge("br-up", "ens7", &[]);
         node.map("net-br-up", "br-up");
@@ -187,7 +189,7 @@ fn a_secondary_localnet_network_on_an_uplink_bridge_is_no_ingress() {
 }
 
 #[test]
-fn a_follower_in_another_vlan_is_in_another_segment() {
+fn router_on_different_vlan_is_skipped() {
     let mut network = Network::user_defined("blue", 4);
     network.vlan = 7;
     assert_eq!(
@@ -197,7 +199,7 @@ fn a_follower_in_another_vlan_is_in_another_segment() {
 }
 
 #[test]
-fn an_invalid_address_does_not_affect_the_others() {
+fn invalid_address_is_skipped() {
     let mut network = Network::default_network();
     network.addresses = vec!["172.18.0.3/16".to_owned(), "172.18.0.300/16".to_owned()];
     let topology = Node::new(&[network]).topology();
@@ -209,7 +211,7 @@ fn an_invalid_address_does_not_affect_the_others() {
 }
 
 #[test]
-fn an_invalid_mapping_does_not_affect_the_others() {
+fn invalid_bridge_mapping_is_skipped() {
     assert_eq!(
         skipped_after(|node| {
             node.map("", "br-x");
@@ -220,7 +222,7 @@ fn an_invalid_mapping_does_not_affect_the_others() {
 }
 
 #[test]
-fn a_bridge_without_an_uplink_or_with_too_many_has_no_group() {
+fn bridge_with_missing_or_ambiguous_uplink_is_skipped() {
     let bridge = |ports: &[(&str, &str)], ids: &[(&str, &str)]| {
         let mut node = Node::default();
         node.map("physnet", "breth0");
@@ -269,7 +271,7 @@ fn a_bridge_without_an_uplink_or_with_too_many_has_no_group() {
 }
 
 #[test]
-fn a_node_without_a_chassis_name_has_no_groups() {
+fn missing_chassis_name_yields_empty_topology() {
     let topology = crate::model::topology::build(
         &crate::model::rows::Rows::default(),
         &crate::model::topology::Incumbents::new(),

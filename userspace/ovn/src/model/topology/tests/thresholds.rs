@@ -1,8 +1,10 @@
+//! Tests `mac_binding_age_threshold` parsing and the prefix matching it relies on.
+
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use crate::model::{prefix::Prefix, topology::AgeThreshold};
 
-fn seconds(option: &str, address: &str) -> Option<u64> {
+fn threshold_secs(option: &str, address: &str) -> Option<u64> {
     let option: Arc<str> = option.into();
     let address: IpAddr = address.parse().unwrap();
     let threshold = AgeThreshold::from_option(Some(&option));
@@ -11,28 +13,28 @@ fn seconds(option: &str, address: &str) -> Option<u64> {
 }
 
 #[test]
-fn one_number_is_for_every_address() {
-    assert_eq!(seconds("300", "172.18.0.1"), Some(300));
-    assert_eq!(seconds("300", "fd00::1"), Some(300));
-    assert_eq!(seconds("0", "172.18.0.1"), None);
+fn single_value_applies_to_all_addresses() {
+    assert_eq!(threshold_secs("300", "172.18.0.1"), Some(300));
+    assert_eq!(threshold_secs("300", "fd00::1"), Some(300));
+    assert_eq!(threshold_secs("0", "172.18.0.1"), None);
 }
 
 #[test]
-fn the_longest_prefix_wins_and_others_have_the_default() {
+fn longest_prefix_wins_with_fallback_to_default() {
     let option = "192.168.0.0/16:300;192.168.10.0/24:0;fe80::/10:600;1200";
-    assert_eq!(seconds(option, "192.168.1.1"), Some(300));
-    assert_eq!(seconds(option, "192.168.10.1"), None);
-    assert_eq!(seconds(option, "fe80::1"), Some(600));
-    assert_eq!(seconds(option, "fd00::1"), Some(1200));
-    assert_eq!(seconds("10.0.0.1:5", "10.0.0.1"), Some(5));
-    assert_eq!(seconds("10.0.0.1:5", "10.0.0.2"), None);
-    assert_eq!(seconds("::/0:7", "fd00::1"), Some(7));
+    assert_eq!(threshold_secs(option, "192.168.1.1"), Some(300));
+    assert_eq!(threshold_secs(option, "192.168.10.1"), None);
+    assert_eq!(threshold_secs(option, "fe80::1"), Some(600));
+    assert_eq!(threshold_secs(option, "fd00::1"), Some(1200));
+    assert_eq!(threshold_secs("10.0.0.1:5", "10.0.0.1"), Some(5));
+    assert_eq!(threshold_secs("10.0.0.1:5", "10.0.0.2"), None);
+    assert_eq!(threshold_secs("::/0:7", "fd00::1"), Some(7));
 }
 
 #[test]
-fn without_an_option_or_with_an_unreadable_one_bindings_do_not_expire() {
-    let any: IpAddr = [172, 18, 0, 1].into();
-    assert_eq!(AgeThreshold::from_option(None).of(any), None);
+fn missing_or_invalid_option_disables_expiry() {
+    let address_v4: IpAddr = [172, 18, 0, 1].into();
+    assert_eq!(AgeThreshold::from_option(None).of(address_v4), None);
     for option in [
         "",
         "abc",
@@ -41,12 +43,12 @@ fn without_an_option_or_with_an_unreadable_one_bindings_do_not_expire() {
         "-1",
         "4294967296",
     ] {
-        assert_eq!(seconds(option, "172.18.0.1"), None, "{option}");
+        assert_eq!(threshold_secs(option, "172.18.0.1"), None, "{option}");
     }
 }
 
 #[test]
-fn a_prefix_covers_its_own_family_only() {
+fn prefix_only_matches_same_ip_family() {
     let prefix = |text: &str| text.parse::<Prefix>().unwrap();
     let address = |text: &str| text.parse::<IpAddr>().unwrap();
     assert!(prefix("172.18.0.3/16").contains(address("172.18.255.255")));

@@ -1,3 +1,5 @@
+//! Tests bond, patch port and DPDK uplinks, including which interfaces are monitored with eBPF.
+
 use crate::{
     fixtures::{Network, Node, map, number, text},
     model::{
@@ -16,20 +18,20 @@ fn group(node: &Node) -> BridgeGroup {
     topology.group("breth0").unwrap().clone()
 }
 
-fn counted(group: &BridgeGroup) -> Vec<&str> {
+fn monitored_interfaces(group: &BridgeGroup) -> Vec<&str> {
     group.counted_interfaces().map(|name| &**name).collect()
 }
 
-fn not_counted(group: &BridgeGroup) -> &str {
-    assert_eq!(counted(group), [""; 0]);
+fn unmonitored_reason(group: &BridgeGroup) -> &str {
+    assert_eq!(monitored_interfaces(group), [""; 0]);
     let path = group.uplink_path.as_ref().unwrap();
     path.not_counted.as_deref().unwrap()
 }
 
 #[test]
-fn a_patch_port_is_steered_and_the_interfaces_behind_it_are_counted() {
+fn patch_uplink_is_monitored_on_physical_interfaces() {
     let single = group(&Node::behind_patch_port(&["eth0"], &[]));
-    assert_eq!(counted(&single), ["eth0"]);
+    assert_eq!(monitored_interfaces(&single), ["eth0"]);
     assert_eq!(
         single.describe_uplink(),
         "patch-ex-to-phy to bridge br-phy, interface eth0"
@@ -39,16 +41,16 @@ fn a_patch_port_is_steered_and_the_interfaces_behind_it_are_counted() {
     let bonded = group(&node);
     let ingress: Vec<_> = bonded.ingress_ports().map(|port| &*port.name).collect();
     assert_eq!(ingress, ["patch-ex-to-phy"]);
-    assert_eq!(counted(&bonded), MEMBERS, "the only bond");
+    assert_eq!(monitored_interfaces(&bonded), MEMBERS, "the only bond");
 }
 
 #[test]
-fn a_member_without_a_carrier_keeps_its_program_and_a_missing_one_gets_none() {
+fn bond_member_is_monitored_when_down_but_not_when_missing() {
     let mut node = Node::behind_patch_port(&["eth0", "eth1", "eth2"], &[]);
     node.set(Table::Interface, "eth0", &[("link_state", text("down"))]);
     node.set(Table::Interface, "eth2", &[("ofport", number(-1))]);
     let group = group(&node);
-    assert_eq!(counted(&group), MEMBERS);
+    assert_eq!(monitored_interfaces(&group), MEMBERS);
     assert_eq!(
         group.describe_uplink(),
         "patch-ex-to-phy to bridge br-phy, bond bond0 of eth0 (no carrier), eth1, eth2 (missing)"
@@ -56,7 +58,7 @@ fn a_member_without_a_carrier_keeps_its_program_and_a_missing_one_gets_none() {
 }
 
 #[test]
-fn the_wire_has_the_tags_that_the_bridge_behind_the_patch_port_gives() {
+fn wire_vlan_follows_physical_bridge_config() {
     let tag = |id| ("tag", number(id));
     let mode = |name| ("vlan_mode", text(name));
     let check = |peer: &[(&str, Datum)], bond: &[(&str, Datum)], wire, from_wire| {
@@ -77,28 +79,28 @@ fn the_wire_has_the_tags_that_the_bridge_behind_the_patch_port_gives() {
 }
 
 #[test]
-fn a_bridge_whose_frames_cannot_be_counted_is_steered_and_the_reason_is_given() {
+fn unmonitored_bridge_is_steered_and_reports_reason() {
     let tunnel = [("tag", number(100)), ("vlan_mode", text("dot1q-tunnel"))];
     let tunnel = group(&Node::behind_patch_port(&MEMBERS, &tunnel));
-    assert!(not_counted(&tunnel).contains("dot1q-tunnel"));
+    assert!(unmonitored_reason(&tunnel).contains("dot1q-tunnel"));
 
     let mut node = Node::behind_patch_port(&["eth0"], &[]);
     node.port("br-phy", "eth1", "", number(30), &[]);
-    assert!(not_counted(&group(&node)).contains("the uplink of bridge br-phy is not known"));
+    assert!(unmonitored_reason(&group(&node)).contains("the uplink of bridge br-phy is not known"));
 
     let mut node = Node::behind_patch_port(&MEMBERS, &[("tag", number(100))]);
     node.patched_bridge("br-a", "a", &[("tag", number(200))]);
     node.map("net-br-a", "br-a");
     node.network(&Network::user_defined("coral", 6).on_uplink("br-a"));
-    assert_eq!(counted(&group(&node)), MEMBERS);
+    assert_eq!(monitored_interfaces(&group(&node)), MEMBERS);
     assert_eq!(
-        not_counted(node.topology().group("br-a").unwrap()),
+        unmonitored_reason(node.topology().group("br-a").unwrap()),
         "the eBPF program on eth0 counts for bridge breth0"
     );
 }
 
 #[test]
-fn each_member_of_a_bond_on_the_bridge_is_steered_and_the_active_one_is_the_uplink() {
+fn bond_members_are_ingress_ports_with_active_first() {
     let mut node = Node::default();
     node.map("physnet", "breth0");
     node.bare_bridge("breth0", &[]);
@@ -117,7 +119,7 @@ fn each_member_of_a_bond_on_the_bridge_is_steered_and_the_active_one_is_the_upli
     node.set(Table::Interface, "eth1", &[("link_state", text("down"))]);
     assert_eq!(ingress(&node), [20, 21]);
     let group = group(&node);
-    assert_eq!(counted(&group), MEMBERS);
+    assert_eq!(monitored_interfaces(&group), MEMBERS);
     assert_eq!(group.other_ports, []);
     assert_eq!(
         group.describe_uplink(),
@@ -126,8 +128,8 @@ fn each_member_of_a_bond_on_the_bridge_is_steered_and_the_active_one_is_the_upli
 }
 
 #[test]
-fn a_dpdk_uplink_is_found_and_gets_no_program() {
-    for (members, described) in [
+fn dpdk_uplink_is_detected_but_not_monitored() {
+    for (members, expected_description) in [
         (&MEMBERS[..1], "eth0"),
         (&MEMBERS[..], "bond bond0 of eth0, eth1"),
     ] {
@@ -140,13 +142,13 @@ fn a_dpdk_uplink_is_found_and_gets_no_program() {
             node.set(Table::Interface, member, &[("type", text("dpdk"))]);
         }
         let group = group(&node);
-        assert_eq!(not_counted(&group), UplinkPath::DPDK);
-        assert_eq!(group.describe_uplink(), described);
+        assert_eq!(unmonitored_reason(&group), UplinkPath::DPDK);
+        assert_eq!(group.describe_uplink(), expected_description);
     }
 }
 
 #[test]
-fn the_bridges_of_dpf_need_no_bridge_uplink_and_get_no_program() {
+fn dpf_uplink_is_inferred_but_not_monitored() {
     let mut node = Node::default();
     node.map("physnet", "breth0");
     for bridge in ["breth0", "br-sfc", "br-hbn", "br-phy"] {
@@ -185,13 +187,13 @@ fn the_bridges_of_dpf_need_no_bridge_uplink_and_get_no_program() {
             .remove(0)
     };
     assert_eq!(
-        not_counted(&group(&node)),
+        unmonitored_reason(&group(&node)),
         "bridge br-sfc has no port of type system"
     );
 
     node.port("br-phy", "p0", "dpdk", number(1), &[]);
     let group = group(&node);
     assert_eq!(group.describe_uplink(), "p30breth0 to bridge br-sfc");
-    assert_eq!(not_counted(&group), UplinkPath::DPDK);
+    assert_eq!(unmonitored_reason(&group), UplinkPath::DPDK);
     assert_eq!(group.counted_representor(), None);
 }
