@@ -1,4 +1,5 @@
-//! The agent in the zone of a big cluster, and with a busy main thread.
+//! Tests that the agent stays cheap and responsive under load: with a northbound database sized for
+//! a large cluster, under a flood of updates, and while its main thread is stalled.
 
 use std::{
     sync::mpsc::{self, RecvTimeoutError},
@@ -26,14 +27,14 @@ fn port(name: &str, kind: &str) -> Value {
     json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": name, "row": row})
 }
 
-/// Starts a lab and kills its northd, which would take minutes for a big zone.
+/// Starts a lab and kills northd, which would otherwise take minutes to process a large zone.
 fn without_northd() -> Rig {
     let mut rig = Rig::start(1, &[]);
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
     rig
 }
 
-/// Adds the transit switches of 200 networks on 500 nodes, of which this node is the first.
+/// Adds transit switches for 200 networks spanning 500 nodes. Node 0 is the local node.
 fn add_transit_switches(rig: &Rig) {
     for network in 0..200 {
         let names = (0..500).map(|node| format!("tstor_{network}_{node}"));
@@ -62,7 +63,7 @@ fn set_northd_version(rig: &Rig, version: &str) {
 }
 
 #[test]
-fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
+fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
     let rig = without_northd();
     let agent = rig.steering_agent();
     let cpu_after_all_updates = |marker: u8| {
@@ -95,8 +96,11 @@ fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
                  br-int external_ids:ct-zone-{name}=9"
             );
             rig.lab.vsctl(plug.split(' ')).unwrap();
-            // The agent answers after it has applied its updates, so those of two pods do not merge.
-            rig.wait_for_status("an answer", |status| status["version"].as_str().map(drop));
+            // The agent applies pending updates before it responds, so a status query keeps
+            // consecutive pods from being batched together.
+            rig.wait_for_status("a status response", |status| {
+                status["version"].as_str().map(drop)
+            });
         }
         agent.cpu().unwrap() - before
     };
@@ -105,12 +109,12 @@ fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
     add_transit_switches(&rig);
     let big = cost_of_pods(20);
     println!("CPU for 30 pods: {small:?} in the small zone, {big:?} in the big one");
-    // Both include the queries, and the agent's periodic work.
+    // Both measurements include the status queries and the agent's periodic work.
     assert!(big < small * 3);
 }
 
 #[test]
-fn commands_and_the_mirror_work_while_updates_arrive_faster_than_the_agent_applies_them() {
+fn status_and_mirroring_work_under_update_flood() {
     let rig = without_northd();
     add_transit_switches(&rig);
     let _agent = rig.steering_agent();
@@ -128,18 +132,20 @@ fn commands_and_the_mirror_work_while_updates_arrive_faster_than_the_agent_appli
                 number += 1;
             }
         });
-        // More transactions than the mirror has in flight at once.
+        // Trigger more transactions than the mirror can have in flight at once.
         for ip in (1..=6).map(|host| format!("172.18.7.{host}")) {
             rig.source_learns_next_hop(&ip);
             rig.wait_for_bindings(ip.parse().unwrap(), &[0, 1]);
-            rig.wait_for_status("an answer", |status| status["version"].as_str().map(drop));
+            rig.wait_for_status("a status response", |status| {
+                status["version"].as_str().map(drop)
+            });
         }
     });
 }
 
 /// Uses ptrace to stop only the main thread, as a long query would.
 #[test]
-fn deleted_flows_come_back_while_the_main_thread_is_stopped() {
+fn deleted_flows_are_restored_while_main_thread_is_stopped() {
     let rig = Rig::start(1, &[]);
     let agent = rig.steering_agent();
     let main_thread = Pid::from_raw(agent.pid().cast_signed());

@@ -1,4 +1,5 @@
-//! On an error, the agent prints one clear line, exits with a non-zero code and leaves nothing attached.
+//! Tests for startup errors. A fatal error must produce a single clear message and a non-zero exit
+//! code, and must not leave an eBPF program attached.
 
 use std::process::{Command, Output, Stdio};
 
@@ -28,7 +29,7 @@ fn assert_nothing_attached(rig: &Rig) {
 }
 
 #[test]
-fn the_second_gate_without_the_first_is_refused_at_start() {
+fn flood_gate_requires_network_segmentation() {
     let rig = Rig::start(1, &[]);
     assert_refused(
         &rig.run(&["agent", "--disable-udn-arp-ndp-flood"]),
@@ -38,7 +39,7 @@ fn the_second_gate_without_the_first_is_refused_at_start() {
 }
 
 #[test]
-fn a_missing_database_socket_is_named() {
+fn missing_database_socket_is_reported() {
     let rig = Rig::start(1, &[]);
     let state = rig.lab.state_directory().display().to_string();
     let output = rig
@@ -60,7 +61,7 @@ fn a_missing_database_socket_is_named() {
 }
 
 #[test]
-fn a_bridge_without_an_uplink_is_named() {
+fn bridge_without_uplink_is_reported() {
     let rig = Rig::unmanaged(1, &[]);
     rig.lab
         .vsctl(["remove", "bridge", "br-ex", "external_ids", "bridge-uplink"])
@@ -88,7 +89,7 @@ fn a_bridge_without_an_uplink_is_named() {
 }
 
 #[test]
-fn an_uplink_that_is_not_in_this_namespace_is_named() {
+fn uplink_in_another_namespace_is_reported() {
     let rig = Rig::start(1, &[]);
     // Run outside the node's namespace, so the uplink does not exist. Bridges are still steered.
     let mut agent = Command::new(binary().unwrap())
@@ -111,7 +112,7 @@ fn an_uplink_that_is_not_in_this_namespace_is_named() {
 }
 
 #[test]
-fn a_second_agent_is_refused_with_the_pid_of_the_first() {
+fn second_agent_fails_and_reports_running_pid() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.steering_agent();
     assert_refused(&rig.run(&["agent"]), &[&format!("pid {}", agent.pid())]);

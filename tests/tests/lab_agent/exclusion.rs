@@ -1,4 +1,5 @@
-//! Only the agent that holds the chassis's OVSDB lock mirrors.
+//! Tests mutual exclusion between agents: an agent may only mirror while it holds the OVSDB lock
+//! for its chassis.
 
 use std::net::IpAddr;
 
@@ -17,12 +18,12 @@ fn assert_not_mirrored(rig: &Rig, address: IpAddr) {
 }
 
 #[test]
-fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
+fn agent_mirrors_only_while_holding_chassis_lock() {
     let rig = Rig::start(2, &[]);
     let first_holder = LockHolder::start(&rig, "steal");
     let _agent = rig.agent(&STEER);
     // The holder steals the lock, so it has the lock even if the agent connected first.
-    rig.wait_for_status("the lock to be somebody else's", |status| {
+    rig.wait_for_status("another client to hold the lock", |status| {
         ["waiting", "stolen"]
             .iter()
             .find(|state| status["mirror_lock"] == **state)
@@ -38,7 +39,7 @@ fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
     let printed = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(keys(printed), keys(rig.status()));
 
-    // A row of the first snapshot has no lag.
+    // Wait for the initial snapshot, because rows loaded from it are not included in `lag_ms`.
     rig.wait_until_status("the first snapshot", |status| {
         status["mirror"]["br-ex"]["synced"] == true
     });

@@ -1,4 +1,5 @@
-//! An upgrade with `maxSurge`: the new agent starts beside the old one.
+//! Tests the handover during a `maxSurge` upgrade, where the new agent starts while the old one is
+//! still running. The old agent releases the node lock and stands by in case the new one fails.
 
 use std::{sync::mpsc, thread};
 
@@ -37,18 +38,18 @@ fn has_lock(rig: &Rig, agent: &AgentProcess) -> bool {
 }
 
 fn wait_for_lock(rig: &Rig, agent: &AgentProcess) {
-    let holds = || {
+    let check_lock = || {
         if has_lock(rig, agent) {
             Ok(())
         } else {
             Err("another holder")
         }
     };
-    eventually("the node's lock", holds);
+    eventually("the node's lock", check_lock);
 }
 
 #[test]
-fn the_old_agent_takes_the_node_back_each_time_that_a_new_one_crashes() {
+fn old_agent_resumes_whenever_new_agent_crashes() {
     let rig = Rig::start(1, &[]);
     let old = rig.steering_agent_with(&FLAGS);
     for _ in 0..2 {
@@ -63,7 +64,7 @@ fn the_old_agent_takes_the_node_back_each_time_that_a_new_one_crashes() {
 }
 
 #[test]
-fn an_agent_in_standby_answers_its_own_probes_if_the_new_one_has_another_port() {
+fn standby_agent_serves_probes_when_ports_differ() {
     let rig = Rig::start(1, &[]);
     let mut old = rig.steering_agent_with(&FLAGS);
     let other_address = "127.0.0.1:9479";
@@ -78,7 +79,7 @@ fn an_agent_in_standby_answers_its_own_probes_if_the_new_one_has_another_port() 
 }
 
 #[test]
-fn an_agent_in_standby_stays_there_after_a_reload() {
+fn standby_agent_remains_in_standby_after_reload() {
     let rig = Rig::start(1, &[]);
     let mut old = rig.steering_agent_with(&FLAGS);
     let new = waiting_agent(&rig, &FLAGS);
@@ -96,7 +97,7 @@ fn an_agent_in_standby_stays_there_after_a_reload() {
 }
 
 #[test]
-fn an_agent_in_standby_takes_the_node_back_at_its_successors_end_and_not_at_a_reload() {
+fn standby_agent_resumes_on_successor_exit_but_not_reload() {
     let rig = Rig::start(1, &[]);
     let mut old = rig.steering_agent_with(&FLAGS);
     let new = waiting_agent(&rig, &FLAGS);
@@ -136,7 +137,7 @@ fn an_agent_hands_over_after_a_reload() {
 }
 
 #[test]
-fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry() {
+fn handover_does_not_delay_connections_to_new_neighbours() {
     let rig = Rig::start(2, &[1]);
     let mut old = rig.steering_agent_with(&FLAGS);
     rig.wait_for_lease(true);
@@ -153,10 +154,10 @@ fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry
         eventually("connections", has_enough);
     };
 
-    let late = thread::scope(|scope| {
+    let delayed_connections = thread::scope(|scope| {
         let (stop, stopped) = mpsc::channel();
         let neighbours = &neighbours;
-        let connecting = scope.spawn(move || neighbours.connect_until(&stopped));
+        let client = scope.spawn(move || neighbours.connect_until(&stopped));
         for _ in 0..3 {
             let new = waiting_agent(&rig, &FLAGS);
             wait_for_lock(&rig, &new);
@@ -173,14 +174,14 @@ fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry
             old = new;
         }
         drop(stop);
-        connecting.join().unwrap().unwrap()
+        client.join().unwrap().unwrap()
     });
-    assert_eq!(late, []);
+    assert_eq!(delayed_connections, []);
     assert!(rig.status()["datapath"][0]["mode"].is_string());
 }
 
 #[test]
-fn a_new_agent_that_could_not_work_ends_and_leaves_the_old_one_running() {
+fn misconfigured_new_agent_exits_without_taking_over() {
     let rig = Rig::start(1, &[]);
     let old = rig.steering_agent_with(&FLAGS);
     let assert_refused = |mut new: AgentProcess, reason: &str| {
@@ -195,7 +196,7 @@ fn a_new_agent_that_could_not_work_ends_and_leaves_the_old_one_running() {
 
     let with_flag = |flag: &str, value: &str| {
         let mut flags = rig.lab.agent_flags();
-        let index = flags.iter().position(|given| given == flag).unwrap();
+        let index = flags.iter().position(|argument| argument == flag).unwrap();
         flags[index + 1] = value.to_owned();
         let mut command = rig.lab.neighsteer(&["agent"]).unwrap();
         command.args(flags).args(FLAGS);
@@ -214,9 +215,9 @@ fn a_new_agent_that_could_not_work_ends_and_leaves_the_old_one_running() {
 }
 
 #[test]
-fn a_waiting_agent_with_another_port_answers_its_own_probes_and_ends_at_sigterm() {
+fn waiting_agent_serves_probes_and_exits_on_sigterm() {
     let rig = Rig::start(1, &[]);
-    // Like the agent of 0.1.0, one without `--wait-for-lock` does not hand over.
+    // Without `--wait-for-lock` the old agent never hands over, which is how 0.1.0 behaves.
     let old = rig.steering_agent_with(&["--steer", "--http", HTTP]);
     let other_address = "127.0.0.1:9479";
     let flags = ["--steer", "--wait-for-lock", "--http", other_address];

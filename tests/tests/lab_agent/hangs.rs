@@ -1,4 +1,5 @@
-//! The watchdog aborts the agent only if its main loop hangs.
+//! Tests for the watchdog. It must abort the agent when the main loop hangs, but not when the log
+//! is blocked or another daemon stops responding.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -54,13 +55,13 @@ fn under_systemd(rig: &Rig) -> (UnixDatagram, PathBuf, Command) {
     (socket, path, command)
 }
 
-fn line_with(log: &UnixStream, text: &str) -> String {
+fn read_line_containing(log: &UnixStream, text: &str) -> String {
     let mut lines = BufReader::new(log).lines().map(Result::unwrap);
     lines.find(|line| line.contains(text)).unwrap()
 }
 
 #[test]
-fn an_agent_whose_log_is_not_read_goes_on_and_counts_the_lost_lines() {
+fn blocked_log_drops_lines_without_stalling_agent() {
     let mut rig = Rig::start(1, &[]);
     let (mut agent, [log, mut stderr]) = start_with_log(&rig, agent_command(&rig));
     stderr.set_nonblocking(true).unwrap();
@@ -73,24 +74,25 @@ fn an_agent_whose_log_is_not_read_goes_on_and_counts_the_lost_lines() {
     rig.lab.start_daemon(Daemon::Northbound).unwrap();
     wait_for_steering_and_mirroring(&rig, "172.18.7.7");
     assert_eq!(agent.try_wait().unwrap(), None);
-    line_with(&log, "lines of this log were lost");
+    read_line_containing(&log, "lines of this log were lost");
     agent.kill().unwrap();
     agent.wait().unwrap();
 }
 
 #[test]
-fn an_agent_whose_main_loop_is_blocked_for_thirty_seconds_logs_where_and_aborts() {
+fn watchdog_logs_location_and_aborts_when_main_loop_hangs() {
     let rig = Rig::start(1, &[]);
     let (socket, path, command) = under_systemd(&rig);
     let (mut agent, [log, _]) = thread::scope(|scope| {
-        let starting = scope.spawn(|| start_with_log(&rig, command));
-        while !starting.is_finished() {
+        let startup = scope.spawn(|| start_with_log(&rig, command));
+        while !startup.is_finished() {
             socket.recv(&mut [0; 64]).unwrap();
         }
-        starting.join().unwrap()
+        startup.join().unwrap()
     });
 
-    // A notification blocks once the socket's queue is full. One sender's buffer may be smaller than the queue.
+    // Fill the socket's queue so that the agent's next notification blocks. Use a new sender each
+    // time, because a single sender's buffer may fill up before the queue does.
     let start = Instant::now();
     let try_send = || {
         let sender = UnixDatagram::unbound().unwrap();
@@ -98,7 +100,7 @@ fn an_agent_whose_main_loop_is_blocked_for_thirty_seconds_logs_where_and_aborts(
         sender.send_to(b"\n", &path).is_ok()
     };
     while try_send() {}
-    eventually("the end of the steering lease", || {
+    eventually("the steering lease to expire", || {
         let flows = rig.lab.flows("br-ex").unwrap();
         let lease = flows.into_iter().find(|flow| flow.contains(" table=59,"));
         lease.map_or(Ok(()), Err)
@@ -112,20 +114,20 @@ fn an_agent_whose_main_loop_is_blocked_for_thirty_seconds_logs_where_and_aborts(
 
     // The watchdog may have been reset just before `start`.
     assert!(start.elapsed() >= WATCHDOG_TIMEOUT - Duration::from_secs(1));
-    let line = line_with(&log, "the main loop has not run for 30 s");
+    let line = read_line_containing(&log, "the main loop has not run for 30 s");
     assert!(line.contains("notifying systemd"), "{line}");
     assert!(line.contains("S (sleeping)"), "{line}");
 }
 
 #[test]
-fn systemd_is_fed_while_other_daemons_hang_and_its_timeout_is_left_alone() {
+fn systemd_keepalives_continue_while_other_daemons_hang() {
     let rig = Rig::unmanaged(1, &[]);
     let (socket, _, mut command) = under_systemd(&rig);
     let mut agent = command.spawn().unwrap();
     let next_message = || {
-        let mut text = [0; 64];
-        let length = socket.recv(&mut text).unwrap();
-        String::from_utf8_lossy(&text[..length]).trim().to_owned()
+        let mut buffer = [0; 64];
+        let length = socket.recv(&mut buffer).unwrap();
+        String::from_utf8_lossy(&buffer[..length]).trim().to_owned()
     };
     let mut other_messages = (0..10)
         .map(|_| next_message())

@@ -1,4 +1,5 @@
-//! The chart's pods on a host that lacks one of the mounted folders, and the pod that uninstalls neighsteer.
+//! Runs neighsteer with the mounts and capabilities from the Helm chart. Covers hosts where a
+//! mounted directory is missing, as well as the uninstall pod.
 
 use std::{
     collections::BTreeSet,
@@ -17,8 +18,8 @@ use crate::{
     starts::assert_steers_without_datapath,
 };
 
-/// A script that simulates a pod's mounts: `sh -c POD_SCRIPT sh [PATH FOLDER]… -- COMMAND`.
-/// An empty FOLDER gives an empty read-only mount. The machine's own /run is hidden.
+/// A script that simulates a pod's mounts: `sh -c POD_SCRIPT sh [MOUNT_POINT DIR]… -- COMMAND`. If
+/// DIR is the empty string, an empty read-only tmpfs is mounted instead. The real /run is hidden.
 pub const POD_SCRIPT: &str = r#"
     mount -t tmpfs run /run
     while [ "$1" != -- ]; do
@@ -30,40 +31,41 @@ pub const POD_SCRIPT: &str = r#"
     exec "$@"
 "#;
 
-/// Returns a separate folder with links to the Open vSwitch sockets, which a test can remove.
+/// Returns a directory of symlinks to the Open vSwitch sockets, which a test can safely remove.
 fn run_directory(rig: &Rig) -> PathBuf {
-    let folder = rig.lab.directory().join("run");
-    if !folder.exists() {
-        fs::create_dir(&folder).unwrap();
+    let dir = rig.lab.directory().join("run");
+    if !dir.exists() {
+        fs::create_dir(&dir).unwrap();
         for entry in fs::read_dir(rig.lab.directory()).unwrap() {
             let entry = entry.unwrap();
-            symlink(entry.path(), folder.join(entry.file_name())).unwrap();
+            symlink(entry.path(), dir.join(entry.file_name())).unwrap();
         }
     }
-    folder
+    dir
 }
 
-/// Starts an agent in a pod that lacks a folder of the host.
+/// Starts a steering agent in a pod where the host directory `missing` is unavailable.
 fn agent_without(rig: &Rig, missing: &str, flags: &[&str]) -> AgentProcess {
     let arguments = [&["agent"], &STEER[..], flags].concat();
     in_pod(rig, &Pod::steering(), missing, &arguments)
 }
 
-/// Starts `neighsteer` with the mounts and capabilities of `pod`, without the host folder `missing`.
+/// Starts `neighsteer` with the mounts and capabilities from `pod`, omitting the host directory
+/// `missing`.
 fn in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProcess {
     let switch = run_directory(rig);
     let state = rig.lab.state_directory();
     let mut command = rig.lab.node_netns().command("unshare");
     command.args(["--mount", "sh", "-euc", POD_SCRIPT, "sh"]);
-    for (folder, mount_point) in pod.host_folders() {
-        let lab_folder = match folder {
-            _ if folder == missing => Path::new(""),
+    for (dir, mount_point) in pod.host_folders() {
+        let lab_dir = match dir {
+            _ if dir == missing => Path::new(""),
             "/var/run/openvswitch" => &*switch,
             "/sys/fs/bpf" => rig.bpffs(),
             "/run/neighsteer" => &state,
-            _ => panic!("no test case for the host folder {folder}"),
+            _ => panic!("no test case for the host directory {dir}"),
         };
-        command.arg(mount_point).arg(lab_folder);
+        command.arg(mount_point).arg(lab_dir);
     }
     let granted = pod.capabilities().join(",+");
     command
@@ -77,29 +79,25 @@ fn in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProce
 }
 
 #[test]
-fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done() {
+fn missing_host_directory_is_reported_and_leaves_no_partial_state() {
     let rig = Rig::unmanaged(1, &[]);
     fs::create_dir(rig.lab.state_directory()).unwrap();
     let pod = Pod::steering();
-    let folders: BTreeSet<&str> = pod
-        .host_folders()
-        .into_iter()
-        .map(|folder| folder.0)
-        .collect();
+    let host_dirs: BTreeSet<&str> = pod.host_folders().into_iter().map(|(dir, _)| dir).collect();
 
-    for folder in folders {
-        if folder == "/sys/fs/bpf" {
-            let mut agent = agent_without(&rig, folder, &[]);
+    for dir in host_dirs {
+        if dir == "/sys/fs/bpf" {
+            let mut agent = agent_without(&rig, dir, &[]);
             assert_steers_without_datapath(&rig, "172.18.7.1", "mount bpffs on /sys/fs/bpf");
             assert!(agent.terminate(TIMEOUT).unwrap().success());
             assert!(rig.run(&["cleanup"]).status.success());
             continue;
         }
-        let mut agent = agent_without(&rig, folder, &["--startup-timeout", "1"]);
+        let mut agent = agent_without(&rig, dir, &["--startup-timeout", "1"]);
         assert!(!agent.wait(TIMEOUT).unwrap().success());
         let log = agent.log();
         let last = log.lines().last().unwrap_or_default();
-        assert!(last.contains(folder), "{log}");
+        assert!(last.contains(dir), "{log}");
         assert_eq!(rig.our_flows(), Vec::<String>::new());
         assert_eq!(fs::read_dir(rig.bpffs()).unwrap().count(), 0);
     }
@@ -110,7 +108,8 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
         status["datapath"][0]["mode"].is_string()
     });
 
-    // A bind mount keeps the removed folder. Only a new container sees its replacement, so the agent exits.
+    // The bind mount still refers to the deleted directory. Only a new container would see a
+    // replacement, so the agent exits.
     fs::remove_dir_all(run_directory(&rig)).unwrap();
     assert!(!agent.wait(TIMEOUT).unwrap().success());
     let log = agent.log();
@@ -119,9 +118,9 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
 }
 
 #[test]
-fn the_uninstall_pod_removes_all_state_of_a_steering_agent() {
+fn uninstall_pod_removes_all_steering_state() {
     let rig = Rig::unmanaged(1, &[]);
-    // OVN-Kubernetes would need the static FDB entry too.
+    // Remove the manager, or `cleanup` would keep the static FDB entry for OVN-Kubernetes.
     rig.remove_manager();
     let mut agent = rig.steering_agent();
     let has_entry = || {
@@ -150,14 +149,14 @@ fn the_uninstall_pod_removes_all_state_of_a_steering_agent() {
     );
 
     let _agent = start(pod.arguments());
-    rig.wait_until_status("an agent that is ready", |status| status["settled"] == true);
+    rig.wait_until_status("the agent to settle", |status| status["settled"] == true);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert!(!has_entry());
     assert_eq!(fs::read_dir(rig.bpffs()).unwrap().count(), 0);
 }
 
 #[test]
-fn a_labs_shell_can_attach_the_program_on_a_machine_without_a_mounted_bpffs() {
+fn lab_shell_can_attach_program_without_mounted_bpffs() {
     use neighsteer::datapath::{DEFAULT_BPFFS, bpffs::is_bpffs};
     use nix::{
         mount::{MntFlags, MsFlags, mount, umount2},

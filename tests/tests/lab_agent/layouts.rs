@@ -1,4 +1,5 @@
-//! An uplink behind a patch port, Open vSwitch bonds, and the egress-gateway bridge.
+//! Tests steering, mirroring and diagnostics on other bridge layouts: an uplink behind a patch
+//! port, Open vSwitch bonds, DPDK ports and a separate egress-gateway bridge.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -16,7 +17,7 @@ use crate::rig::{self, COOKIE, Rig, STEER, eventually};
 
 const HOST: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
 
-/// Waits until a command ends with this code and prints this text.
+/// Reruns `command` until it exits with `code` and its output contains `text`.
 fn wait_for_output(rig: &Rig, command: &[&str], code: i32, text: &str) {
     eventually(format_args!("{command:?} to print {text}"), || {
         let output = match command[0] {
@@ -60,8 +61,9 @@ fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
     });
 }
 
-/// Returns the frames of a kind that each member has counted with this decision.
-fn counted(rig: &Rig, kind: &str, decision: &str) -> [u64; 2] {
+/// Returns the number of frames matching `kind` and `decision` on each bond member, in `MEMBERS`
+/// order.
+fn frames_per_member(rig: &Rig, kind: &str, decision: &str) -> [u64; 2] {
     let stats = rig.stats().unwrap();
     MEMBERS.map(|member| {
         let stats = stats
@@ -78,11 +80,11 @@ fn counted(rig: &Rig, kind: &str, decision: &str) -> [u64; 2] {
 }
 
 fn steered_replies(rig: &Rig) -> [u64; 2] {
-    counted(rig, "arp-reply", "steer-arp")
+    frames_per_member(rig, "arp-reply", "steer-arp")
 }
 
 /// Fails each bond member in turn. Followers must resolve new neighbours through the other member.
-fn follows_failing_members(rig: &Rig) {
+fn assert_bond_failover(rig: &Rig) {
     for (failed, other) in [(0, 1), (1, 0)] {
         rig.lab.set_carrier(MEMBERS[failed], false).unwrap();
         let no_carrier = format!("{} (no carrier)", MEMBERS[failed]);
@@ -119,10 +121,10 @@ fn follows_failing_members(rig: &Rig) {
 }
 
 #[test]
-fn a_bond_behind_a_patch_port_is_steered_by_the_port_and_followed_when_a_member_fails() {
+fn bond_behind_patch_port_is_steered_across_failover() {
     let rig = Rig::start(2, &[1]);
-    let place = BondOn::PhysicalBridge(None);
-    rig.lab.bond_uplink(place, FlowSet::Legacy).unwrap();
+    let bond_location = BondOn::PhysicalBridge(None);
+    rig.lab.bond_uplink(bond_location, FlowSet::Legacy).unwrap();
     let _agent = rig.steering_agent();
     wait_for_steering(&rig, BRIDGE, 2);
     let path = "patch-ex-to-phy to bridge br-phy, bond bond0 of member0, member1\n";
@@ -133,14 +135,14 @@ fn a_bond_behind_a_patch_port_is_steered_by_the_port_and_followed_when_a_member_
     rig.wait_for_bindings(GATEWAY_IPV6.into(), &[0, 1, 2]);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
     wait_for_output(&rig, &why, 0, "leave br-ex by patch-ex-to-phy");
-    follows_failing_members(&rig);
+    assert_bond_failover(&rig);
 }
 
 #[test]
-fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_itself() {
+fn access_port_ignores_other_vlans_and_reflected_frames() {
     let rig = Rig::start(2, &[1]);
-    let place = BondOn::PhysicalBridge(Some(100));
-    rig.lab.bond_uplink(place, FlowSet::Legacy).unwrap();
+    let bond_location = BondOn::PhysicalBridge(Some(100));
+    rig.lab.bond_uplink(bond_location, FlowSet::Legacy).unwrap();
     let _agent = rig.steering_agent();
     wait_for_steering(&rig, BRIDGE, 2);
 
@@ -149,7 +151,8 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
     wait_for_output(&rig, &why, 0, "nothing is wrong");
     assert_ne!(steered_replies(&rig), [0, 0]);
 
-    // A host of another VLAN, and the node's own broadcast, which the switch floods to the other member.
+    // Send frames that must not be recorded as neighbours: one from a host on another VLAN, and the
+    // node's own broadcasts, which the switch floods back to the other bond member.
     let other_vlan_ip = [172, 18, 6, 1].into();
     let same_vlan_ip = [172, 18, 6, 2].into();
     let other_vlan = Arp::announcement(HOST, other_vlan_ip).frame(Mac::BROADCAST);
@@ -166,7 +169,7 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
             .unwrap();
     }
     eventually("the node's own probe to come back", || {
-        let probes = counted(&rig, "arp-probe", "flood");
+        let probes = frames_per_member(&rig, "arp-probe", "flood");
         if probes != [0, 0] {
             Ok(())
         } else {
@@ -174,22 +177,22 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
         }
     });
 
-    let claims = |listed: &Value| listed["claims"].as_array().cloned().unwrap_or_default();
-    let listed = eventually("a host that announces itself", || {
+    let claims = |listing: &Value| listing["claims"].as_array().cloned().unwrap_or_default();
+    let listing = eventually("a host that announces itself", || {
         let frame = arp_announcement(HOST, same_vlan_ip);
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
-        let listed = rig.query_json(&["neighbors"]).0;
-        let listed = listed.as_array().cloned().unwrap_or_default();
-        let host = listed
+        let listing = rig.query_json(&["neighbors"]).0;
+        let listing = listing.as_array().cloned().unwrap_or_default();
+        let host = listing
             .iter()
             .find(|neighbor| neighbor["address"] == same_vlan_ip.to_string());
         match host.map(claims).as_deref() {
-            Some([only]) if only["port"] == UPLINK_PATCH => Ok(listed),
-            _ => Err(json!(listed)),
+            Some([only]) if only["port"] == UPLINK_PATCH => Ok(listing),
+            _ => Err(json!(listing)),
         }
     });
 
-    for neighbour in &listed {
+    for neighbour in &listing {
         assert_ne!(neighbour["address"], other_vlan_ip.to_string());
         let is_reflected =
             |claim: &Value| claim["mac"] == BRIDGE_MAC.to_string() && claim["port"].is_string();
@@ -199,7 +202,7 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
 }
 
 #[test]
-fn each_member_of_a_bond_on_the_bridge_itself_is_steered() {
+fn bond_on_external_bridge_is_steered_on_every_member() {
     let rig = Rig::start(2, &[1]);
     let lab = &rig.lab;
     lab.bond_uplink(BondOn::ExternalBridge, FlowSet::Base)
@@ -239,7 +242,7 @@ fn each_member_of_a_bond_on_the_bridge_itself_is_steered() {
 }
 
 #[test]
-fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
+fn egress_gateway_bridge_forms_separate_group() {
     let rig = Rig::start(2, &[1, 2]);
     rig.lab.add_egress_gateway_bridge().unwrap();
     let mut agent = rig.steering_agent();
@@ -264,8 +267,9 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
         IpAddr::from(EGRESS_GATEWAY_IPV6),
     ] {
         wait_for_ping(&rig, 1, gateway);
-        eventually("a row on each second port, and on no other", || {
-            // This gateway is no next hop, so a follower gets its row by using it.
+        eventually("rows on the egress-gateway ports only", || {
+            // This gateway is not a next hop, so its row is only mirrored to followers that send
+            // traffic to it.
             wait_for_ping(&rig, 2, gateway);
             let rows = rig.lab.mac_bindings(gateway).unwrap();
             let found = rows.iter().map(|row| &row.logical_port);
@@ -304,14 +308,18 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
     };
     assert!(has_static_entry());
     assert!(rig.run(&["cleanup"]).status.success());
-    assert!(!has_static_entry(), "ovnkube-node writes none here");
+    assert!(
+        !has_static_entry(),
+        "ovnkube-node does not need an FDB entry on this bridge"
+    );
     let flows = rig.lab.flows(EGRESS_BRIDGE).unwrap();
     assert!(!flows.iter().any(|flow| flow.contains(COOKIE)), "{flows:?}");
 }
 
-/// The lab's Open vSwitch has no DPDK: p0 is only a row, and a bond on the last bridge carries the frames.
+/// The lab's Open vSwitch is built without DPDK, so p0 exists only in the database. A bond on the
+/// last bridge carries the actual traffic.
 #[test]
-fn a_dpdk_port_behind_patched_bridges_is_steered_without_a_warning() {
+fn dpdk_port_behind_patched_bridges_is_steered_without_warning() {
     let rig = Rig::start(2, &[1]);
     rig.lab
         .bond_uplink(BondOn::PhysicalBridge(None), FlowSet::Legacy)

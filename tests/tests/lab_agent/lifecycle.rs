@@ -1,4 +1,5 @@
-//! Start, stop, restart, clean up.
+//! Tests what the agent writes and removes when it starts, stops and restarts, along with `cleanup`
+//! and `--dry-run`.
 
 use neighsteer_tests::{
     lab::{Daemon, Network},
@@ -9,7 +10,7 @@ use serde_json::Value;
 use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
 
 #[test]
-fn sigterm_ends_the_agent_with_0_and_a_restart_writes_the_flows_and_flags_again() {
+fn sigterm_exits_cleanly_and_restart_restores_flows_and_flags() {
     let rig = Rig::unmanaged(2, &[]);
     let mut agent = rig.steering_agent();
     let status = agent.terminate(TIMEOUT).unwrap();
@@ -31,7 +32,7 @@ fn sigterm_ends_the_agent_with_0_and_a_restart_writes_the_flows_and_flags_again(
 fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
     let rig = Rig::unmanaged(3, &[]);
     rig.remove_manager();
-    // Another program has set one of the flags.
+    // Simulate another program having set no-flood on one port.
     for network in rig.lab.udns() {
         rig.lab
             .set_no_flood(network, network == Network(1))
@@ -78,34 +79,35 @@ fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
 }
 
 #[test]
-fn the_static_entry_that_ovnkube_writes_too_outlasts_a_pause_the_gate_and_cleanup() {
+fn shared_fdb_entry_survives_pause_gate_off_and_cleanup() {
     let rig = Rig::unmanaged(1, &[]);
     let run_command = |command: &str| stdout(&mut rig.query(&[command]));
-    for end in ["cleanup", "gate", "pause"] {
-        // As after a restart of ovs-vswitchd: the agent writes the entry first, and ovnkube-node then writes it again.
+    for teardown in ["cleanup", "gate", "pause"] {
+        // Reproduce the order after an ovs-vswitchd restart: the agent writes the entry first, then
+        // ovnkube-node writes it again.
         assert!(!rig.lab.has_static_fdb_entry().unwrap());
         let mut agent = rig.steering_agent();
         rig.lab.add_static_fdb_entry().unwrap();
-        if end == "pause" {
+        if teardown == "pause" {
             run_command("pause");
         }
         agent.terminate(TIMEOUT).unwrap();
-        if end == "cleanup" {
+        if teardown == "cleanup" {
             assert!(rig.run(&["cleanup"]).status.success());
-        } else if end == "gate" {
+        } else if teardown == "gate" {
             let _observer = rig.agent(&[]);
-            rig.wait_until_status("a pass", |status| {
+            rig.wait_until_status("steering to converge", |status| {
                 status["steering"][0]["converged"] == true
             });
         }
-        assert_eq!(rig.our_flows(), Vec::<String>::new(), "{end}");
-        assert!(rig.lab.has_static_fdb_entry().unwrap(), "{end}");
+        assert_eq!(rig.our_flows(), Vec::<String>::new(), "{teardown}");
+        assert!(rig.lab.has_static_fdb_entry().unwrap(), "{teardown}");
         rig.lab.remove_static_fdb_entry().unwrap();
     }
 }
 
 #[test]
-fn cleanup_puts_a_foreign_static_entry_back_if_ours_replaced_it() {
+fn cleanup_restores_replaced_foreign_fdb_entry() {
     let rig = Rig::start(1, &[]);
     let uplink = rig.lab.uplink();
     rig.lab.add_static_fdb_entry_to(&uplink).unwrap();
@@ -115,40 +117,43 @@ fn cleanup_puts_a_foreign_static_entry_back_if_ours_replaced_it() {
     assert_eq!(ours.as_deref(), Some("LOCAL"));
     agent.terminate(TIMEOUT).unwrap();
     for _ in 0..2 {
-        let cleaned = rig.run(&["cleanup"]);
-        assert!(cleaned.status.success(), "{cleaned:?}");
+        let cleanup_output = rig.run(&["cleanup"]);
+        assert!(cleanup_output.status.success(), "{cleanup_output:?}");
         assert_eq!(rig.lab.static_fdb_entry().unwrap(), foreign);
     }
 }
 
 #[test]
-fn cleanup_forgets_what_was_changed_on_a_bridge_that_is_gone() {
+fn cleanup_discards_state_for_deleted_bridge() {
     let rig = Rig::start(1, &[]);
     let directory = rig.lab.state_directory();
     std::fs::create_dir_all(&directory).unwrap();
     let file = directory.join("state.json");
-    let gone = serde_json::json!({
+    let deleted_bridge = serde_json::json!({
         "no_flood_set": ["patch-x"], "no_flood_cleared": [], "static_fdb": []
     });
-    let state = serde_json::json!({ "format": 2, "bridges": { "br-gone": gone }, "paused": true });
+    let state = serde_json::json!({ "format": 2, "bridges": { "br-gone": deleted_bridge }, "paused": true });
     std::fs::write(&file, state.to_string()).unwrap();
-    let cleaned = rig.run(&["cleanup"]);
-    assert!(cleaned.status.success(), "{cleaned:?}");
+    let cleanup_output = rig.run(&["cleanup"]);
+    assert!(cleanup_output.status.success(), "{cleanup_output:?}");
     let state = std::fs::read(&file).unwrap();
     let state: serde_json::Value = serde_json::from_slice(&state).unwrap();
     assert_eq!(state["bridges"], serde_json::json!({}));
-    assert_eq!(state["paused"], false, "cleanup ends a pause");
+    assert_eq!(
+        state["paused"], false,
+        "cleanup should clear the paused state"
+    );
 }
 
 #[test]
-fn cleanup_takes_our_flows_off_although_the_state_file_is_damaged() {
+fn cleanup_removes_flows_despite_corrupt_state_file() {
     let rig = Rig::unmanaged(1, &[]);
     let mut agent = rig.steering_agent();
     agent.terminate(TIMEOUT).unwrap();
     let file = rig.lab.state_directory().join("state.json");
     std::fs::write(&file, "{").unwrap();
-    let cleaned = rig.run(&["cleanup"]);
-    assert_eq!(cleaned.status.code(), Some(2), "{cleaned:?}");
+    let cleanup_output = rig.run(&["cleanup"]);
+    assert_eq!(cleanup_output.status.code(), Some(2), "{cleanup_output:?}");
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(
         std::fs::read(file.with_extension("json.damaged")).unwrap(),
@@ -162,7 +167,7 @@ fn cleanup_takes_our_flows_off_although_the_state_file_is_damaged() {
 }
 
 #[test]
-fn a_dry_run_lists_the_bridges_other_ports_among_those_that_get_a_program() {
+fn dry_run_lists_extra_bridge_ports_as_attach_targets() {
     let rig = Rig::start(1, &[]);
     let mut ip = rig.lab.node_netns().command("ip");
     ip.args("link add guest0 up type veth peer name guest1".split(' '));
@@ -176,7 +181,7 @@ fn a_dry_run_lists_the_bridges_other_ports_among_those_that_get_a_program() {
 }
 
 #[test]
-fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
+fn dry_run_reports_changes_without_applying_them() {
     let rig = Rig::unmanaged(2, &[]);
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
@@ -195,7 +200,8 @@ fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
         .unwrap();
     assert_eq!(
         bridge["add_flows"].as_array().unwrap().len(),
-        // The fallback flows, their overrides, the flows for the PCP, and the lease with its spacer.
+        // The 12 extra flows are the fallback flows and their overrides, the PCP flows, and the
+        // lease flow and its spacer.
         FLOWS + 12,
         "{report}"
     );
@@ -242,7 +248,7 @@ fn reconnects_are_counted_by_cause() {
     });
 
     rig.lab.start_daemon(Daemon::Southbound).unwrap();
-    let causes = rig.wait_for_status("a connection again", |status| {
+    let causes = rig.wait_for_status("a reconnect", |status| {
         let southbound = southbound(status);
         (southbound["connected"] == true).then(|| southbound["reconnects"].clone())
     });

@@ -1,4 +1,5 @@
-//! The agent on a real node: databases, switch, kernel and pods.
+//! End-to-end tests that run the agent on a lab node with real OVN databases, Open vSwitch, kernel
+//! networking and pods.
 
 mod busy;
 mod dpu;

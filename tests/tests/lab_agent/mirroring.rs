@@ -1,4 +1,5 @@
-//! The source's bindings reach every follower.
+//! Tests that a running agent copies the MAC bindings learned by the source to its followers, keeps
+//! them up to date and skips invalid ones.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
@@ -18,7 +19,7 @@ const HOST6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7));
 const HOST_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
 
 #[test]
-fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
+fn first_packet_to_unresolved_host_is_answered() {
     let rig = Rig::start(3, &[3]).mirroring_to_all();
     let _agent = rig.steering_agent();
     for host in [HOST, HOST6] {
@@ -32,7 +33,7 @@ fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
         );
         rig.wait_for_bindings(host, &[0, 1, 2, 3]);
     }
-    // The server may report its commit to the agent after it has shown the rows to others.
+    // Other clients may see the rows before the server acknowledges the commit to the agent.
     rig.wait_until_status("no lag, and a latency sample for each host", |status| {
         let mirror = &status["mirror"]["br-ex"];
         let Some(samples) = mirror["counters"]["latency"]["count"].as_u64() else {
@@ -43,7 +44,7 @@ fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
 }
 
 #[test]
-fn a_new_follower_gets_every_binding_of_the_source_at_once() {
+fn new_follower_receives_existing_bindings() {
     let mut rig = Rig::start(1, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.lab
@@ -63,7 +64,7 @@ fn a_new_follower_gets_every_binding_of_the_source_at_once() {
 }
 
 #[test]
-fn a_neighbour_that_announces_another_mac_is_corrected_on_every_follower() {
+fn announced_mac_change_reaches_every_follower() {
     let rig = Rig::start(2, &[2]);
     let _agent = rig.steering_agent();
     assert!(
@@ -87,7 +88,7 @@ fn a_neighbour_that_announces_another_mac_is_corrected_on_every_follower() {
 }
 
 #[test]
-fn a_followers_row_that_vanishes_under_a_live_source_is_put_back_and_pings_go_on() {
+fn deleted_follower_row_is_restored_from_source() {
     let rig = Rig::start(2, &[2]);
     let _agent = rig.steering_agent();
     let gateway = IpAddr::V4(GATEWAY_IPV4);
@@ -100,9 +101,9 @@ fn a_followers_row_that_vanishes_under_a_live_source_is_put_back_and_pings_go_on
     rig.ping(Network(2), gateway);
 }
 
-/// OVN learns any address from a reply, and any MAC.
+/// OVN does not validate the IP or MAC address that it learns from a reply.
 #[test]
-fn bindings_outside_the_subnet_or_with_an_invalid_mac_are_not_mirrored() {
+fn off_subnet_and_invalid_mac_bindings_are_not_mirrored() {
     let rig = Rig::start(2, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     let off_subnet = Ipv4Addr::new(8, 8, 8, 8);
@@ -162,7 +163,7 @@ fn deleting_a_source_row_keeps_the_followers_rows() {
 }
 
 #[test]
-fn rows_that_cannot_be_read_are_counted_and_the_good_ones_are_mirrored() {
+fn malformed_rows_are_counted_and_skipped() {
     let rig = Rig::start(1, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     for (ip, mac) in [
@@ -203,7 +204,7 @@ fn rows_that_cannot_be_read_are_counted_and_the_good_ones_are_mirrored() {
 }
 
 #[test]
-fn a_refreshed_source_row_fills_a_follower_that_lacks_it() {
+fn missing_follower_rows_are_inserted_at_startup() {
     let rig = Rig::start(2, &[]).mirroring_to_all();
     rig.lab
         .insert_mac_binding(
@@ -235,7 +236,7 @@ fn a_refreshed_source_row_fills_a_follower_that_lacks_it() {
 }
 
 #[test]
-fn a_mirror_without_its_lock_forgets_unanswered_requests() {
+fn unanswered_requests_expire_while_lock_is_lost() {
     let rig = Rig::start(1, &[1]);
     let _agent = rig.steering_agent_with(&[
         "--steer",

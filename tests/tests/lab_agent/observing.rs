@@ -1,4 +1,5 @@
-//! The datapath on the uplink of a real node.
+//! Tests that the agent keeps its eBPF program attached to the uplink and counts ARP and NDP
+//! frames, and that access to its metrics can be restricted.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ fn frames() -> [Vec<u8>; 3] {
     ]
 }
 
-fn counted(rig: &Rig) -> [u64; 3] {
+/// Returns the packet count for each frame type in [`frames`], in the same order.
+fn frame_counts(rig: &Rig) -> [u64; 3] {
     [
         packets(rig, "arp-reply", "steer-arp"),
         packets(rig, "neighbor-advertisement", "steer-na"),
@@ -27,11 +29,11 @@ fn counted(rig: &Rig) -> [u64; 3] {
 }
 
 fn send_and_wait(rig: &Rig, times: usize) {
-    let before = counted(rig);
+    let before = frame_counts(rig);
     let sent: Vec<_> = std::iter::repeat_n(frames(), times).flatten().collect();
     rig.lab.send_from_outside(&sent, Duration::ZERO).unwrap();
     eventually(format_args!("{times} more of each kind"), || {
-        let now = counted(rig);
+        let now = frame_counts(rig);
         let increase: Vec<u64> = now
             .iter()
             .zip(before)
@@ -62,20 +64,20 @@ fn an_observing_agent_counts_and_changes_nothing() {
 }
 
 #[test]
-fn the_datapath_keeps_counting_and_steering_across_an_agent_crash_and_restart() {
+fn counters_and_steering_survive_agent_crash() {
     let rig = Rig::unmanaged(2, &[]);
     let mut agent = rig.steering_agent_with(&STEER_WITHOUT_LEASE);
     send_and_wait(&rig, 5);
     agent.kill().unwrap();
     send_and_wait(&rig, 5);
-    let before = counted(&rig);
+    let before = frame_counts(&rig);
     let _agent = rig.steering_agent_with(&STEER_WITHOUT_LEASE);
     let status = rig.status();
     assert_eq!(
         status["steering"][0]["flows_added"], 0,
-        "flows that are right are not written again: {status}"
+        "correct flows should not be rewritten: {status}"
     );
-    let after = counted(&rig);
+    let after = frame_counts(&rig);
     assert!(
         after
             .iter()
@@ -87,7 +89,7 @@ fn the_datapath_keeps_counting_and_steering_across_an_agent_crash_and_restart() 
 }
 
 #[test]
-fn a_datapath_that_another_process_detached_is_attached_again() {
+fn externally_detached_program_is_reattached() {
     let rig = Rig::start(1, &[]);
     let _agent = rig.agent(&["--check-interval", "1"]);
     rig.wait_for_status("an attached datapath", |status| {
@@ -99,22 +101,22 @@ fn a_datapath_that_another_process_detached_is_attached_again() {
         rig.lab
             .send_from_outside(&frames(), Duration::ZERO)
             .unwrap();
-        let counted = counted(&rig);
-        if counted.iter().all(|packets| *packets > 0) {
+        let frame_counts = frame_counts(&rig);
+        if frame_counts.iter().all(|packets| *packets > 0) {
             Ok(())
         } else {
-            Err(format!("{counted:?}"))
+            Err(format!("{frame_counts:?}"))
         }
     });
 }
 
 #[test]
-fn only_the_networks_that_were_named_get_the_metrics() {
+fn metrics_are_served_only_to_allowed_networks() {
     let rig = Rig::start(1, &[]);
     let from = GATEWAY_IPV4.to_string();
     let mut agent = rig.agent(&["--metrics", "0.0.0.0:9478", "--metrics-from", &from]);
     let port = format!("{NODE_IPV4}:9478");
-    eventually("metrics for the host outside", || {
+    eventually("the external host to fetch metrics", || {
         match http_get(rig.lab.external_netns(), &port, "/metrics") {
             Ok(metrics) if metrics.contains("200 OK") => Ok(()),
             other => Err(format!("{other:?}")),

@@ -1,4 +1,5 @@
-//! OpenShift's layout: OVN's sockets in a folder of their own, and Open vSwitch as a user of its own.
+//! Tests the agent on a host laid out like OpenShift, where OVN's sockets live in a separate
+//! directory and Open vSwitch runs as a dedicated user.
 
 use std::{
     fs,
@@ -19,7 +20,8 @@ use crate::{
 
 const SWITCH_USER: u32 = 800;
 
-/// A lab, and the folders that simulate the host's `/var/run/openvswitch` and `/var/run/ovn-ic`.
+/// A lab with directories that stand in for the host's `/var/run/openvswitch` and
+/// `/var/run/ovn-ic`.
 struct Host {
     rig: Rig,
     switch: PathBuf,
@@ -31,18 +33,15 @@ impl Host {
         let builder = Lab::builder().manager(false).switch_user(SWITCH_USER);
         let rig = Rig::build(builder, 1, &[]);
         let lab = &rig.lab;
-        let folder = rig.lab.directory();
+        let dir = rig.lab.directory();
         for socket in ["db.sock", "br-ex.mgmt"] {
-            assert_eq!(
-                fs::metadata(folder.join(socket)).unwrap().uid(),
-                SWITCH_USER
-            );
+            assert_eq!(fs::metadata(dir.join(socket)).unwrap().uid(), SWITCH_USER);
         }
-        let entries: Vec<_> = fs::read_dir(folder).unwrap().flatten().collect();
-        let switch = folder.join("openvswitch");
-        let ovn = folder.join("ovn-ic");
-        for folder in [&switch, &ovn, &lab.state_directory()] {
-            fs::create_dir(folder).unwrap();
+        let entries: Vec<_> = fs::read_dir(dir).unwrap().flatten().collect();
+        let switch = dir.join("openvswitch");
+        let ovn = dir.join("ovn-ic");
+        for dir in [&switch, &ovn, &lab.state_directory()] {
+            fs::create_dir(dir).unwrap();
         }
         for entry in entries {
             let link = match entry.file_name().to_str().unwrap() {
@@ -65,17 +64,18 @@ impl Host {
         Self { rig, switch, ovn }
     }
 
-    /// Builds a `neighsteer` command without socket flags. `mounts` has pairs of host folder and mount point.
+    /// Builds a `neighsteer` command without socket flags. `mounts` lists
+    /// `(host directory, mount point)` pairs.
     fn neighsteer(&self, mounts: &[(&str, &str)], capabilities: &[String]) -> Command {
         let mut command = self.rig.lab.node_netns().command("unshare");
         command.args(["--mount", "sh", "-euc", POD_SCRIPT, "sh"]);
-        for (folder, mount_point) in mounts {
-            command.arg(mount_point).arg(match *folder {
+        for (dir, mount_point) in mounts {
+            command.arg(mount_point).arg(match *dir {
                 "/var/run/openvswitch" => self.switch.clone(),
                 "/var/run/ovn-ic" => self.ovn.clone(),
                 "/sys/fs/bpf" => self.rig.bpffs().to_owned(),
                 "/run/neighsteer" => self.rig.lab.state_directory(),
-                _ => panic!("the host has no {folder}"),
+                _ => panic!("unexpected host directory {dir}"),
             });
         }
         command
@@ -85,7 +85,8 @@ impl Host {
         command
     }
 
-    /// Asserts that an agent steers and counts, and that `doctor`, `audit` and `why` pass.
+    /// Asserts that the agent steers and attaches its eBPF program, and that `doctor`, `audit` and
+    /// `why` succeed.
     fn assert_agent_works(&self, mounts: &[(&str, &str)], capabilities: &[String]) {
         let mut agent = self.neighsteer(mounts, capabilities);
         agent.arg("agent").args(STEER);
@@ -94,7 +95,8 @@ impl Host {
         self.rig.wait_until_status("the datapath", |status| {
             status["datapath"][0]["mode"].is_string()
         });
-        // Each database is at only one of the places where the agent looks for it.
+        // Each database socket exists at only one of the candidate paths. The agent must not wait
+        // for the others.
         assert!(!agent.log().contains("waiting up to"), "{}", agent.log());
         let doctor = [&["doctor"], &STEER[..]].concat();
         for arguments in [&doctor[..], &["audit"], &["why", "tenant-1", "172.18.0.1"]] {
@@ -112,7 +114,7 @@ impl Host {
 }
 
 #[test]
-fn the_pod_of_the_openshift_values_steers_and_needs_the_capability_that_they_add() {
+fn openshift_pod_steers_and_requires_dac_override() {
     let host = Host::start();
     let pod = Pod::on_openshift();
     let mounts = pod.host_folders();
@@ -125,10 +127,10 @@ fn the_pod_of_the_openshift_values_steers_and_needs_the_capability_that_they_add
 }
 
 #[test]
-fn on_the_host_itself_the_sockets_in_ovn_ic_are_found_without_a_flag() {
+fn ovn_ic_sockets_are_discovered_when_running_on_host() {
     let host = Host::start();
     let pod = Pod::on_openshift();
-    let folders = pod.host_folders().into_iter();
-    let mounts: Vec<_> = folders.map(|(folder, _)| (folder, folder)).collect();
+    let host_dirs = pod.host_folders().into_iter();
+    let mounts: Vec<_> = host_dirs.map(|(dir, _)| (dir, dir)).collect();
     host.assert_agent_works(&mounts, &pod.capabilities());
 }

@@ -1,4 +1,5 @@
-//! Kubernetes has no reason to restart an agent that does not hang.
+//! Tests for the liveness and readiness endpoints. An agent that is merely waiting for the node to
+//! be set up must stay alive, so that Kubernetes does not restart it.
 
 use std::{
     io::{ErrorKind, Write as _},
@@ -16,7 +17,7 @@ fn wait_for_http_status(rig: &Rig, path: &str, code: &str) {
 }
 
 pub fn wait_for_http_status_at(rig: &Rig, address: &str, path: &str, code: &str) {
-    eventually(format_args!("{code} of {path}"), || {
+    eventually(format_args!("{path} to return {code}"), || {
         let response = http_get(rig.lab.node_netns(), address, path).unwrap_or_default();
         if response.split(' ').nth(1) == Some(code) {
             Ok(())
@@ -27,7 +28,7 @@ pub fn wait_for_http_status_at(rig: &Rig, address: &str, path: &str, code: &str)
 }
 
 #[test]
-fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() {
+fn agent_is_live_but_not_ready_until_node_is_configured() {
     let rig = Rig::start(1, &[]);
     let vsctl = |line: &str| drop(rig.lab.vsctl(line.split(' ')).unwrap());
     vsctl("set open . external_ids:system-id=\"\"");
@@ -59,7 +60,7 @@ fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() 
 }
 
 #[test]
-fn an_agent_waits_for_a_database_that_its_server_does_not_have_yet() {
+fn agent_waits_for_database_to_be_added_to_server() {
     let rig = Rig::start(1, &[]);
     let server = |command: &[&str]| rig.lab.appctl(Daemon::Northbound, command).unwrap();
     server(&["ovsdb-server/remove-db", "OVN_Northbound"]);
@@ -71,7 +72,7 @@ fn an_agent_waits_for_a_database_that_its_server_does_not_have_yet() {
 }
 
 #[test]
-fn a_probe_does_not_wait_for_idle_connections() {
+fn idle_connections_do_not_block_probes() {
     let rig = Rig::start(1, &[]);
     let _agent = rig.agent(&["--http", HTTP]);
     wait_for_http_status(&rig, "/readyz", "200");
@@ -86,7 +87,8 @@ fn a_probe_does_not_wait_for_idle_connections() {
         let peeked = stream.peek(&mut [0]);
         peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     };
-    // The agent keeps 128 connections, including the probe's. Retry, because more may time out if the machine stalls.
+    // The agent allows 128 open connections including the probe, so it should close the oldest 23
+    // of these 150. Retry, because more may time out if the machine stalls.
     eventually(
         "a response, with only the oldest connections closed",
         || {
@@ -102,7 +104,7 @@ fn a_probe_does_not_wait_for_idle_connections() {
             if (closed, open) == (23, 127) {
                 Ok(())
             } else {
-                Err(format!("{closed} ended, {open} open"))
+                Err(format!("{closed} closed, {open} open"))
             }
         },
     );

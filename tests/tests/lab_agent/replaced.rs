@@ -1,4 +1,5 @@
-//! The agent is upgraded, killed, rolled back and removed while frames arrive.
+//! Sends a continuous stream of frames while the agent is upgraded, killed, rolled back and
+//! removed, and checks that none are lost.
 
 use std::{fs, net::Ipv4Addr, time::Duration};
 
@@ -11,12 +12,13 @@ use neighsteer_tests::{
 
 use crate::rig::{COOKIE, Rig, TIMEOUT, eventually, packets};
 
-/// The sender of the test's stream. No other frame has this MAC.
+/// The source MAC for the test stream. No other traffic uses it.
 const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
-/// After this long without a frame, the host's capture is complete.
+/// The capture on the host is considered complete once it has been idle for this long.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// Makes the agent's pins look like those of another ABI version, which lacks `missing_maps`.
+/// Moves the agent's BPF pins and deletes `missing_maps`, as if another ABI version had created
+/// them.
 fn move_pins_to_version(rig: &Rig, version: &str, missing_maps: &[&str]) {
     let versions = rig.bpffs().join("neighsteer");
     let other = versions.join(version);
@@ -27,7 +29,7 @@ fn move_pins_to_version(rig: &Rig, version: &str, missing_maps: &[&str]) {
 }
 
 #[test]
-fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
+fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
     let rig = Rig::unmanaged(2, &[]);
     let lab = &rig.lab;
     lab.set_flows(FlowSet::Legacy).unwrap();
@@ -48,7 +50,8 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
         rig.steering_agent()
     });
 
-    // A stop removes the flows, so the last agent's flow has counted only the end of the stream.
+    // Stopping an agent removes its flows, so the flow counter only covers frames sent since the
+    // last agent started.
     eventually(
         "every frame to be counted, and the last ones steered",
         || {

@@ -1,9 +1,11 @@
-//! The shared rig, and what the agent's tests add to it. The suite `released` includes this file too.
+//! Re-exports the shared rig and adds helpers for the agent tests. The `released` suite also
+//! includes this file.
 
 use neighsteer_tests::lab::BRIDGE;
 pub use neighsteer_tests::rig::*;
 
-/// Waits until bridges are steered, and a next hop's binding is mirrored.
+/// Waits for steering to converge, then makes the source learn `neighbour` as a next hop and waits
+/// for the binding to be mirrored.
 pub fn wait_for_steering_and_mirroring(rig: &Rig, neighbour: &str) {
     rig.wait_until_status("steering", |status| {
         bridge(status, BRIDGE).is_some_and(|bridge| is_steered(status, bridge))

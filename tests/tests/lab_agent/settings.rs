@@ -1,4 +1,5 @@
-//! Settings from flags, variables and the configuration file, and SIGHUP.
+//! Tests how settings are read from flags, environment variables and the configuration file, and
+//! how they are reloaded on SIGHUP.
 
 use std::fs;
 
@@ -11,7 +12,7 @@ use crate::rig::{FLOWS, Rig, TIMEOUT, eventually};
 const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
 
 #[test]
-fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
+fn sighup_applies_valid_settings_and_rejects_invalid_ones() {
     let rig = Rig::start(2, &[]);
     let file = rig.lab.directory().join("config.toml");
     fs::write(&file, "check-interval = 5\n").unwrap();
@@ -20,27 +21,27 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     let wait_for_gate = |what: &str, is_on: bool| {
         rig.wait_until_status(what, |status| status["steering_gate"] == is_on);
     };
-    wait_for_gate("an agent that observes", false);
+    wait_for_gate("steering to be off", false);
 
     fs::write(&file, GATES).unwrap();
     agent.signal(Signal::SIGHUP).unwrap();
-    wait_for_gate("an agent that steers", true);
-    rig.wait_until_status("its flows", |status| {
+    wait_for_gate("steering to be on", true);
+    rig.wait_until_status("the steering flows", |status| {
         status["steering"][0]["flows"] == FLOWS
     });
 
     fs::write(&file, format!("{GATES}colour = 1\nmirror = \"some\"\n")).unwrap();
     agent.signal(Signal::SIGHUP).unwrap();
-    let fault = "colour is not a setting of the agent; invalid value 'some' for '--mirror <auto|all|asked>'";
-    agent.wait_for_log(fault, TIMEOUT).unwrap();
-    wait_for_gate("the same agent", true);
+    let expected_error = "colour is not a setting of the agent; invalid value 'some' for '--mirror <auto|all|asked>'";
+    agent.wait_for_log(expected_error, TIMEOUT).unwrap();
+    wait_for_gate("steering to stay on", true);
 
     // These settings parse, but an agent could not start with them.
     let foreign = "cookie=0xdeff105,priority=500,ip,nw_dst=192.0.2.1,actions=drop";
     rig.lab
         .ofctl_on("br-ex", &["add-flow"], &[foreign])
         .unwrap();
-    for (setting, fault) in [
+    for (setting, expected_error) in [
         (
             "nodes = 'kubernetes'\nkubeconfig = '/nowhere'",
             "cannot read the kubeconfig /nowhere",
@@ -49,8 +50,8 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     ] {
         fs::write(&file, format!("{GATES}{setting}\n")).unwrap();
         agent.signal(Signal::SIGHUP).unwrap();
-        agent.wait_for_log(fault, TIMEOUT).unwrap();
-        wait_for_gate("the same agent", true);
+        agent.wait_for_log(expected_error, TIMEOUT).unwrap();
+        wait_for_gate("steering to stay on", true);
     }
     assert_eq!(
         agent
@@ -62,7 +63,7 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
 }
 
 #[test]
-fn config_show_says_where_each_setting_comes_from() {
+fn config_show_reports_origin_of_each_setting() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("config.toml");
     fs::write(&file, format!("{GATES}mirror = \"asked\"\n")).unwrap();
@@ -80,10 +81,10 @@ fn config_show_says_where_each_setting_comes_from() {
         .env("NEIGHSTEER_MIRROR", "all")
         .output()
         .unwrap();
-    let shown: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let listing: Value = serde_json::from_slice(&output.stdout).unwrap();
     let setting = |name: &str| {
-        let shown = shown.as_array().unwrap();
-        let found = shown
+        let listing = listing.as_array().unwrap();
+        let found = listing
             .iter()
             .find(|setting| setting["name"] == name)
             .unwrap();
@@ -97,7 +98,7 @@ fn config_show_says_where_each_setting_comes_from() {
 }
 
 #[test]
-fn signals_during_a_reload_are_neither_lost_nor_deadly() {
+fn signals_during_reload_are_neither_lost_nor_fatal() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.steering_agent();
     eventually("three reloads", || {
@@ -112,8 +113,8 @@ fn signals_during_a_reload_are_neither_lost_nor_deadly() {
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
-/// Runs `neighsteer config show` with these flags, variables and file. Returns the non-default settings as
-/// `name=value` (`None` on exit code 2), and the standard error.
+/// Runs `neighsteer config show` with the given flags, environment and configuration file. Returns
+/// the non-default settings as `name=value` pairs (`None` on exit code 2), along with stderr.
 fn show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<String>, String) {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("config.toml"), file).unwrap();
@@ -150,7 +151,7 @@ fn without_warnings(settings: &str) -> (Option<String>, String) {
 }
 
 #[test]
-fn config_show_names_the_gates_that_steer_sets() {
+fn config_show_lists_gates_implied_by_steer() {
     let expected = without_warnings(
         "steer=true enable-network-segmentation=true disable-udn-arp-ndp-flood=true",
     );
@@ -160,7 +161,7 @@ fn config_show_names_the_gates_that_steer_sets() {
 }
 
 #[test]
-fn a_setting_reads_the_same_in_each_usual_spelling() {
+fn alternative_spellings_and_encodings_are_equivalent() {
     let expected =
         without_warnings("enable-network-segmentation=true check-interval=120 mirror-neighbours=9");
     let flags = "--enable-network-segmentation=yes --check-interval 2m --mirror-neighbors 9";
@@ -198,7 +199,7 @@ fn a_setting_reads_the_same_in_each_usual_spelling() {
 }
 
 #[test]
-fn a_bad_file_or_variable_is_refused_in_one_line_that_names_the_cause() {
+fn invalid_file_or_variable_produces_one_line_error() {
     for (variables, file, cause) in [
         (
             "",
@@ -235,7 +236,7 @@ fn a_bad_file_or_variable_is_refused_in_one_line_that_names_the_cause() {
 }
 
 #[test]
-fn a_variable_that_has_no_effect_is_named_unless_it_is_of_kubernetes_or_the_lab() {
+fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
     for (variables, settings, warning) in [
         (
             "NEIGHSTEER_DATAPATH=xdp NEIGHSTEER_CHECK_INTERVAL=5 NEIGHSTEER_MATCH=mark",
@@ -260,9 +261,9 @@ fn a_variable_that_has_no_effect_is_named_unless_it_is_of_kubernetes_or_the_lab(
         ("NEIGHSTEER_PORT=9478", "", "NEIGHSTEER_PORT is unknown"),
         ("NEIGHSTEER_LOG=verbose", "", "verbose is not a log level"),
     ] {
-        let (shown, error) = show("", variables, "");
+        let (listing, error) = show("", variables, "");
         assert_eq!(
-            (shown.as_deref(), error.lines().count()),
+            (listing.as_deref(), error.lines().count()),
             (Some(settings), 1),
             "{error}"
         );
@@ -275,8 +276,8 @@ fn a_variable_that_has_no_effect_is_named_unless_it_is_of_kubernetes_or_the_lab(
 }
 
 #[test]
-fn the_log_level_warning_is_warn() {
-    // With JSON output, a warning is a line of the log.
+fn log_level_warning_is_alias_for_warn() {
+    // With JSON output, warnings are emitted as log records.
     for (level, warnings) in [("warning", 1), ("error", 0)] {
         let (_, log) = show(
             "-o json --match mark",
@@ -289,7 +290,7 @@ fn the_log_level_warning_is_warn() {
 }
 
 #[test]
-fn the_command_neighbors_has_both_spellings() {
+fn neighbors_command_accepts_both_spellings() {
     let help = ["neighbors", "neighbours"].map(|name| {
         let mut command = std::process::Command::new(binary().unwrap());
         command.args([name, "-h"]).output().unwrap()

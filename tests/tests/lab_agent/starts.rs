@@ -1,4 +1,5 @@
-//! The agent starts despite leftover state, missing capabilities, full file systems and late databases.
+//! Tests agent startup in adverse conditions: leftover state, missing capabilities, a full file
+//! system, or databases that are not up yet.
 
 use std::{
     fs::{self, File},
@@ -28,7 +29,7 @@ fn send_and_count_replies(rig: &Rig, sent: usize) -> u64 {
 }
 
 #[test]
-fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
+fn pins_from_other_versions_are_adopted_with_their_counters() {
     let rig = Rig::start(1, &[]);
     let uplink = rig.lab.uplink();
     let mac = BRIDGE_MAC.to_string();
@@ -43,7 +44,8 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
     let versions = rig.bpffs().join("neighsteer");
     let ours = versions.join(format!("v{}", abi::VERSION));
 
-    // Version 2 has the same counters but no checks. A later version may have unknown maps.
+    // ABI version 2 has the same counters but lacks the `checks` map. A future version may have
+    // maps that this agent does not recognise.
     for (other, neighbour) in [("v2", "172.18.7.2"), ("v9", "172.18.7.9")] {
         let other = versions.join(other);
         fs::rename(&ours, &other).unwrap();
@@ -68,9 +70,9 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
     }
 }
 
-/// Older agents could steer by a mark that their program set.
+/// Older agents could steer by matching a packet mark set by their eBPF program.
 #[test]
-fn mark_based_flows_of_an_older_agent_are_replaced() {
+fn legacy_mark_based_flows_are_replaced() {
     let rig = Rig::unmanaged(1, &[]);
     for flow in [
         "priority=52,in_port=1,pkt_mark=0x6e730034,actions=load:0->NXM_NX_PKT_MARK[],output:2,NORMAL",
@@ -90,7 +92,8 @@ fn mark_based_flows_of_an_older_agent_are_replaced() {
     );
 }
 
-/// Asserts that the agent steers and mirrors, and `status` names what its datapath lacks.
+/// Asserts that steering and mirroring work while `status` reports `expected_error` for the
+/// datapath.
 pub fn assert_steers_without_datapath(rig: &Rig, neighbour: &str, expected_error: &str) {
     wait_for_steering_and_mirroring(rig, neighbour);
     let status = rig.status();
@@ -122,13 +125,13 @@ fn steering_and_mirroring_continue_if_no_program_can_be_attached() {
 }
 
 #[test]
-fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapath_is_missing() {
+fn chart_capabilities_suffice_and_only_datapath_needs_them() {
     let mut capabilities = Pod::steering().capabilities();
     let rig = Rig::start(1, &[]);
     let pins = rig.bpffs().display().to_string();
     let flags = [&STEER[..], &["--bpffs", &pins]].concat();
 
-    // Only the probe of `why` needs NET_RAW.
+    // Skip NET_RAW, which is only needed by `why` to send probes.
     for (index, missing) in capabilities
         .iter()
         .filter(|capability| *capability != "net_raw")
@@ -154,7 +157,7 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
     });
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 
-    // Open vSwitch runs as a user of its own.
+    // Simulate Open vSwitch running as a dedicated user.
     let remote = rig.lab.ovs_remote();
     let socket = remote.strip_prefix("unix:").unwrap();
     chown(socket, Some(65_534), Some(65_534)).unwrap();
@@ -175,7 +178,7 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
 }
 
 #[test]
-fn an_uplink_with_the_xdp_program_of_others_is_taken_once_that_is_gone() {
+fn datapath_attaches_once_foreign_xdp_program_is_removed() {
     let rig = Rig::start(1, &[]);
     let uplink = rig.lab.uplink();
     let foreign = rig.bpffs().join("theirs");
@@ -223,7 +226,7 @@ impl Drop for SmallTmpfs {
 }
 
 #[test]
-fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
+fn full_file_system_delays_steering_but_not_mirroring() {
     let rig = Rig::start(1, &[]);
     let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
     let filler = tmpfs.fill();
@@ -239,7 +242,7 @@ fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
     });
     rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1]);
-    // The agent makes no change to the bridge that it cannot record in its state file.
+    // The agent must not modify the bridge unless it can record the change in its state file.
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
     fs::remove_file(filler).unwrap();
     wait_for_steering_and_mirroring(&rig, "172.18.7.8");
@@ -247,7 +250,7 @@ fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
 }
 
 #[test]
-fn an_agent_without_space_for_its_lock_waits_and_logs_once() {
+fn agent_waits_for_space_for_lock_file_and_logs_once() {
     let rig = Rig::start(1, &[]);
     // The root directory uses the only inode.
     let tmpfs = SmallTmpfs::mount(&rig, "nr_inodes=1");
@@ -279,7 +282,7 @@ fn an_agent_without_space_for_its_lock_waits_and_logs_once() {
 }
 
 #[test]
-fn a_damaged_state_file_is_put_aside_and_keeps_no_agent_from_starting() {
+fn corrupt_state_file_is_backed_up_and_agent_starts() {
     let rig = Rig::start(1, &[]);
     let state = rig.lab.state_directory().join("state.json");
     let backup = state.with_extension("json.damaged");
@@ -306,9 +309,9 @@ fn a_damaged_state_file_is_put_aside_and_keeps_no_agent_from_starting() {
 }
 
 #[test]
-fn an_agent_is_paused_although_its_file_system_is_full() {
+fn pause_works_on_full_file_system() {
     let rig = Rig::unmanaged(1, &[]);
-    // OVN-Kubernetes would need the static FDB entry too.
+    // Remove the manager, or `pause` would keep the static FDB entry for OVN-Kubernetes.
     rig.remove_manager();
     let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
     let mut agent = rig.steering_agent();
@@ -335,11 +338,11 @@ fn an_agent_is_paused_although_its_file_system_is_full() {
     assert!(agent.terminate(TIMEOUT).unwrap().success());
     let _agent = rig.agent(&STEER);
     let paused = |status: &serde_json::Value| status["paused"].as_bool();
-    assert!(rig.wait_for_status("an answer", paused));
+    assert!(rig.wait_for_status("a status response", paused));
 }
 
 #[test]
-fn cleanup_removes_our_flows_although_a_full_file_system_keeps_the_record_of_a_deleted_bridge() {
+fn cleanup_removes_flows_even_if_state_cannot_be_saved() {
     let rig = Rig::unmanaged(1, &[]);
     let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
     rig.steering_agent_with(&STEER_WITHOUT_LEASE)
@@ -352,13 +355,13 @@ fn cleanup_removes_our_flows_although_a_full_file_system_keeps_the_record_of_a_d
     }}});
     fs::write(file, state.to_string()).unwrap();
     tmpfs.fill();
-    let cleaned = rig.run(&["cleanup"]);
-    assert_eq!(cleaned.status.code(), Some(2), "{cleaned:?}");
+    let cleanup_output = rig.run(&["cleanup"]);
+    assert_eq!(cleanup_output.status.code(), Some(2), "{cleanup_output:?}");
     assert_eq!(rig.our_flows(), Vec::<String>::new());
 }
 
 #[test]
-fn a_database_whose_socket_comes_late_is_waited_for() {
+fn agent_waits_for_missing_database_socket() {
     let mut rig = Rig::start(1, &[]);
     for daemon in [Daemon::Northbound, Daemon::Southbound] {
         rig.lab.kill_daemon(daemon).unwrap();
@@ -376,7 +379,7 @@ fn a_database_whose_socket_comes_late_is_waited_for() {
         let stderr = String::from_utf8_lossy(&status.stderr);
         assert!(stderr.contains("waits for a database"), "{stderr}");
         rig.lab.start_daemon(daemon).unwrap();
-        rig.wait_until_status("a start", |status| {
+        rig.wait_until_status("the mirror to sync", |status| {
             status["mirror"]["br-ex"]["synced"] == true
         });
         assert_eq!(agent.log().matches("for a database").count(), 1);
@@ -385,35 +388,35 @@ fn a_database_whose_socket_comes_late_is_waited_for() {
 }
 
 #[test]
-fn an_agent_that_waits_for_a_database_ends_on_a_signal() {
+fn agent_exits_on_sigterm_while_waiting_for_database() {
     let rig = Rig::start(1, &[]);
     let flags = ["--startup-timeout", "3600", "--state-dir"];
     let state = rig.lab.state_directory().display().to_string();
-    let nowhere = ["--ovs-db", "unix:/nonexistent/db.sock"];
+    let missing_socket = ["--ovs-db", "unix:/nonexistent/db.sock"];
     let mut command = rig.lab.neighsteer(&["agent"]).unwrap();
     let log = rig.lab.directory().join("waiting.log");
-    command.args(flags).arg(state).args(nowhere);
+    command.args(flags).arg(state).args(missing_socket);
     command.stdout(File::create(&log).unwrap());
     command.stderr(File::options().append(true).open(&log).unwrap());
     let mut agent = command.spawn().unwrap();
-    let waits = || match fs::read_to_string(&log).unwrap() {
+    let is_waiting = || match fs::read_to_string(&log).unwrap() {
         text if text.contains("for a database") => Ok(()),
         text => Err(text),
     };
-    let waited = wait_until(TIMEOUT, "the agent to wait", waits);
+    let wait_result = wait_until(TIMEOUT, "the agent to wait", is_waiting);
     let pid = nix::unistd::Pid::from_raw(agent.id().try_into().unwrap());
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
     assert!(agent.wait().unwrap().success());
-    waited.unwrap();
+    wait_result.unwrap();
 }
 
 #[test]
-fn locks_that_any_user_can_take_keep_no_agent_from_starting() {
+fn unprivileged_directory_locks_do_not_block_startup() {
     let rig = Rig::start(1, &[]);
     let state = rig.lab.state_directory();
     fs::create_dir(&state).unwrap();
-    let held = [&state, rig.lab.directory()].map(|path| File::open(path).unwrap());
-    for file in &held {
+    let locked_dirs = [&state, rig.lab.directory()].map(|path| File::open(path).unwrap());
+    for file in &locked_dirs {
         file.try_lock().unwrap();
     }
     let _agent = rig.agent(&STEER);
@@ -421,7 +424,7 @@ fn locks_that_any_user_can_take_keep_no_agent_from_starting() {
 }
 
 #[test]
-fn sockets_that_lie_in_the_switchs_folder_are_found_by_their_usual_names() {
+fn ovn_sockets_are_discovered_in_ovs_run_directory() {
     let rig = Rig::start(1, &[]);
     let default_remote = |remote: String| {
         let name = Path::new(&remote).file_name().unwrap().to_owned();
@@ -448,13 +451,13 @@ fn sockets_that_lie_in_the_switchs_folder_are_found_by_their_usual_names() {
     let output = bindings(&["--output", "json"]).output().unwrap();
     assert_ne!(output.status.code(), Some(2), "{output:?}");
     // `--watch` connects in the same way as the agent.
-    let mut watching = bindings(&["--watch"])
+    let mut watcher = bindings(&["--watch"])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let mut line = String::new();
-    let output = watching.stdout.take().unwrap();
+    let output = watcher.stdout.take().unwrap();
     BufReader::new(output).read_line(&mut line).unwrap();
-    assert!(watching.wait().unwrap().success());
+    assert!(watcher.wait().unwrap().success());
     assert!(line.contains("br-ex bindings of"), "{line}");
 }

@@ -1,4 +1,5 @@
-//! Flows, flags and the static FDB entry.
+//! Tests how a running agent installs, restores and removes its steering state on the bridge:
+//! OpenFlow flows, no-flood port flags and the static FDB entry.
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ fn no_flood(lab: &Lab) -> Vec<String> {
 }
 
 #[test]
-fn a_steered_frame_reaches_the_source_and_the_host_alone_however_many_networks_there_are() {
+fn steered_frames_reach_only_source_and_host_at_any_scale() {
+    // Lookup counts for ARP and NA with one UDN, followed by the same pair with six.
     let mut lookups = Vec::new();
     for udns in [1, 6] {
         let rig = Rig::start(udns, &[]);
@@ -39,7 +41,7 @@ fn a_steered_frame_reaches_the_source_and_the_host_alone_however_many_networks_t
             assert!(trace.raw.contains(&to_source), "{}", trace.raw);
             assert!(
                 trace.outputs_to("br-ex"),
-                "the host gets it too: {}",
+                "the frame should also reach the host: {}",
                 trace.datapath_actions
             );
             lookups.push(trace.lookups);
@@ -52,7 +54,7 @@ fn a_steered_frame_reaches_the_source_and_the_host_alone_however_many_networks_t
 }
 
 #[test]
-fn no_flood_is_set_on_followers_and_only_there() {
+fn no_flood_is_set_only_on_followers() {
     let rig = Rig::start(3, &[]);
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
@@ -63,7 +65,7 @@ fn no_flood_is_set_on_followers_and_only_there() {
 }
 
 #[test]
-fn flows_flags_and_the_fdb_entry_are_restored_after_a_restart_of_vswitchd() {
+fn steering_is_restored_after_vswitchd_restart() {
     let mut rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_until_status("all flows", |status| {
@@ -71,11 +73,9 @@ fn flows_flags_and_the_fdb_entry_are_restored_after_a_restart_of_vswitchd() {
     });
 
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
-    eventually("the flows of ovnkube-node", || {
-        rig.lab.set_flows(FlowSet::Base)
-    });
+    eventually("ovnkube-node's flows", || rig.lab.set_flows(FlowSet::Base));
     eventually("flows, flags and entry", || {
-        // The bridge is not there at first.
+        // The bridge is briefly unavailable after the restart.
         let Ok(flows) = rig.lab.whole_flows("br-ex") else {
             return Err("no bridge".to_owned());
         };
@@ -93,7 +93,7 @@ fn flows_flags_and_the_fdb_entry_are_restored_after_a_restart_of_vswitchd() {
 }
 
 #[test]
-fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
+fn agent_writes_nothing_on_idle_node() {
     let rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_until_status("all flows", |status| {
@@ -130,7 +130,7 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
 }
 
 #[test]
-fn flows_of_others_are_neither_deleted_nor_overwritten() {
+fn foreign_flows_are_left_untouched() {
     let rig = Rig::unmanaged(1, &[]);
     let switch = rig.lab.management_remote("br-ex");
     let foreign = format!(
@@ -160,7 +160,7 @@ fn flows_of_others_are_neither_deleted_nor_overwritten() {
 }
 
 #[test]
-fn with_the_gate_off_leftover_steering_is_removed_and_nothing_is_mirrored() {
+fn disabling_gate_removes_leftover_steering_and_stops_mirroring() {
     let rig = Rig::unmanaged(2, &[]);
     rig.remove_manager();
     for network in rig.lab.udns() {
@@ -174,7 +174,7 @@ fn with_the_gate_off_leftover_steering_is_removed_and_nothing_is_mirrored() {
     assert_eq!(rig.our_flows().len(), FLOWS);
 
     let _agent = rig.agent(&[]);
-    rig.wait_until_status("a pass", |status| {
+    rig.wait_until_status("steering to converge", |status| {
         status["steering"][0]["converged"] == true
     });
     assert_eq!(rig.our_flows(), Vec::<String>::new());
@@ -188,11 +188,15 @@ fn with_the_gate_off_leftover_steering_is_removed_and_nothing_is_mirrored() {
 }
 
 #[test]
-fn without_an_agent_routers_learn_new_neighbours_as_ever() {
+fn routers_still_learn_neighbours_after_agent_dies() {
     let rig = Rig::unmanaged(2, &[2]);
     let mut agent = rig.steering_agent();
     agent.kill().unwrap();
-    assert_eq!(rig.our_flows().len(), FLOWS, "the flows stay");
+    assert_eq!(
+        rig.our_flows().len(),
+        FLOWS,
+        "flows should outlive the agent"
+    );
     rig.wait_for_lease(false);
     for host in ["172.18.9.9", "fd00:18::9:9"] {
         let host = host.parse().unwrap();

@@ -1,4 +1,5 @@
-//! `neighsteer bindings`: the output of `--watch`, and the rows of routers that move to another bridge.
+//! Tests for `neighsteer bindings`, covering the `--watch` event stream and how rows are reported
+//! after their routers move to another bridge.
 
 use std::{
     fs::{self, File},
@@ -20,7 +21,7 @@ use crate::rig::{Rig, TIMEOUT, eventually};
 const HOST: &str = "172.18.7.7";
 const WATCH: [&str; 4] = ["bindings", "--watch", "--output", "json"];
 
-/// A watching process; dropping it kills it.
+/// A running `bindings --watch` process, which is killed on drop.
 struct Watcher {
     child: Child,
     stdout: PathBuf,
@@ -43,11 +44,13 @@ impl Watcher {
         }
     }
 
-    /// Returns the records so far; a line that is still being written is left for later.
+    /// Returns the records printed so far, ignoring an incomplete last line.
     fn records(&self) -> Vec<Value> {
         let text = fs::read_to_string(&self.stdout).unwrap();
-        let whole = text.rsplit_once('\n').map_or("", |(whole, _)| whole);
-        let lines = whole.lines();
+        let complete_lines = text
+            .rsplit_once('\n')
+            .map_or("", |(complete_lines, _)| complete_lines);
+        let lines = complete_lines.lines();
         lines
             .map(|line| serde_json::from_str(line).unwrap())
             .collect()
@@ -57,10 +60,10 @@ impl Watcher {
         fs::read_to_string(&self.stderr).unwrap()
     }
 
-    fn wait(&self, what: &str, wanted: impl Fn(&[Value]) -> bool) {
+    fn wait(&self, what: &str, predicate: impl Fn(&[Value]) -> bool) {
         eventually(what, || {
             let records = self.records();
-            if wanted(&records) {
+            if predicate(&records) {
                 Ok(())
             } else {
                 Err(format!("{records:#?}\n{}", self.read_stderr()))
@@ -103,7 +106,7 @@ fn records_for<'a>(records: &'a [Value], ip: &str) -> Vec<&'a Value> {
     records.iter().filter(|record| record["ip"] == ip).collect()
 }
 
-/// Returns whether the latest record for `ip` has `followers` followers, all with the right row.
+/// Returns whether the latest record for `ip` shows exactly `followers` followers, all in sync.
 fn is_fully_mirrored(records: &[Value], ip: &str, followers: u64) -> bool {
     records_for(records, ip).last().is_some_and(|last| {
         last["event"] != "gone"
@@ -113,7 +116,7 @@ fn is_fully_mirrored(records: &[Value], ip: &str, followers: u64) -> bool {
 }
 
 #[test]
-fn a_watch_reports_added_and_removed_bindings_across_group_changes_and_reconnects() {
+fn watch_reports_bindings_across_group_changes_and_reconnects() {
     let mut rig = Rig::start(2, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     let mut watcher = Watcher::start(&rig);
@@ -123,7 +126,7 @@ fn a_watch_reports_added_and_removed_bindings_across_group_changes_and_reconnect
     });
 
     rig.source_learns(HOST);
-    watcher.wait("both followers right", |records| {
+    watcher.wait("both followers to sync", |records| {
         is_fully_mirrored(records, HOST, 2)
     });
     let records = watcher.records();
@@ -144,7 +147,7 @@ fn a_watch_reports_added_and_removed_bindings_across_group_changes_and_reconnect
         records.iter().any(|record| record["follower_count"] == 3)
     });
     rig.source_learns("172.18.7.8");
-    watcher.wait("all three right", |records| {
+    watcher.wait("all three followers to sync", |records| {
         is_fully_mirrored(records, "172.18.7.8", 3)
     });
 
@@ -153,7 +156,7 @@ fn a_watch_reports_added_and_removed_bindings_across_group_changes_and_reconnect
     rig.lab.start_daemon(Daemon::Southbound).unwrap();
     watcher.wait_for_line("OVN_Southbound is back");
     rig.source_learns("172.18.7.9");
-    watcher.wait("all three right once more", |records| {
+    watcher.wait("followers to sync after the reconnect", |records| {
         is_fully_mirrored(records, "172.18.7.9", 3)
     });
     let stderr = watcher.read_stderr();
@@ -170,7 +173,7 @@ fn a_watch_reports_added_and_removed_bindings_across_group_changes_and_reconnect
 }
 
 #[test]
-fn a_watch_ends_when_it_is_interrupted_or_nobody_reads_although_nothing_happens() {
+fn idle_watch_exits_on_sigint_or_closed_stdout() {
     let rig = Rig::start(1, &[]);
     for interrupted in [true, false] {
         let mut command = rig.command(&["bindings", "--watch"]);
@@ -190,7 +193,7 @@ fn a_watch_ends_when_it_is_interrupted_or_nobody_reads_although_nothing_happens(
 }
 
 #[test]
-fn a_group_that_moves_to_another_bridge_keeps_its_rows_marked_as_learned_elsewhere() {
+fn moved_routers_keep_rows_marked_as_learned_elsewhere() {
     let rig = Rig::start(3, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.source_learns(HOST);

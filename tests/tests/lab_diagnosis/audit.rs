@@ -1,5 +1,5 @@
-//! `neighsteer topology`, `audit` and `trace` on a real node, from today's flows to a steered bridge that was
-//! then changed by hand.
+//! Tests `neighsteer topology`, `audit` and `trace` against a lab node with OVN-Kubernetes' stock
+//! fan-out flows, with steering, and after the steering state has been tampered with.
 
 use neighsteer_tests::{
     lab::{
@@ -13,15 +13,15 @@ use serde_json::Value;
 use crate::rig::{Rig, STEER, eventually};
 
 const UDNS: u16 = 5;
-/// The table, priority and match of the steering flow for ARP by the uplink.
+/// A substring that identifies the steering flow for ARP arriving on the uplink.
 const ARP_FLOW_MATCH: &str = "priority=52,arp,in_port=";
 
-/// Starts a node with today's fan-out flows, which nothing replaces.
+/// Starts a node with the stock fan-out flows and no manager to rewrite them.
 fn node() -> Rig {
     Rig::on(Lab::builder().manager(false).udns(UDNS).start().unwrap())
 }
 
-/// Returns the findings of `audit` for the bridge, and checks that the exit code matches them.
+/// Runs `audit` and returns its findings, asserting that the exit code is consistent with them.
 fn findings(rig: &Rig) -> Vec<Value> {
     let (audits, code) = rig.json_and_code(&["audit"]);
     assert_eq!(audits[0]["bridge"], BRIDGE, "{audits}");
@@ -50,7 +50,7 @@ fn ofctl(rig: &Rig, command: &str, flow: &str) {
 fn steer(rig: &Rig) {
     // Lasting flows would expire during the test.
     let mut agent = rig.agent(&[STEER[0], STEER[1], "--no-lasting-flows"]);
-    eventually("an audit without a finding", || {
+    eventually("a clean audit", || {
         let output = rig.run(&["audit"]);
         match output.status.code() {
             Some(0) => Ok(()),
@@ -60,7 +60,7 @@ fn steer(rig: &Rig) {
     agent.kill().unwrap();
 }
 
-fn arp_reply(rig: &Rig, extra_arguments: &[&str]) -> (Value, Option<i32>) {
+fn trace_arp_reply(rig: &Rig, extra_arguments: &[&str]) -> (Value, Option<i32>) {
     let from = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
     rig.json_and_code(&[&["trace", "--arp-reply", "--from", &from], extra_arguments].concat())
 }
@@ -80,15 +80,15 @@ fn routers(trace: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
+fn audit_covers_stock_steered_and_tampered_flows() {
     let mut rig = node();
     let secondary = rig.lab.add_secondary_localnet("office").unwrap();
-    the_topology_is_shown(&rig, &secondary.patch_port());
-    todays_flows_fan_out(&rig);
+    assert_topology_output(&rig, &secondary.patch_port());
+    assert_stock_flows_fan_out(&rig);
 
     // Steer first on top of the fan-out flows, and then without them.
     steer(&rig);
-    steered_frames_reach_the_source_alone(&rig, &secondary.patch_port(), 2);
+    assert_frames_reach_only_source(&rig, &secondary.patch_port(), 2);
     rig.lab.set_flows(FlowSet::Base).unwrap();
     assert_eq!(
         kinds(&findings(&rig)),
@@ -101,9 +101,9 @@ fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
     );
 
     steer(&rig);
-    steered_frames_reach_the_source_alone(&rig, &secondary.patch_port(), 1);
-    tampering_is_found(&rig);
-    invalid_trace_input_is_rejected(&rig);
+    assert_frames_reach_only_source(&rig, &secondary.patch_port(), 1);
+    assert_tampering_is_detected(&rig);
+    assert_invalid_trace_input_is_rejected(&rig);
 
     rig.lab.stop_daemon(Daemon::Vswitchd).unwrap();
     let output = rig.run(&["audit"]);
@@ -115,9 +115,10 @@ fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
 }
 
 #[test]
-fn a_router_that_gets_a_frame_by_output_and_by_the_flood_counts_once() {
+fn router_reached_by_output_and_flood_is_counted_once() {
     let rig = node();
-    // Like ovnkube-node's flow for broadcast ARP, which names the default network's port too.
+    // Mimic ovnkube-node's broadcast ARP flow, which also outputs explicitly to the default
+    // network's port.
     let ports = rig
         .lab
         .networks()
@@ -131,7 +132,7 @@ fn a_router_that_gets_a_frame_by_output_and_by_the_flood_counts_once() {
 }
 
 #[test]
-fn the_hosts_reply_costs_no_more_resubmits_than_one_from_outside_and_audit_names_it_if_it_does() {
+fn host_replies_are_steered_and_audit_reports_their_fan_out() {
     let rig = node();
     let resubmits = |arguments: &[&str]| {
         let trace = rig.json(&[&["trace", "--arp-reply"], arguments].concat());
@@ -167,7 +168,7 @@ fn the_hosts_reply_costs_no_more_resubmits_than_one_from_outside_and_audit_names
 }
 
 #[test]
-fn the_bypass_that_ovn_kubernetes_own_steering_keeps_is_a_fault_only_beyond_the_resubmit_limit() {
+fn upstream_service_bypass_fails_audit_only_over_resubmit_limit() {
     let rig = node();
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     let bypasses = ["172.18.0.50", "fd00:18::50"].map(|address| {
@@ -186,7 +187,7 @@ fn the_bypass_that_ovn_kubernetes_own_steering_keeps_is_a_fault_only_beyond_the_
     assert_eq!(code, Some(0), "{audits}");
     assert_eq!(audits[0]["verdict"]["limit"], "below");
 
-    // Repeated outputs cost as much as those to hundreds of networks.
+    // Repeat one output to simulate the resubmit cost of hundreds of networks.
     let output = format!(
         "output:{},",
         rig.lab.ofport(&Network(1).patch_port()).unwrap()
@@ -206,7 +207,7 @@ fn the_bypass_that_ovn_kubernetes_own_steering_keeps_is_a_fault_only_beyond_the_
 }
 
 #[test]
-fn on_a_released_bridge_floods_are_fan_outs_and_a_no_flood_flag_is_named_with_its_cure() {
+fn released_flows_report_flood_fan_out_and_stray_no_flood() {
     for release in [Release::V1_1, Release::V1_3] {
         let rig = Rig::on(Lab::builder().release(release).udns(3).start().unwrap());
         let healthy = findings(&rig);
@@ -248,7 +249,7 @@ fn on_a_released_bridge_floods_are_fan_outs_and_a_no_flood_flag_is_named_with_it
     }
 }
 
-fn the_topology_is_shown(rig: &Rig, secondary: &str) {
+fn assert_topology_output(rig: &Rig, secondary: &str) {
     let elsewhere = serde_json::json!({
         "op": "insert", "table": "Logical_Router",
         "row": {"name": "GR_elsewhere", "options": ["map", [["chassis", "another"]]]},
@@ -272,12 +273,15 @@ fn the_topology_is_shown(rig: &Rig, secondary: &str) {
     let text = String::from_utf8(output.stdout).unwrap();
     let elsewhere = "1 router";
     let router = Network(5).gateway_router();
-    for wanted in [secondary, &rig.lab.uplink(), &router, elsewhere] {
-        assert!(text.contains(wanted), "{wanted} is not in\n{text}");
+    for expected_text in [secondary, &rig.lab.uplink(), &router, elsewhere] {
+        assert!(
+            text.contains(expected_text),
+            "{expected_text} is not in\n{text}"
+        );
     }
 }
 
-fn todays_flows_fan_out(rig: &Rig) {
+fn assert_stock_flows_fan_out(rig: &Rig) {
     let findings = findings(rig);
     assert_eq!(
         kinds(&findings),
@@ -306,7 +310,8 @@ fn todays_flows_fan_out(rig: &Rig) {
         })
         .collect();
 
-    // The flows reach UDNs by explicit outputs, and the default network by an output or by flooding.
+    // Each tuple is (table, priority, outputs, routers). UDNs are reached through explicit outputs,
+    // and the default network through either an output or flooding.
     assert_eq!(
         fan_outs,
         [
@@ -318,7 +323,7 @@ fn todays_flows_fan_out(rig: &Rig) {
         ]
     );
 
-    let (trace, code) = arp_reply(rig, &[]);
+    let (trace, code) = trace_arp_reply(rig, &[]);
     assert_eq!(code, Some(1), "{trace}");
     assert_eq!(trace["classifier"]["decision"], "steer-arp");
     assert_eq!(trace["disagreements"][0]["disagreement"], "not-steered");
@@ -342,13 +347,15 @@ fn todays_flows_fan_out(rig: &Rig) {
     );
 }
 
-/// Asserts that only the source gets steered frames. It gets `copies` copies of a broadcast: two with the flows of
-/// OVN-Kubernetes master, which deliver two on their own as well.
-fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str, copies: usize) {
+/// Asserts that the source is the only router to receive steered frames.
+///
+/// `copies` is how many times it should receive a broadcast. The flows from OVN-Kubernetes master
+/// deliver two copies, with or without steering.
+fn assert_frames_reach_only_source(rig: &Rig, secondary: &str, copies: usize) {
     let source = Network::DEFAULT.gateway_router();
     let from_v6 = format!("{GATEWAY_IPV6}/{GATEWAY_MAC}");
     for in_port in [rig.lab.uplink(), secondary.to_owned()] {
-        let (reply, code) = arp_reply(rig, &["--in-port", &in_port]);
+        let (reply, code) = trace_arp_reply(rig, &["--in-port", &in_port]);
         let arguments = ["trace", "--na", "--from", &from_v6, "--in-port", &in_port];
         let (advertisement, na_code) = rig.json_and_code(&arguments);
         assert_eq!(
@@ -373,7 +380,7 @@ fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str, copies: usi
 
     let from = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
     let gratuitous = GATEWAY_IPV4.to_string();
-    let (announced, code) = rig.json_and_code(&[
+    let (announcement, code) = rig.json_and_code(&[
         "trace",
         "--arp-request",
         "--from",
@@ -381,31 +388,34 @@ fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str, copies: usi
         "--to",
         &gratuitous,
     ]);
-    assert_eq!(code, Some(0), "{announced}");
-    assert_eq!(announced["classifier"]["decision"], "flood");
-    assert_eq!(routers(&announced), vec![source.as_str(); copies]);
+    assert_eq!(code, Some(0), "{announcement}");
+    assert_eq!(announcement["classifier"]["decision"], "flood");
+    assert_eq!(routers(&announcement), vec![source.as_str(); copies]);
 
     let output = rig.run(&["trace", "--arp-reply", "--from", &from]);
     let text = String::from_utf8(output.stdout).unwrap();
-    for wanted in [
+    for expected_text in [
         "arp-reply: steer-arp",
         "priority 52",
         "(ours)",
         "gateway routers: 1",
     ] {
-        assert!(text.contains(wanted), "{wanted} is not in\n{text}");
+        assert!(
+            text.contains(expected_text),
+            "{expected_text} is not in\n{text}"
+        );
     }
 }
 
-fn tampering_is_found(rig: &Rig) {
+fn assert_tampering_is_detected(rig: &Rig) {
     let flows = rig.lab.flows(BRIDGE).unwrap();
     let arp = flows
         .iter()
         .find(|flow| flow.contains(ARP_FLOW_MATCH))
         .unwrap();
-    let (matched, _) = arp.split_once(" actions=").unwrap();
-    let (_, matched) = matched.split_once(", ").unwrap();
-    ofctl(rig, "del-flows", matched);
+    let (flow_match, _) = arp.split_once(" actions=").unwrap();
+    let (_, flow_match) = flow_match.split_once(", ").unwrap();
+    ofctl(rig, "del-flows", flow_match);
     let finding = only_finding(rig);
     assert_eq!(finding["finding"], "missing-flow", "{finding}");
     assert!(finding["flow"]["match"].as_str().unwrap().contains("arp"));
@@ -450,13 +460,13 @@ fn tampering_is_found(rig: &Rig) {
         (Some(7), Some(6))
     );
     assert_eq!(finding["flow"]["priority"], 110);
-    let matched = bypass.replacen("cookie=0xabc,", "", 1);
-    ofctl(rig, "del-flows", &matched);
+    let flow_match = bypass.replacen("cookie=0xabc,", "", 1);
+    ofctl(rig, "del-flows", &flow_match);
     assert_eq!(findings(rig), [Value::Null; 0]);
 }
 
-fn invalid_trace_input_is_rejected(rig: &Rig) {
-    for (arguments, wanted) in [
+fn assert_invalid_trace_input_is_rejected(rig: &Rig) {
+    for (arguments, expected_text) in [
         (&["trace", "--hex", "zz"][..], "--hex is not a frame in hex"),
         (&["trace", "--hex", "0242ac12000g"], "column 12"),
         (&["trace", "--hex", "0242"], "fewer than the 14"),
@@ -494,6 +504,6 @@ fn invalid_trace_input_is_rejected(rig: &Rig) {
         let output = rig.run(arguments);
         let message = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}: {message}");
-        assert!(message.contains(wanted), "{arguments:?}: {message}");
+        assert!(message.contains(expected_text), "{arguments:?}: {message}");
     }
 }

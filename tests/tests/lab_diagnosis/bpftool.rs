@@ -1,4 +1,5 @@
-//! Runs the examples of docs/reference/bpftool.md, in a network and a mount namespace that end with the test's thread.
+//! Runs the examples in docs/reference/bpftool.md and compares their output with the documentation.
+//! The test thread uses private network and mount namespaces, which are destroyed when it exits.
 
 use std::{fs, net::Ipv4Addr, path::Path, process::Command};
 
@@ -31,7 +32,7 @@ fn shell(script: &str) -> String {
 }
 
 /// Sends the gateway's ARP reply and NA to an interface.
-fn receive(interface: &str) {
+fn send_gateway_replies(interface: &str) {
     let gateway = Mac([0x52, 0x54, 0, 0x12, 0x34, 0x56]);
     let node = Mac([2, 0x42, 0xac, 0x12, 0, 3]);
     let from = Ipv4Addr::new(172, 18, 0, 1);
@@ -47,7 +48,7 @@ fn receive(interface: &str) {
         .unwrap();
 }
 
-/// Sorts the lines, because the dump of a hash map has no fixed order.
+/// Sorts the lines, because hash maps are dumped in arbitrary order.
 fn sorted(text: &str) -> Vec<&str> {
     let mut lines: Vec<_> = text.lines().collect();
     lines.sort_unstable();
@@ -55,15 +56,15 @@ fn sorted(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn the_manuals_examples_print_what_it_shows_and_it_names_every_pin() {
+fn documented_examples_and_pins_match_actual_output() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/bpftool.md");
     let page = fs::read_to_string(page).unwrap();
-    // The log needs another build.
+    // Skip the logging examples, which require a different build.
     let (examples, _) = page.split_once("## The program's log").unwrap();
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
     shell(SETUP_SCRIPT);
     let mut script = "";
-    let mut compared = 0;
+    let mut comparisons = 0;
 
     for block in examples.split("```").skip(1).step_by(2) {
         let (language, text) = block.split_once('\n').unwrap();
@@ -73,21 +74,21 @@ fn the_manuals_examples_print_what_it_shows_and_it_names_every_pin() {
             if let ["neighsteer", "attach", interface, ..] =
                 script.split_whitespace().collect::<Vec<_>>()[..]
             {
-                receive(interface);
+                send_gateway_replies(interface);
             }
         } else {
             eventually(script, || {
-                let printed = shell(script);
-                if sorted(&printed) == sorted(text) {
+                let output = shell(script);
+                if sorted(&output) == sorted(text) {
                     Ok(())
                 } else {
-                    Err(printed)
+                    Err(output)
                 }
             });
-            compared += 1;
+            comparisons += 1;
         }
     }
-    assert!(compared > 0);
+    assert!(comparisons > 0);
     for pin in shell("ls /sys/fs/bpf/neighsteer/*/eth0").lines() {
         assert!(page.contains(&format!("`{pin}`")), "{pin}");
     }

@@ -1,4 +1,5 @@
-//! A bundle gives the answers that its node gave, and every JSON answer names its node.
+//! Tests that commands produce the same output from a support bundle as on the live node, and that
+//! all JSON output includes the node name.
 
 use std::{
     collections::BTreeSet,
@@ -27,10 +28,10 @@ const HTTP: &str = "127.0.0.1:9477";
 const NOBODY: u32 = 65_534;
 const SECRET: &str = "s3cr3t-v4lue";
 
-/// The exit code and the JSON.
-type Answer = (Option<i32>, Value);
+/// A command's exit code and JSON output.
+type CommandResult = (Option<i32>, Value);
 
-/// Builds a command on the node, with JSON output.
+/// Builds a command that runs on the node with JSON output.
 fn command(rig: &Rig, line: &str) -> Command {
     let mut command = rig.lab.neighsteer(&["--output=json"]).unwrap();
     command.envs(rig.lab.shell_environment());
@@ -43,8 +44,9 @@ fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Runs a command and removes the fields that differ by design in a bundle: ages, and why no probe was sent.
-fn answer(mut command: Command) -> Answer {
+/// Runs a command and normalises the fields that are expected to differ in a bundle: ages, and the
+/// reason no probe was sent.
+fn run_normalised(mut command: Command) -> CommandResult {
     fn clean(value: &mut Value) {
         match value {
             Value::Object(fields) => {
@@ -72,25 +74,26 @@ fn answer(mut command: Command) -> Answer {
     (output.status.code(), json)
 }
 
-/// A folder outside the lab, which every user can read.
+/// A world-readable directory outside the lab, standing in for the machine where a bundle is
+/// analysed.
 struct Laptop(TempDir);
 
 impl Laptop {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         // Copy in another process: running a file that this process had open for writing can fail with ETXTBSY.
         let mut install = Command::new("install");
-        install.arg(binary().unwrap()).arg(folder.path());
+        install.arg(binary().unwrap()).arg(dir.path());
         assert!(install.status().unwrap().success());
-        Self(folder)
+        Self(dir)
     }
 
     fn file(&self) -> PathBuf {
         self.0.path().join("case.tar.gz")
     }
 
-    /// Records the node by standard output. Returns the warnings.
+    /// Saves the bundle that `neighsteer bundle -` writes to stdout, and returns any warnings.
     fn record(&self, rig: &Rig, flags: &str) -> Result<String, String> {
         let output = command(rig, &format!("bundle - {flags}")).output().unwrap();
         fs::write(self.file(), &output.stdout).unwrap();
@@ -102,28 +105,34 @@ impl Laptop {
         }
     }
 
-    /// Reads the bundle as a user without any privilege.
-    fn read(&self, line: &str) -> Answer {
+    /// Runs a command against the bundle as an unprivileged user.
+    fn read(&self, line: &str) -> CommandResult {
         let mut command = Command::new(self.0.path().join("neighsteer"));
         command.env_clear().uid(NOBODY).gid(NOBODY);
         command.arg("--output=json").args(line.split_whitespace());
         command.arg("--from").arg(self.file());
-        answer(command)
+        run_normalised(command)
     }
 
-    /// Records bundles until these commands give the same output for the bundle as for the live node.
-    fn same_answers(&self, rig: &Rig, flags: &str, lines: &[(&str, i32)]) -> Vec<Answer> {
+    /// Records bundles until each command produces the same output from the bundle as on the live
+    /// node. `lines` pairs each command with its expected exit code.
+    fn assert_matches_live(
+        &self,
+        rig: &Rig,
+        flags: &str,
+        lines: &[(&str, i32)],
+    ) -> Vec<CommandResult> {
         let (common_flags, _) = flags.split_once("--address").unwrap_or((flags, ""));
-        wait_until(TIMEOUT, "the same answers", || {
+        wait_until(TIMEOUT, "bundle and live output to match", || {
             let warnings = self.record(rig, flags)?;
-            // If a daemon stalls, the bundle lacks a part, so retry.
+            // A stalled daemon leaves the bundle incomplete, so retry.
             let is_stall =
                 |line: &str| line.contains("bundle lacks") && !line.contains("no agent answers");
             if warnings.lines().any(is_stall) {
                 return Err(warnings);
             }
             let answers = lines.iter().map(|(line, code)| {
-                let live = answer(command(rig, &format!("{line} {common_flags}")));
+                let live = run_normalised(command(rig, &format!("{line} {common_flags}")));
                 let recorded = self.read(line);
                 let text = &live.1;
                 let other = &recorded.1;
@@ -139,8 +148,8 @@ impl Laptop {
         .unwrap()
     }
 
-    /// Returns the content of the bundle's files that match `pattern`.
-    fn unpacked(&self, pattern: &str) -> Vec<u8> {
+    /// Extracts the files matching `pattern` from the bundle and returns their contents.
+    fn extract(&self, pattern: &str) -> Vec<u8> {
         let mut tar = Command::new("tar");
         tar.arg("-xzOf").arg(self.file());
         let output = tar.args(["--wildcards", pattern]).output().unwrap();
@@ -150,19 +159,19 @@ impl Laptop {
 }
 
 /// Pings the gateway from a pod, and makes two hosts claim one address until an incident opens.
-fn cause_traffic(rig: &Rig) {
+fn generate_traffic(rig: &Rig) {
     let address = Ipv4Addr::new(172, 18, 0, 9);
     let other = Ipv4Addr::new(172, 18, 0, 77);
     let claims =
         [0xa, 0xb].map(|last| frames::who_has(Mac([0x52, 0, 0, 0, 0, last]), address, other));
-    wait_until(TIMEOUT, "a reply of the gateway", || {
+    wait_until(TIMEOUT, "a reply from the gateway", || {
         let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
         reply.unwrap().ok_or("no reply")
     })
     .unwrap();
     wait_until(TIMEOUT, "an incident", || {
         rig.lab.send_from_outside(&claims, Duration::ZERO).unwrap();
-        let (code, incidents) = answer(command(rig, "incidents"));
+        let (code, incidents) = run_normalised(command(rig, "incidents"));
         if code == Some(1) {
             Ok(())
         } else {
@@ -173,13 +182,13 @@ fn cause_traffic(rig: &Rig) {
 }
 
 #[test]
-fn a_user_without_privileges_gets_the_live_answers_from_a_bundle_after_the_lab_has_ended() {
+fn unprivileged_offline_replay_matches_live_output() {
     let rig = Rig::start(2, &[1]);
     let laptop = Laptop::new();
     let secret = format!("external_ids:k8s-api-token={SECRET}");
     rig.lab.vsctl(["set", "open", ".", &secret]).unwrap();
     let agent = rig.steering_agent_with(&[&STEER[..], &["--node-name", NODE]].concat());
-    cause_traffic(&rig);
+    generate_traffic(&rig);
     let lines = [
         ("topology", 0),
         ("audit", 0),
@@ -189,17 +198,17 @@ fn a_user_without_privileges_gets_the_live_answers_from_a_bundle_after_the_lab_h
         ("why default 2001:db8::8 --passive", 0),
         ("why tenant-2 172.18.0.99 --passive", 0),
     ];
-    let answers = laptop.same_answers(&rig, "--address 172.18.0.99", &lines);
+    let answers = laptop.assert_matches_live(&rig, "--address 172.18.0.99", &lines);
 
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(!text(&laptop.unpacked("*")).contains(SECRET));
-    assert!(text(&laptop.unpacked("*/open-vswitch.jsonl")).contains("k8s-api-token"));
-    let manifest: Value = serde_json::from_slice(&laptop.unpacked("*/manifest.json")).unwrap();
+    assert!(!text(&laptop.extract("*")).contains(SECRET));
+    assert!(text(&laptop.extract("*/open-vswitch.jsonl")).contains("k8s-api-token"));
+    let manifest: Value = serde_json::from_slice(&laptop.extract("*/manifest.json")).unwrap();
     for program in ["neighsteer", "agent", "ovs-vswitchd", "ovn-northd", "linux"] {
         assert!(manifest["versions"][program].is_string(), "{manifest}");
     }
     let capture = rig.lab.directory().join("events.pcapng");
-    fs::write(&capture, laptop.unpacked("*/events.pcapng")).unwrap();
+    fs::write(&capture, laptop.extract("*/events.pcapng")).unwrap();
     let classify = format!("classify {}", capture.display());
     let frames = command(&rig, &classify).output().unwrap().stdout;
     assert!(text(&frames).contains("arp-request"));
@@ -207,11 +216,11 @@ fn a_user_without_privileges_gets_the_live_answers_from_a_bundle_after_the_lab_h
         fs::copy(laptop.file(), fixture).unwrap();
     }
 
-    // The incident ends by itself, so it has a bundle of its own.
+    // The incident eventually closes, so compare it using a separate bundle.
     let other = Laptop::new();
     let incidents = wait_until(TIMEOUT, "the same incidents", || {
         other.record(&rig, "")?;
-        let live = answer(command(&rig, "incidents --all"));
+        let live = run_normalised(command(&rig, "incidents --all"));
         let is_same = live == other.read("incidents --all") && live.1.is_object();
         if is_same {
             Ok(live)
@@ -233,7 +242,7 @@ fn a_user_without_privileges_gets_the_live_answers_from_a_bundle_after_the_lab_h
 }
 
 #[test]
-fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_be_read() {
+fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     let mut rig = Rig::unmanaged(2, &[]);
     let laptop = Laptop::new();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
@@ -254,16 +263,17 @@ fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_b
         ("why tenant-1 172.18.0.9 --passive", 0),
         ("why tenant-1 9.9.9.9 --passive", 0),
     ];
-    laptop.same_answers(&rig, "", &lines);
-    assert!(!laptop.unpacked("*/mac-bindings-later.jsonl").is_empty());
+    laptop.assert_matches_live(&rig, "", &lines);
+    assert!(!laptop.extract("*/mac-bindings-later.jsonl").is_empty());
 
     let (code, error) = laptop.read("incidents");
     assert_eq!(code, Some(2));
     assert!(error.to_string().contains("no agent answers"), "{error}");
-    // A flow treats this address differently from the one that the bundle traced.
+    // The drop flow treats this address differently from the one traced in the bundle, so the
+    // result is unknown.
     let dropped = "why tenant-1 8.8.8.8 --passive";
     assert_eq!(laptop.read(dropped).0, Some(2));
-    laptop.same_answers(&rig, "--address 8.8.8.8", &[(dropped, 1)]);
+    laptop.assert_matches_live(&rig, "--address 8.8.8.8", &[(dropped, 1)]);
 
     rig.lab.stop_daemon(Daemon::Southbound).unwrap();
     wait_until(TIMEOUT, "a bundle with the other parts", || {
@@ -279,7 +289,7 @@ fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_b
     })
     .unwrap();
 
-    let flows = String::from_utf8(laptop.unpacked("*/br-ex.flows")).unwrap();
+    let flows = String::from_utf8(laptop.extract("*/br-ex.flows")).unwrap();
     assert!(flows.contains("nw_dst=8.8.8.8"), "{flows}");
     let (code, error) = laptop.read("topology");
     assert_eq!(code, Some(2));
@@ -288,31 +298,32 @@ fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_b
     let file = rig.lab.directory().join("case.tar.gz");
     let to_file = format!("bundle {}", file.display());
     fs::write(&file, "kept").unwrap();
-    assert_eq!(answer(command(&rig, &to_file)).0, Some(2));
+    assert_eq!(run_normalised(command(&rig, &to_file)).0, Some(2));
     assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
 
     fs::remove_file(&file).unwrap();
     rig.lab.stop_daemon(Daemon::OvsDatabase).unwrap();
-    let (code, error) = answer(command(&rig, &to_file));
+    let (code, error) = run_normalised(command(&rig, &to_file));
     assert!(error.to_string().contains("nothing to record"), "{error}");
     assert_eq!((code, file.exists()), (Some(2), false));
 }
 
 #[test]
-fn a_bundle_of_a_dpu_knows_its_representor() {
+fn dpu_bundle_includes_representor() {
     let rig = Rig::build(Lab::builder().manager(false), 1, &[]);
     let laptop = Laptop::new();
     rig.lab.become_dpu("pf0hpf").unwrap();
     let flags = format!("--mode dpu --sysfs {}", rig.lab.sysfs().display());
     for flags in [flags.clone(), flags + " --host-representor br-ex=pf0hpf"] {
-        let answers = laptop.same_answers(&rig, &flags, &[("topology", 0), ("audit", 1)]);
+        let answers = laptop.assert_matches_live(&rig, &flags, &[("topology", 0), ("audit", 1)]);
         let host = answers[0].1["groups"][0]["host"].to_string();
         assert!(host.contains("pf0hpf"), "{host}");
     }
 }
 
-/// Checks that `text` has JSON objects, and that each top-level object has the node's name in `field`.
-fn names_the_node(text: &str, field: &str) -> Result<(), String> {
+/// Checks that `text` contains at least one JSON object, and that `field` holds the node name in
+/// every top-level object.
+fn check_node_name(text: &str, field: &str) -> Result<(), String> {
     let documents = serde_json::Deserializer::from_str(text).into_iter::<Value>();
     let objects: Vec<_> = documents
         .map_while(Result::ok)
@@ -342,14 +353,15 @@ fn all_commands(binary: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_command_and_route_with_json_names_the_node() {
+fn all_json_output_includes_node_name() {
     let rig = Rig::start(1, &[1]);
     let lab = &rig.lab;
     let flags = ["--node-name", NODE, "--http", HTTP];
     let mut agent = rig.steering_agent_with(&[&STEER[..], &flags].concat());
-    cause_traffic(&rig);
+    generate_traffic(&rig);
 
-    // `classify` reads captures of any node, and the others print no JSON.
+    // Exempt `classify`, which can read captures from any node, and the commands without JSON
+    // output.
     let mut checked = BTreeSet::from(["classify", "top", "help"].map(String::from));
     let mut check = |line: &str, field, variable: Option<&str>| {
         checked.extend(line.split(' ').next().map(String::from));
@@ -357,7 +369,7 @@ fn every_command_and_route_with_json_names_the_node() {
             let mut command = command(&rig, line);
             command.envs(variable.map(|node| ("NEIGHSTEER_NODE_NAME", node)));
             let output = command.current_dir(lab.directory()).output().unwrap();
-            names_the_node(&String::from_utf8_lossy(&output.stdout), field)
+            check_node_name(&String::from_utf8_lossy(&output.stdout), field)
                 .map_err(|text| text + &stderr(&output))
         })
         .unwrap();
@@ -387,11 +399,12 @@ fn every_command_and_route_with_json_names_the_node() {
         check(line, "node", None);
     }
 
-    // In these two commands, the released field `node` has another meaning.
+    // These two commands use `node_name`, because `node` already means something else in their
+    // released output.
     check("neighbors", "node_name", None);
     let watch = lab.start_agent(command(&rig, "bindings --watch")).unwrap();
     wait_until(TIMEOUT, "bindings --watch", || {
-        names_the_node(&watch.log(), "node_name")
+        check_node_name(&watch.log(), "node_name")
     })
     .unwrap();
 
@@ -421,10 +434,10 @@ fn every_command_and_route_with_json_names_the_node() {
             }
             match path {
                 _ if !is_json => return Ok(0),
-                // The keys of this object are bridge names.
+                // This object is keyed by bridge name.
                 "/rates" => {}
-                "/neighbors" => names_the_node(body, "node_name")?,
-                _ => names_the_node(body, "node")?,
+                "/neighbors" => check_node_name(body, "node_name")?,
+                _ => check_node_name(body, "node")?,
             }
             Ok(1)
         })

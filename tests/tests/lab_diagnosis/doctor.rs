@@ -1,10 +1,11 @@
-//! The checks of `neighsteer doctor` for OVN and for tables that can fill up.
+//! Tests the `neighsteer doctor` checks for ovn-northd, the OVN version, and tables that can fill
+//! up: the kernel neighbour tables, the FDB and `MAC_Binding`.
 
 use neighsteer_tests::lab::{Daemon, Network};
 
 use crate::rig::{Rig, STEER, now_ms};
 
-/// Returns the verdict and the finding of the ovn-northd check.
+/// Runs `doctor` and returns `[verdict, finding]` for the ovn-northd check.
 fn northd(rig: &Rig) -> [String; 2] {
     let checks = rig.json(&["doctor"]);
     let check = checks
@@ -17,7 +18,7 @@ fn northd(rig: &Rig) -> [String; 2] {
 }
 
 #[test]
-fn a_dead_northd_is_an_error_and_one_that_cannot_be_seen_is_judged_by_what_it_copied() {
+fn northd_check_falls_back_to_heartbeat_without_pid_file() {
     let mut rig = Rig::start(1, &[]);
     let [verdict, found] = northd(&rig);
     assert_eq!(verdict, "ok", "{found}");
@@ -51,7 +52,8 @@ fn a_dead_northd_is_an_error_and_one_that_cannot_be_seen_is_judged_by_what_it_co
     assert!(found.contains("ovnkube"), "{found}");
 }
 
-/// Returns a check's verdict and its finding with the advice, or `None` if there is no such check.
+/// Runs `doctor` and returns `(verdict, "finding; advice")` for the named check, or `None` if it
+/// did not run.
 fn check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
     let checks = rig.json(&[&["doctor"], flags].concat());
     let mut checks = checks.as_array().unwrap().iter();
@@ -65,10 +67,10 @@ fn check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
 }
 
 #[test]
-fn an_ovn_that_is_newer_than_all_tested_ones_is_named_and_gets_the_usual_mode() {
+fn untested_ovn_version_warns_and_uses_default_mode() {
     let mut rig = Rig::start(1, &[]);
     assert_eq!(check(&rig, &[], "OVN"), None);
-    // northd would write its own version back.
+    // Kill northd so that it cannot overwrite the fake version.
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
     let version = "options:northd_internal_version=27.03.0-22.0.0-90.1";
     rig.nbctl(&["set", "NB_Global", ".", version]);
@@ -80,7 +82,7 @@ fn an_ovn_that_is_newer_than_all_tested_ones_is_named_and_gets_the_usual_mode() 
 }
 
 #[test]
-fn the_hosts_neighbour_tables_have_their_entries_their_limit_and_the_interface_with_most() {
+fn neighbour_table_check_reports_limit_and_busiest_interface() {
     let rig = Rig::start(1, &[]);
     let ip = |arguments: String| {
         let mut ip = rig.lab.node_netns().command("ip");
@@ -90,7 +92,7 @@ fn the_hosts_neighbour_tables_have_their_entries_their_limit_and_the_interface_w
         );
     };
 
-    // The interface stays down, so the kernel adds no entries of its own.
+    // Leave the interface down so that the kernel does not add any entries.
     ip("link add busy0 type veth peer name busy1".to_owned());
     let enable = || std::fs::write("/proc/sys/net/ipv6/conf/busy0/disable_ipv6", "0");
     rig.lab.node_netns().enter(enable).unwrap().unwrap();
@@ -109,7 +111,7 @@ fn the_hosts_neighbour_tables_have_their_entries_their_limit_and_the_interface_w
         let (_, found) = check(&rig, &[], &name).unwrap();
         let limit =
             std::fs::read_to_string(format!("/proc/sys/net/{family}/neigh/default/gc_thresh3"));
-        // Only the machine's first network namespace has that file.
+        // This sysctl only exists in the initial network namespace.
         let limit = format!("{} entries (gc_thresh3)", limit.unwrap_or_default().trim());
         assert!(found.contains(&limit), "{found}");
         assert!(
@@ -120,7 +122,7 @@ fn the_hosts_neighbour_tables_have_their_entries_their_limit_and_the_interface_w
 }
 
 #[test]
-fn the_tables_of_a_bridge_have_their_figures_and_an_option_that_lets_rows_grow_is_a_warning() {
+fn bridge_table_checks_report_usage_and_warn_without_ageing() {
     let rig = Rig::start(1, &[]);
     rig.source_learns("172.18.7.7");
     let (verdict, found) = check(&rig, &[], "FDB of br-ex").unwrap();
@@ -145,6 +147,7 @@ fn the_tables_of_a_bridge_have_their_figures_and_an_option_that_lets_rows_grow_i
     ]);
     let (verdict, found) = check(&rig, &[], "MAC bindings on br-ex").unwrap();
     assert_eq!(verdict, "warning");
-    let words = format!("1 gateway router with no mac_binding_age_threshold in effect: {router}");
-    assert!(found.contains(&words), "{found}");
+    let expected =
+        format!("1 gateway router with no mac_binding_age_threshold in effect: {router}");
+    assert!(found.contains(&expected), "{found}");
 }

@@ -1,4 +1,5 @@
-//! The reader of database files, and `check --from`, on the files of a lab.
+//! Tests the OVSDB file parser and `kubectl neighsteer check --from` against database files from a
+//! running lab, using `ovsdb-tool` as the reference.
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
@@ -13,8 +14,9 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-/// Compares every column of every table with what `ovsdb-tool query` reads. Returns the number of rows.
-fn compare(lab: &Lab, file: &Path) -> usize {
+/// Asserts that our parser and `ovsdb-tool query` agree on every value in `file`. Returns the
+/// number of rows.
+fn compare_with_ovsdb_tool(lab: &Lab, file: &Path) -> usize {
     let text = fs::read_to_string(file).unwrap();
     let schema_text = text.lines().nth(1).unwrap();
     let schema: Value = serde_json::from_str(schema_text).unwrap();
@@ -41,8 +43,8 @@ fn compare(lab: &Lab, file: &Path) -> usize {
                 .iter()
                 .zip(&layout.types)
                 .map(|(column, kind)| {
-                    let written: Datum = serde_json::from_value(row[&**column].clone()).unwrap();
-                    kind.conform(written).unwrap()
+                    let datum: Datum = serde_json::from_value(row[&**column].clone()).unwrap();
+                    kind.conform(datum).unwrap()
                 });
             (uuid, values.collect::<Vec<_>>())
         });
@@ -63,19 +65,19 @@ fn compare(lab: &Lab, file: &Path) -> usize {
 /// Copies the databases while they are in use, compares their rows, and runs the plugin on the copies.
 fn check(lab: &Lab) -> PluginOutput {
     lab.sync().unwrap();
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for name in ["nb.db", "sb.db", "ovs.db"] {
-        let copy = folder.path().join(name);
+        let copy = dir.path().join(name);
         fs::copy(lab.directory().join(name), &copy).unwrap();
-        assert!(compare(lab, &copy) > 10);
+        assert!(compare_with_ovsdb_tool(lab, &copy) > 10);
     }
     let mut plugin = Command::new(binary());
-    plugin.args(["check", "--from"]).arg(folder.path());
+    plugin.args(["check", "--from"]).arg(dir.path());
     plugin.output().unwrap().into()
 }
 
 #[test]
-fn files_with_deleted_networks_and_a_compaction_have_the_rows_that_ovsdb_tool_reads() {
+fn parser_matches_ovsdb_tool_after_deletions_and_compaction() {
     let mut lab = Lab::builder().udns(3).start().unwrap();
     for (network, mac) in [(0, 1), (1, 1), (3, 2)] {
         let mac = format!("02:00:00:00:00:0{mac}");

@@ -1,4 +1,5 @@
-//! `kubectl neighsteer` reads what a real agent prints. The tests' API server runs each command in a lab's node.
+//! Tests that `kubectl neighsteer` can parse the output of a real agent. A mock API server forwards
+//! exec and port-forward requests to a lab node.
 
 use std::{
     io::{Read as _, Write as _},
@@ -23,30 +24,31 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 const HTTP: &str = "127.0.0.1:9477";
 
-/// Builds a cluster of two nodes that share the lab's agent. A viewer may port-forward; any other user may exec.
+/// Returns the plugin, connected to a mock cluster whose two nodes share the lab's agent. The user
+/// is allowed to port-forward if `is_viewer` is set, and to exec otherwise.
 fn plugin_for(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
     let rig = Arc::clone(rig);
     let port_forward_rig = Arc::clone(&rig);
-    let mut cluster = Cluster::new(move |_, words| {
-        // The lab's pods have no Kubernetes names, so use the network's name.
-        let words: Vec<_> = words[1..]
+    let mut cluster = Cluster::new(move |_, argv| {
+        // Lab pods do not have Kubernetes names, so substitute the network name.
+        let argv: Vec<_> = argv[1..]
             .iter()
             .map(|&word| if word == "shop/web" { "default" } else { word })
             .collect();
-        let mut command = rig.lab.neighsteer(&words).unwrap();
+        let mut command = rig.lab.neighsteer(&argv).unwrap();
         command.envs(rig.lab.shell_environment());
         command.env("NEIGHSTEER_BPFFS", rig.bpffs());
         command.output().unwrap().into()
     });
     cluster.ports = Arc::new(move |_, port, request| {
         let request = request.replace("shop%2Fweb", "default");
-        let answer = port_forward_rig.lab.node_netns().enter(|| {
+        let response = port_forward_rig.lab.node_netns().enter(|| {
             let mut agent = TcpStream::connect(("127.0.0.1", port))?;
-            let mut answer = String::new();
+            let mut response = String::new();
             agent.write_all(request.as_bytes())?;
-            agent.read_to_string(&mut answer).map(|_| answer)
+            agent.read_to_string(&mut response).map(|_| response)
         });
-        answer.unwrap().ok()
+        response.unwrap().ok()
     });
     let stream = if is_viewer {
         "pods/portforward"
@@ -83,11 +85,13 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     let _agent = rig.agent(&["--datapath=xdp", "--http", HTTP]);
     let plugin = plugin_for(&rig, false);
     let viewer = plugin_for(&rig, true);
-    let expect = |before: &dyn Fn(), arguments: &str, code, texts: &[&str]| {
+    let expect = |before: &dyn Fn(), arguments: &str, code, expected: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
             before();
-            let ended = plugin.run(arguments);
-            ended.check(code, texts).map(|()| ended.expect(code, texts))
+            let outcome = plugin.run(arguments);
+            outcome
+                .check(code, expected)
+                .map(|()| outcome.expect(code, expected))
         })
         .unwrap()
     };
@@ -118,9 +122,9 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     expect(&|| {}, "pause --node node-1", 0, &["node-1: ", "paused"]);
     expect(&|| {}, "resume --node node-1", 0, &["node-1: "]);
 
-    let view = |arguments: &str, code, texts: &[&str]| {
+    let view = |arguments: &str, code, expected: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
-            viewer.run(arguments).check(code, texts)
+            viewer.run(arguments).check(code, expected)
         })
         .unwrap();
     };
@@ -151,21 +155,24 @@ fn every_command_reads_the_answers_of_a_real_agent() {
 
     let claimants = ["duplicate: claimed by 52:00:00:00:00:00, 52:00:00:00:00:01"];
     expect(&dispute, "neighbors 52:00:00:00:00:01", 1, &claimants);
-    let viewed = viewer.run("neighbors 52:00:00:00:00:01");
+    let viewer_output = viewer.run("neighbors 52:00:00:00:00:01");
     assert!(
-        viewed.stdout.contains("172.18.0.9 on br-ex is at "),
-        "{viewed:?}"
+        viewer_output.stdout.contains("172.18.0.9 on br-ex is at "),
+        "{viewer_output:?}"
     );
 
-    let viewed = viewer.run("incidents --all");
-    assert!(viewed.stdout.contains("(address-disputed, "), "{viewed:?}");
+    let viewer_output = viewer.run("incidents --all");
+    assert!(
+        viewer_output.stdout.contains("(address-disputed, "),
+        "{viewer_output:?}"
+    );
     plugin
         .run("bundle case --request-timeout 5m")
         .expect(0, &["saved 2 nodes"]);
-    let recorded = plugin
+    let bundle_status = plugin
         .run("status --from case/node-1.tar.gz -o json")
         .json();
-    let mut nodes = recorded["nodes"].as_object().unwrap().values();
+    let mut nodes = bundle_status["nodes"].as_object().unwrap().values();
     assert_eq!(nodes.next().unwrap()["are_problems_known"], true);
     assert!(plugin.folder.path().join("case/node-1.tar.gz").is_file());
 

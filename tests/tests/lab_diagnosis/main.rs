@@ -1,4 +1,5 @@
-//! The commands that explain a node, on a lab.
+//! End-to-end tests that run the diagnostic commands (`audit`, `doctor`, `why`, `bundle` and
+//! others) against a lab node.
 
 mod audit;
 mod bpftool;

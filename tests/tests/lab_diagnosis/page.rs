@@ -1,4 +1,5 @@
-//! The agent's page in a real browser.
+//! Loads the agent's status page in a real browser and checks its content, escaping and layout at
+//! phone and desktop widths.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -20,32 +21,32 @@ const DUPLICATE_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
-fn name_network(lab: &Lab, network: u16, name: &str) {
+fn rename_network(lab: &Lab, network: u16, name: &str) {
     let key = "k8s.ovn.org/network";
     let rename = json!({
         "op": "mutate", "table": "Logical_Router",
         "where": [["name", "==", Network(network).gateway_router()]],
         "mutations": [["external_ids", "delete", ["set", [key]]], ["external_ids", "insert", ["map", [[key, name]]]]],
     });
-    let renamed = lab.with_database(Daemon::Northbound, |northbound| {
+    let result = lab.with_database(Daemon::Northbound, |northbound| {
         northbound.transact(vec![rename])
     });
-    renamed.unwrap();
+    result.unwrap();
 }
 
-pub(crate) fn texts(browser: &mut Browser, selector: &str) -> Value {
-    let texts =
+pub(crate) fn text_contents(browser: &mut Browser, selector: &str) -> Value {
+    let script =
         format!("[...document.querySelectorAll('{selector}')].map(it => it.textContent).sort()");
-    browser.evaluate(&texts).unwrap_or_default()
+    browser.evaluate(&script).unwrap_or_default()
 }
 
 #[test]
-fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_phone() {
+fn page_shows_networks_highlights_incidents_and_fits_viewport() {
     let rig = Rig::start(3, &[1]);
     let lab = &rig.lab;
-    name_network(lab, 1, "team-a_blue");
-    name_network(lab, 2, "u\u{202e}dn");
-    name_network(lab, 3, MARKUP);
+    rename_network(lab, 1, "team-a_blue");
+    rename_network(lab, 2, "u\u{202e}dn");
+    rename_network(lab, 3, MARKUP);
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
     let mut browser = Browser::open(lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
 
@@ -69,7 +70,7 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
         lab.ping(Network(1), UNUSED_IP.into(), Duration::from_secs(1))
             .unwrap();
         let marked = [".hosts .marked", "tbody .marked", ".networks .marked"];
-        let marked = json!(marked.map(|selector| texts(&mut browser, selector)));
+        let marked = json!(marked.map(|selector| text_contents(&mut browser, selector)));
         if marked == expected {
             Ok(())
         } else {
@@ -79,21 +80,24 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
     .unwrap();
 
     let title = format!("neighsteer on {}", rig.status()["node"].as_str().unwrap());
-    assert_eq!(texts(&mut browser, "h1, head title"), json!([title, title]));
+    assert_eq!(
+        text_contents(&mut browser, "h1, head title"),
+        json!([title, title])
+    );
     let networks = json!([MARKUP, "default", "team-a/blue", "u\\u202edn"]);
-    assert_eq!(texts(&mut browser, ".networks li"), networks);
-    let hosts = texts(&mut browser, ".hosts li").to_string();
+    assert_eq!(text_contents(&mut browser, ".networks li"), networks);
+    let hosts = text_contents(&mut browser, ".hosts li").to_string();
     assert!(
         !hosts.contains("169.254.") && !hosts.contains("\"::\""),
         "{hosts}"
     );
-    eventually("as many neighbours as the metric has", || {
+    eventually("the neighbour count to match the metric", || {
         let metrics = http_get(lab.node_netns(), HTTP, "/metrics").unwrap();
         let mut lines = metrics.lines();
         let count =
             lines.find_map(|line| line.strip_prefix("neighsteer_neighbours{bridge=\"br-ex\"} "));
         let count: f64 = count.unwrap().parse().unwrap();
-        let state = texts(&mut browser, "#state").to_string();
+        let state = text_contents(&mut browser, "#state").to_string();
         let agrees = state.contains(&format!("Neighbours seen: {count}."));
         if agrees {
             Ok(())
@@ -102,24 +106,28 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
         }
     });
 
-    let rows = texts(&mut browser, "tbody tr").to_string();
+    let rows = text_contents(&mut browser, "tbody tr").to_string();
     assert!(!rows.contains("this node"), "{rows}");
-    let links = texts(&mut browser, "a[href*=troubleshooting]").to_string();
+    let links = text_contents(&mut browser, "a[href*=troubleshooting]").to_string();
     assert!(
         links.contains("Manual") && links.contains("no-answer in the manual"),
         "{links}"
     );
-    assert_eq!(texts(&mut browser, "img"), json!([]));
+    assert_eq!(text_contents(&mut browser, "img"), json!([]));
 
     for width in [360, 1100] {
         browser.resize(width, 700).unwrap();
-        let cut_off = "[...document.querySelectorAll('html, body *:not(svg *)')]
+        let find_overflows = "[...document.querySelectorAll('html, body *:not(svg *)')]
             .filter(it => it.scrollWidth > it.clientWidth + 1 || (it.matches('li') && it.scrollHeight > it.clientHeight))
             .map(it => it.outerHTML.slice(0, 200))";
-        assert_eq!(browser.evaluate(cut_off).unwrap(), json!([]), "{width} px");
-        // For docs/page.png.
-        if let Some(folder) = std::env::var_os("PAGE_SCREENSHOTS") {
-            let file = std::path::Path::new(&folder).join(format!("{width}.png.base64"));
+        assert_eq!(
+            browser.evaluate(find_overflows).unwrap(),
+            json!([]),
+            "{width} px"
+        );
+        // Optionally save screenshots, which are used to update docs/page.png.
+        if let Some(dir) = std::env::var_os("PAGE_SCREENSHOTS") {
+            let file = std::path::Path::new(&dir).join(format!("{width}.png.base64"));
             std::fs::write(file, browser.screenshot().unwrap()).unwrap();
         }
     }

@@ -1,5 +1,6 @@
-//! Read-only commands write nothing: databases, forwarding tables, flows, port flags, qdiscs and pinned
-//! maps are the same before and after, on both tested versions of OVN.
+//! Verifies that read-only commands are free of side effects. Each test compares the databases,
+//! forwarding tables, flows, port flags, qdiscs and pinned maps before and after running them, on
+//! OVN 23.03 or 25.03.
 
 use std::{
     collections::BTreeSet,
@@ -26,15 +27,15 @@ use crate::rig::{Rig, STEER, eventually};
 
 const UDNS: u16 = 3;
 /// The MAC that the traced frames claim for the gateway.
-const FORGED: Mac = Mac([0x02, 0xee, 0, 0, 0, 1]);
+const FORGED_MAC: Mac = Mac([0x02, 0xee, 0, 0, 0, 1]);
 /// The sender of a real ARP reply, which is sent after all traces to mark their end.
 const MARKER_HOST: (Mac, Ipv4Addr) = (Mac([0x02, 0xbb, 0, 0, 0, 1]), Ipv4Addr::new(172, 18, 9, 1));
-/// An IGMP report, which a bridge that snoops on multicast learns a member from.
-const JOIN: &str = "01005e010203 02ee00000002 0800 4600002000000000010200000a000001ef010203 \
+/// An IGMP report that would add a group member if it reached a bridge with multicast snooping.
+const IGMP_REPORT: &str = "01005e010203 02ee00000002 0800 4600002000000000010200000a000001ef010203 \
                     94040000 1600f8faef010203";
 
 fn rig(version: OvnVersion) -> Rig {
-    // Long enough for no binding to be refreshed or to expire meanwhile.
+    // Use a high age threshold so that bindings are neither refreshed nor expired during the test.
     let builder = Lab::builder()
         .version(version)
         .age_threshold(86_400)
@@ -49,7 +50,7 @@ fn rig(version: OvnVersion) -> Rig {
     rig
 }
 
-/// Returns the rows of a database, without the counters of interfaces.
+/// Dumps all rows in a database, omitting interface statistics.
 fn rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
     let mut command = lab.tool("ovsdb-client");
     command.args(["--format=json", "dump", remote, database]);
@@ -78,7 +79,7 @@ fn state(rig: &Rig) -> BTreeSet<String> {
     };
     let to_lines = |text: String| text.lines().map(str::to_owned).collect::<Vec<_>>();
 
-    // The last column is an age.
+    // Strip the last column, which holds the entry's age.
     let without_age = |text: String| {
         let lines = text.lines().map(str::trim_end);
         let columns = lines.filter_map(|line| Some(line.rsplit_once(' ')?.0.trim().to_owned()));
@@ -122,9 +123,9 @@ fn state(rig: &Rig) -> BTreeSet<String> {
 }
 
 /// Lists the pinned objects, with the ID of each map.
-fn pins(folder: &Path) -> Vec<String> {
+fn pins(dir: &Path) -> Vec<String> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(pins(&path));
@@ -132,10 +133,10 @@ fn pins(folder: &Path) -> Vec<String> {
         }
         let mut command = Command::new("bpftool");
         command.args(["map", "show", "pinned"]).arg(&path);
-        let shown = command.output().unwrap().stdout;
-        let number = String::from_utf8_lossy(&shown);
-        let number = number.split(':').next().unwrap_or_default().to_owned();
-        found.push(format!("{} {number}", path.display()));
+        let output_bytes = command.output().unwrap().stdout;
+        let map_id = String::from_utf8_lossy(&output_bytes);
+        let map_id = map_id.split(':').next().unwrap_or_default().to_owned();
+        found.push(format!("{} {map_id}", path.display()));
     }
     found
 }
@@ -152,8 +153,8 @@ fn run_read_only(rig: &Rig, mut command: Command) {
 
 /// Traces each kind of frame from each kind of ingress port, and in each input format.
 fn trace(rig: &Rig) {
-    let from_v4 = format!("{GATEWAY_IPV4}/{FORGED}");
-    let from_v6 = format!("{GATEWAY_IPV6}/{FORGED}");
+    let from_v4 = format!("{GATEWAY_IPV4}/{FORGED_MAC}");
+    let from_v6 = format!("{GATEWAY_IPV6}/{FORGED_MAC}");
     let patch = Network(1).patch_port();
     for in_port in [&rig.lab.uplink(), &patch, BRIDGE] {
         for (message, from) in [
@@ -172,7 +173,7 @@ fn trace(rig: &Rig) {
     run_read_only(rig, rig.command(&to_all));
     let in_vlan = ["trace", "--arp-reply", "--from", &from_v4, "--vlan", "5"];
     run_read_only(rig, rig.command(&in_vlan));
-    run_read_only(rig, rig.command(&["trace", "--hex", JOIN]));
+    run_read_only(rig, rig.command(&["trace", "--hex", IGMP_REPORT]));
     let lines: String = corpus::load()
         .unwrap()
         .into_iter()
@@ -182,14 +183,14 @@ fn trace(rig: &Rig) {
         .collect();
     let file = rig.lab.directory().join("corpus.hex");
     fs::write(&file, lines).unwrap();
-    let mut by_stdin = rig.command(&["trace", "--each"]);
-    by_stdin.stdin(File::open(&file).unwrap());
-    run_read_only(rig, by_stdin);
+    let mut from_stdin = rig.command(&["trace", "--each"]);
+    from_stdin.stdin(File::open(&file).unwrap());
+    run_read_only(rig, from_stdin);
     let file = file.display().to_string();
     run_read_only(rig, rig.command(&["trace", "--each", "--pcap", &file]));
 }
 
-/// Sends an ARP reply from a host, and waits until these networks have its row.
+/// Sends an ARP reply from a host and waits until `networks` have a MAC binding for it.
 fn learn_host(rig: &Rig, mac: Mac, ip: Ipv4Addr, networks: &[u16]) {
     let frame = arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
@@ -199,7 +200,7 @@ fn learn_host(rig: &Rig, mac: Mac, ip: Ipv4Addr, networks: &[u16]) {
 /// Returns the state that changed while `action` ran. `learners` are the networks that learn from a new host's reply.
 fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<String> {
     learn_host(rig, GATEWAY_MAC, GATEWAY_IPV4, &[0, 1, 2, 3]);
-    eventually("the four bindings to be flows", || {
+    eventually("flows for all four bindings", || {
         let is_binding =
             |flow: &&String| flow.contains("table=66") && flow.contains(&GATEWAY_MAC.to_string());
         let flows = rig.lab.flows("br-int").unwrap();
@@ -228,14 +229,14 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
         line.contains(&marker_mac) || is_learned_flow || is_binding && line.contains(&router_mac)
     };
 
-    let differing = before.symmetric_difference(&after);
-    differing
+    let changed_lines = before.symmetric_difference(&after);
+    changed_lines
         .filter(|line| !is_expected(line))
         .cloned()
         .collect()
 }
 
-fn nothing_is_written_without_an_agent(version: OvnVersion) {
+fn assert_read_only_without_agent(version: OvnVersion) {
     let rig = rig(version);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let changes = changes_during(&rig, &[0, 1, 2, 3], || {
@@ -245,7 +246,7 @@ fn nothing_is_written_without_an_agent(version: OvnVersion) {
     assert_eq!(changes, [""; 0]);
 }
 
-fn nothing_is_written_beside_an_agent(version: OvnVersion) {
+fn assert_read_only_with_agent(version: OvnVersion) {
     let rig = rig(version);
     let _agent = rig.steering_agent();
     rig.wait_until_status("the shared lookup", |status| {
@@ -282,20 +283,20 @@ fn run_all_read_only_commands(rig: &Rig) {
 
 #[test]
 fn commands_write_nothing_without_an_agent_on_ovn_23_03() {
-    nothing_is_written_without_an_agent(OvnVersion::V23_03);
+    assert_read_only_without_agent(OvnVersion::V23_03);
 }
 
 #[test]
 fn commands_write_nothing_without_an_agent_on_ovn_25_03() {
-    nothing_is_written_without_an_agent(OvnVersion::V25_03);
+    assert_read_only_without_agent(OvnVersion::V25_03);
 }
 
 #[test]
 fn commands_write_nothing_with_an_agent_on_ovn_23_03() {
-    nothing_is_written_beside_an_agent(OvnVersion::V23_03);
+    assert_read_only_with_agent(OvnVersion::V23_03);
 }
 
 #[test]
 fn commands_write_nothing_with_an_agent_on_ovn_25_03() {
-    nothing_is_written_beside_an_agent(OvnVersion::V25_03);
+    assert_read_only_with_agent(OvnVersion::V25_03);
 }

@@ -1,4 +1,5 @@
-//! Commands without flags describe the running agent, and a healthy node reads as healthy.
+//! Tests that diagnostic commands pick up their settings from the running agent and report its
+//! state accurately, without false alarms on a healthy node.
 
 use neighsteer::{
     openflow::Cookie,
@@ -8,7 +9,8 @@ use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Network};
 
 use crate::rig::{PING, Rig, eventually};
 
-/// Runs a command with only the state directory set until it exits with 0, and returns its output.
+/// Reruns a command until it succeeds, and returns its output. Only the state directory is
+/// configured, so all other settings must come from the agent.
 fn successful_output(rig: &Rig, line: &str) -> String {
     let mut command = rig
         .lab
@@ -28,7 +30,7 @@ fn successful_output(rig: &Rig, line: &str) -> String {
 }
 
 #[test]
-fn commands_take_the_agents_settings_unless_a_flag_overrides_them() {
+fn commands_inherit_agent_settings_unless_overridden() {
     let rig = Rig::start(2, &[1]);
     let _agent = rig.steering_agent_with(&["--steer", "--no-lasting-flows"]);
     rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
@@ -93,18 +95,20 @@ fn status_and_cleanup_report_correct_flow_counts() {
 }
 
 #[test]
-fn a_lost_database_is_named_by_the_socket_that_was_in_use() {
+fn database_disconnect_reports_active_socket() {
     let mut rig = Rig::start(1, &[]);
-    let used = rig.lab.southbound_remote();
-    let others = (0..8).map(|number| format!("{used}.never{number},"));
+    let active_remote = rig.lab.southbound_remote();
+    let missing_remotes = (0..8).map(|number| format!("{active_remote}.never{number},"));
     let mut agent = rig.lab.neighsteer(&["agent", "--datapath=none"]).unwrap();
-    let remotes = others.collect::<String>() + &used;
+    let remotes = missing_remotes.collect::<String>() + &active_remote;
     let flags = rig.lab.agent_flags();
-    agent.args(
-        flags
-            .iter()
-            .map(|flag| if *flag == used { &remotes } else { flag }),
-    );
+    agent.args(flags.iter().map(|flag| {
+        if *flag == active_remote {
+            &remotes
+        } else {
+            flag
+        }
+    }));
     let log = rig.lab.directory().join("observer.log");
     agent
         .arg("--bpffs")
@@ -128,11 +132,14 @@ fn a_lost_database_is_named_by_the_socket_that_was_in_use() {
     agent.kill().unwrap();
     agent.wait().unwrap();
     assert!(!error.contains("never"), "{error}");
-    assert!(line.contains(&used) && !line.contains("never"), "{line}");
+    assert!(
+        line.contains(&active_remote) && !line.contains("never"),
+        "{line}"
+    );
 }
 
 #[test]
-fn audit_and_doctor_say_that_they_trace_only_eight_followers() {
+fn audit_and_doctor_mention_eight_follower_trace_limit() {
     let rig = Rig::start(12, &[]);
     let _agent = rig.steering_agent();
     for command in ["audit", "doctor"] {

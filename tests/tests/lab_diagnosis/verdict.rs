@@ -1,4 +1,5 @@
-//! Compares the verdict with the measured effect of gratuitous ARP and ordinary requests on a node.
+//! Validates the verdict from `audit` on whether a node needs steering. The tests send gratuitous
+//! ARP and ordinary requests to a lab node and compare the outcome with the prediction.
 
 use std::{
     net::Ipv4Addr,
@@ -17,7 +18,7 @@ use neighsteer_tests::{
 use serde_json::Value;
 
 use crate::{
-    page::{HTTP, texts},
+    page::{HTTP, text_contents},
     rig::{Rig, eventually, now_ms},
 };
 
@@ -35,16 +36,17 @@ fn verdict(rig: &Rig) -> Value {
     audits[0]["verdict"].clone()
 }
 
-/// Returns the verdict's limit and room for the frames that routers must get.
+/// Returns the verdict's `limit` (below, near or over) and `room` (how many more networks fit),
+/// based on the frames that routers must receive.
 fn resubmit_limit(rig: &Rig) -> (String, u16) {
     let verdict = verdict(rig);
     serde_json::from_value(serde_json::json!([verdict["limit"], verdict["room"]])).unwrap()
 }
 
-fn wait_for_audit_prefix(rig: &Rig, words: &str) {
-    eventually(words, || {
+fn wait_for_audit_prefix(rig: &Rig, expected_text: &str) {
+    eventually(expected_text, || {
         let text = String::from_utf8(rig.run(&["audit"]).stdout).unwrap();
-        if text.starts_with(words) {
+        if text.starts_with(expected_text) {
             Ok(())
         } else {
             Err(text)
@@ -52,7 +54,7 @@ fn wait_for_audit_prefix(rig: &Rig, words: &str) {
     });
 }
 
-fn the_predicted_networks_fit_and_no_more(release: Release) {
+fn assert_predicted_headroom(release: Release) {
     let add_udn = |rig: &mut Rig, id| {
         rig.lab.add_udn(id).unwrap();
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
@@ -63,8 +65,9 @@ fn the_predicted_networks_fit_and_no_more(release: Release) {
 
     add_udn(&mut rig, 1);
     let (_, room) = resubmit_limit(&rig);
-    let words = "verdict: br-ex does not need steering: it has room for about 23 more networks";
-    wait_for_audit_prefix(&rig, words);
+    let expected_text =
+        "verdict: br-ex does not need steering: it has room for about 23 more networks";
+    wait_for_audit_prefix(&rig, expected_text);
     let max_udns = 1 + room;
     assert!(
         without_udns.abs_diff(max_udns) <= 1,
@@ -82,17 +85,17 @@ fn the_predicted_networks_fit_and_no_more(release: Release) {
 }
 
 #[test]
-fn the_predicted_room_is_right_if_flows_name_each_router() {
-    the_predicted_networks_fit_and_no_more(Release::Master);
+fn predicted_headroom_is_accurate_with_explicit_outputs() {
+    assert_predicted_headroom(Release::Master);
 }
 
 #[test]
-fn the_predicted_room_is_right_if_flows_flood() {
-    the_predicted_networks_fit_and_no_more(Release::V1_3);
+fn predicted_headroom_is_accurate_with_flooding() {
+    assert_predicted_headroom(Release::V1_3);
 }
 
 /// Counts the packets that have reached OVN's meters.
-fn metered(lab: &Lab) -> u64 {
+fn metered_packets(lab: &Lab) -> u64 {
     let stats = lab
         .ofctl_on("br-int", &["-O", "OpenFlow15", "meter-stats"], &[])
         .unwrap();
@@ -102,8 +105,9 @@ fn metered(lab: &Lab) -> u64 {
     counts.map(|count| count.parse::<u64>().unwrap()).sum()
 }
 
-/// Gives each router a row for `addresses` IPs, and sends one gratuitous ARP with a new MAC for each IP. Returns how
-/// many packets the meter may have regained meanwhile, or the reason why the trial is invalid.
+/// Inserts rows for `addresses` IPs on every router, then sends a gratuitous ARP with a new MAC for
+/// each IP. Returns how many tokens the meter may have refilled while sending, or an error if the
+/// trial was disturbed.
 fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
     let ips: Vec<_> = (1..=addresses)
         .map(|host| Ipv4Addr::new(172, 18, addresses, host))
@@ -122,29 +126,29 @@ fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
         .map(|ip| arp_announcement(NEW_MAC, *ip))
         .collect();
     let before = eventually("a full meter", || {
-        let before = metered(lab);
+        let before = metered_packets(lab);
         control_plane::wait_for_refill();
-        if metered(lab) == before {
+        if metered_packets(lab) == before {
             Ok(before)
         } else {
             Err("frames still reach the meter")
         }
     });
-    let began = Instant::now();
+    let start_time = Instant::now();
     lab.send_from_outside(&frames, Duration::ZERO).unwrap();
     lab.sync_datapath().unwrap();
-    let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap();
-    let regained = (rate * elapsed_ms).div_ceil(1_000);
+    let elapsed_ms = u64::try_from(start_time.elapsed().as_millis()).unwrap();
+    let refill = (rate * elapsed_ms).div_ceil(1_000);
     let copies = (lab.networks().count() * frames.len()) as u64;
 
     // After v1.3, the default network's router gets a second copy.
-    if metered(lab) > before + copies + u64::from(addresses) {
+    if metered_packets(lab) > before + copies + u64::from(addresses) {
         // New routers announce themselves for half a minute.
         Err("other frames have used the meter")
-    } else if addresses > 1 && (rate..=rate + regained).contains(&copies) {
+    } else if addresses > 1 && (rate..=rate + refill).contains(&copies) {
         Err("the machine has stalled between the announcements")
     } else {
-        Ok(regained)
+        Ok(refill)
     }
 }
 
@@ -153,13 +157,14 @@ fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
     let routers = need["routers"].as_u64().unwrap();
     let rate = need["meter_rate"].as_u64().unwrap();
     let at_once = need["addresses_at_once"].as_u64().unwrap();
-    let regained = wait_until(Duration::from_secs(90), "an undisturbed trial", || {
+    let refill = wait_until(Duration::from_secs(90), "an undisturbed trial", || {
         announce(lab, addresses, rate)
     })
     .unwrap();
     let mut last = None;
-    let updated = eventually("rows that no longer change", || {
-        // ovn-controller delays each row that it learns from a broadcast at random, and shows no queue.
+    let updated = eventually("the rows to settle", || {
+        // ovn-controller applies a random delay to rows learned from broadcasts and does not expose
+        // its queue, so poll until the count settles.
         control_plane::wait_for_refill();
         lab.sync().unwrap();
         let rows = lab.all_mac_bindings().unwrap();
@@ -174,7 +179,7 @@ fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
     let result = format!("{routers} routers, {addresses} addresses: {updated} of {rows} rows");
     println!("{result}");
     assert!(
-        (rate.min(rows)..=rate + regained).contains(&updated),
+        (rate.min(rows)..=rate + refill).contains(&updated),
         "{result}"
     );
     assert_eq!(updated == rows, u64::from(addresses) <= at_once, "{result}");
@@ -182,7 +187,7 @@ fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
 }
 
 #[test]
-fn the_verdict_says_how_many_addresses_can_move_at_once_and_changes_after_a_loss() {
+fn verdict_predicts_simultaneous_moves_and_updates_after_loss() {
     let rig = node(Release::V1_3, 17);
     let need = verdict(&rig)["need"].clone();
     assert_eq!(need["step"], "heal", "{need}");
@@ -222,7 +227,8 @@ fn send(lab: &Lab, frames: &[Vec<u8>]) {
     lab.sync_datapath().unwrap();
 }
 
-/// Returns whether ovs-vswitchd has logged the resubmit limit after the gateway's requests for the node.
+/// Sends ARP and NDP requests from the gateway to the node, and returns whether ovs-vswitchd has
+/// logged that it hit the resubmit limit.
 fn logs_limit_after_requests(lab: &Lab) -> bool {
     let broadcast = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     let unicast = [&BRIDGE_MAC.0, &broadcast[6..]].concat();
@@ -233,8 +239,9 @@ fn logs_limit_after_requests(lab: &Lab) -> bool {
         .contains(RESUBMIT_WARNING)
 }
 
-/// `NEIGHSTEER_LAB_UDNS=5,20,30,45,100` selects other sizes than `default_sizes`.
-fn the_verdict_agrees_with_an_experiment(release: Release, default_sizes: &str) {
+/// Compares the verdict with measurements at each UDN count in `default_sizes`. Override the counts
+/// with, for example, `NEIGHSTEER_LAB_UDNS=5,20,30,45,100`.
+fn assert_verdict_matches_measurement(release: Release, default_sizes: &str) {
     let sizes = std::env::var("NEIGHSTEER_LAB_UDNS").unwrap_or_else(|_| default_sizes.to_owned());
     for udns in sizes.split(',').map(|size| size.parse().unwrap()) {
         let rig = node(release, udns);
@@ -252,27 +259,30 @@ fn the_verdict_agrees_with_an_experiment(release: Release, default_sizes: &str) 
 }
 
 #[test]
-fn the_verdict_agrees_with_an_experiment_if_flows_flood() {
-    the_verdict_agrees_with_an_experiment(Release::V1_3, "20,45");
+fn verdict_matches_measurement_with_flooding() {
+    assert_verdict_matches_measurement(Release::V1_3, "20,45");
 }
 
 #[test]
-fn the_verdict_agrees_with_an_experiment_if_flows_name_each_router() {
-    the_verdict_agrees_with_an_experiment(Release::Master, "30");
+fn verdict_matches_measurement_with_explicit_outputs() {
+    assert_verdict_matches_measurement(Release::Master, "30");
 }
 
 #[test]
-fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
+fn all_commands_agree_on_verdict_for_configured_meter_rate() {
     let rig = node(Release::V1_3, 5);
     control_plane::set(&rig.lab, 4).unwrap();
     let verdict = verdict(&rig);
     assert_eq!(verdict["need"]["answer"], "yes", "{verdict}");
     assert!(!all_rows_update(&rig.lab, 1, &verdict["need"]));
-    let words = verdict["description"].as_str().unwrap();
-    assert!(words.contains("only 4 of 6 gateway routers"), "{words}");
+    let expected_text = verdict["description"].as_str().unwrap();
+    assert!(
+        expected_text.contains("only 4 of 6 gateway routers"),
+        "{expected_text}"
+    );
 
     let _agent = rig.agent(&["--http", HTTP]);
-    rig.wait_until_status("the verdict of audit", |status| {
+    rig.wait_until_status("status to agree with audit", |status| {
         status["need"][BRIDGE] == verdict["need"]
     });
 
@@ -281,7 +291,7 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
         let text = String::from_utf8(output.stdout)
             .unwrap()
             .replace("\n  ", "; ");
-        let reasons = words.strip_prefix("br-ex ").unwrap();
+        let reasons = expected_text.strip_prefix("br-ex ").unwrap();
         let advice = format!("{reasons}; to do: start the agent with --steer");
         assert!(text.contains(&advice), "{text}");
     }
@@ -291,18 +301,19 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
     reasons.sort_by_key(ToString::to_string);
     let expected = serde_json::json!([["br-ex needs steering."], reasons]);
     eventually("the verdict on the page", || {
-        let shown = ["#need .marked", "#need li"].map(|selector| texts(&mut browser, selector));
-        let shown = serde_json::json!(shown);
-        if shown == expected {
+        let actual =
+            ["#need .marked", "#need li"].map(|selector| text_contents(&mut browser, selector));
+        let actual = serde_json::json!(actual);
+        if actual == expected {
             Ok(())
         } else {
-            Err(shown)
+            Err(actual)
         }
     });
 }
 
 #[test]
-fn status_shows_no_verdict_or_resubmits_from_before_steering_began() {
+fn status_discards_stale_verdict_when_steering_starts() {
     let rig = node(Release::V1_3, 5);
     let _agent = rig.steering_agent();
     let is_steered = |status: &Value| {

@@ -1,4 +1,5 @@
-//! EgressIPs that the agent must not announce, and what `why` says about them.
+//! Tests the cases where the agent must not announce an EgressIP: when another host answers for it,
+//! and when the agent is only observing. Also checks how `why` explains them.
 
 use neighsteer_tests::{
     healing::{
@@ -13,7 +14,8 @@ use crate::{
     wire::{Host, with_hosts},
 };
 
-/// Waits until `why` for the default network's pod prints a text, and returns its exit code.
+/// Reruns `why` from the default network until its output contains `text`, and returns the exit
+/// code.
 fn wait_for_why(rig: &Rig, text: &str) -> Option<i32> {
     eventually(text, || {
         let output = rig.run(&["why", "default", &REMOTE[1].to_string()]);
@@ -27,7 +29,7 @@ fn wait_for_why(rig: &Rig, text: &str) -> Option<i32> {
 }
 
 #[test]
-fn an_egress_ip_stays_with_a_host_that_replies_late_and_why_names_that_host() {
+fn egress_ip_is_not_announced_if_another_host_replies_late() {
     let (rig, _agent) = node(Lab::builder(), "--heal");
     add_egress_ips(&rig);
     let _streams = routed_streams(&rig, Network::DEFAULT);
@@ -40,7 +42,7 @@ fn an_egress_ip_stays_with_a_host_that_replies_late_and_why_names_that_host() {
                 wait_for_why(&rig, &format!("{OTHER_MAC} has answered for it")),
                 Some(0)
             );
-            rig.wait_for_status("the time of an announcement to pass", |status| {
+            rig.wait_for_status("the announcement delay to elapse", |status| {
                 let silent = status["healing"][BRIDGE]["silent_egress_ips"]
                     .as_array()?
                     .last()?;
@@ -52,12 +54,13 @@ fn an_egress_ip_stays_with_a_host_that_replies_late_and_why_names_that_host() {
 }
 
 #[test]
-fn an_observer_sends_nothing_and_why_reports_the_missing_replies() {
+fn observer_sends_nothing_and_why_reports_missing_replies() {
     let rig = Rig::on(Lab::builder().pods([0]).start().unwrap());
     add_egress_ips(&rig);
     let _streams = routed_streams(&rig, Network::DEFAULT);
     misdirect_egress_ips(&rig);
-    // The agent has never seen an answer, as after an EgressIP's move to this node.
+    // Start the agent last so that it never sees a reply, as if the EgressIP had just moved to this
+    // node.
     let _agent = rig.agent(&[]);
     assert_eq!(wait_for_why(&rig, "--heal"), Some(2));
     let status = status(&rig);

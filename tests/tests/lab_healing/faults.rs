@@ -1,4 +1,5 @@
-//! After each kind of stale MAC, two-way traffic recovers within five seconds.
+//! Injects each kind of stale-MAC fault and checks that two-way traffic recovers within five
+//! seconds, across OVN versions and node layouts.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use neighsteer_tests::{
 
 use crate::{assert_no_incident, node};
 
-fn each_fault_heals(builder: Builder, flag: &str) {
+fn assert_all_faults_heal(builder: Builder, flag: &str) {
     let (rig, _agent) = node(builder, flag);
     heal_each_fault(&rig);
     assert_no_incident(&rig);
@@ -29,8 +30,8 @@ fn each_fault_heals(builder: Builder, flag: &str) {
 }
 
 #[test]
-fn a_steering_agent_heals_on_ovn_25_03() {
-    each_fault_heals(
+fn steering_agent_heals_on_ovn_25_03() {
+    assert_all_faults_heal(
         Lab::builder()
             .version(OvnVersion::V25_03)
             .release(Release::V1_3),
@@ -39,24 +40,24 @@ fn a_steering_agent_heals_on_ovn_25_03() {
 }
 
 #[test]
-fn a_steering_agent_heals_on_the_newest_ovn_with_a_gateway_vlan() {
-    each_fault_heals(
+fn steering_agent_heals_on_newest_ovn_with_gateway_vlan() {
+    assert_all_faults_heal(
         Lab::builder().version(OvnVersion::newest()).vlan(100),
         "--steer",
     );
 }
 
 #[test]
-fn healing_alone_works_on_ovn_25_03_with_a_gateway_vlan() {
-    each_fault_heals(
+fn heal_only_mode_works_on_ovn_25_03_with_gateway_vlan() {
+    assert_all_faults_heal(
         Lab::builder().version(OvnVersion::V25_03).vlan(100),
         "--heal",
     );
 }
 
 #[test]
-fn healing_alone_works_on_the_newest_ovn() {
-    each_fault_heals(
+fn heal_only_mode_works_on_newest_ovn() {
+    assert_all_faults_heal(
         Lab::builder()
             .version(OvnVersion::newest())
             .release(Release::V1_3),
@@ -65,7 +66,7 @@ fn healing_alone_works_on_the_newest_ovn() {
 }
 
 #[test]
-fn a_node_without_udns_heals_behind_an_open_vswitch_bond() {
+fn node_without_udns_heals_behind_ovs_bond() {
     let rig = Rig::on(Lab::builder().udns(0).pods([0]).start().unwrap());
     rig.lab
         .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
@@ -75,7 +76,7 @@ fn a_node_without_udns_heals_behind_an_open_vswitch_bond() {
 }
 
 #[test]
-fn an_agent_that_leaves_steering_to_ovnkube_still_heals() {
+fn agent_still_heals_when_ovnkube_steers() {
     let (rig, _agent) = node(Lab::builder().flows(FlowSet::Steering), "--steer");
     rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
     healing::move_gateway(&rig, Network::DEFAULT);
@@ -83,7 +84,7 @@ fn an_agent_that_leaves_steering_to_ovnkube_still_heals() {
 }
 
 #[test]
-fn the_routers_that_ovns_meter_has_left_out_of_an_announcement_heal() {
+fn routers_heal_after_meter_drops_announcement() {
     let rig = Rig::on(
         Lab::builder()
             .udns(40)
@@ -99,6 +100,7 @@ fn the_routers_that_ovns_meter_has_left_out_of_an_announcement_heal() {
             .unwrap();
         control_plane::wait_for_refill();
         match rows().len() {
+            // 40 UDNs plus the default network.
             41 => Ok(()),
             count => Err(count),
         }
@@ -106,12 +108,12 @@ fn the_routers_that_ovns_meter_has_left_out_of_an_announcement_heal() {
 
     let mut agent = healing_agent(&rig, &["--heal"]);
     let streams = routed_streams(&rig, Network(40));
-    let fault = set_gateway_mac(&rig, OTHER_MAC);
+    let fault_time = set_gateway_mac(&rig, OTHER_MAC);
     let announcement = arp_announcement(OTHER_MAC, GATEWAY_IPV4);
     rig.lab
         .send_from_outside(&[announcement], Duration::ZERO)
         .unwrap();
-    assert_recovered(&rig, &streams, fault);
+    assert_recovered(&rig, &streams, fault_time);
 
     let repair = format!("repaired a stale MAC: {GATEWAY_IPV4} answers at {OTHER_MAC}");
     agent

@@ -1,4 +1,5 @@
-//! Stale MACs heal, with and without steering, and healing harms no path that works.
+//! End-to-end tests for healing. They check that the agent repairs stale MAC bindings, with or
+//! without steering, and does not disrupt working traffic.
 
 mod egress_ips;
 mod faults;

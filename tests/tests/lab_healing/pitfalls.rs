@@ -1,4 +1,5 @@
-//! Healthy paths that look silent, and many silent paths at once.
+//! Tests situations that could mislead healing: one-way traffic, slow hosts, proxies that answer
+//! for other hosts, and many dead hosts at once.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -29,26 +30,28 @@ fn frames_sent(rig: &Rig) -> [u64; 3] {
 }
 
 #[test]
-fn answered_traffic_causes_no_probe_and_one_way_traffic_one_for_each_address() {
+fn only_one_way_traffic_is_probed_once_per_address() {
     let (rig, agent) = node(Lab::builder(), "--steer");
     let pod = rig.lab.pod_netns(Network(1));
     let _two_way = MovingHost::start(&rig.lab, 20, &pod, &Kind::TWO_WAY).unwrap();
-    let [routed, _ipv6] = routed_streams(&rig, Network(1));
+    let [routed_stream, _ipv6] = routed_streams(&rig, Network(1));
     assert_eq!(frames_sent(&rig), [0, 0, 0]);
 
     let _one_way = MovingHost::start(&rig.lab, 21, &pod, &[Kind::OneWay]).unwrap();
     agent.signal(Signal::SIGSTOP).unwrap();
-    routed.wait_for_exchanges(6).unwrap();
+    routed_stream.wait_for_exchanges(6).unwrap();
     agent.signal(Signal::SIGCONT).unwrap();
-    routed.wait_for_exchanges(24).unwrap();
+    routed_stream.wait_for_exchanges(24).unwrap();
     assert_eq!(frames_sent(&rig), [2, 0, 0]);
     assert_no_incident(&rig);
 }
 
-fn owners_keep_their_addresses_against_a_proxy(flag: &str) {
+/// Asserts that hosts keep their traffic when a proxy also answers, even if they are slow or ignore
+/// unicast requests.
+fn assert_proxy_does_not_displace_owner(flag: &str) {
     let (rig, _agent) = node(Lab::builder(), flag);
     let addresses = ["172.18.0.7", "fd00:18::7", "172.18.0.8", "fd00:18::8"]
-        .map(|text| text.parse::<IpAddr>().unwrap());
+        .map(|literal| literal.parse::<IpAddr>().unwrap());
     let mut hosts = Vec::new();
     for (index, ip) in addresses.into_iter().enumerate() {
         let ignores_unicast = index < 2;
@@ -77,7 +80,8 @@ fn owners_keep_their_addresses_against_a_proxy(flag: &str) {
                         Err(packets.len())
                     }
                 });
-                // OVN learns from the proxy's reply, and has that MAC until the agent's correction.
+                // OVN learns the proxy's MAC from its reply, so a few packets may be lost before
+                // the agent corrects it.
                 let lost = packets
                     .iter()
                     .filter(|packet| !packet.starts_with(&OWNER.0))
@@ -99,19 +103,19 @@ fn owners_keep_their_addresses_against_a_proxy(flag: &str) {
 }
 
 #[test]
-fn a_host_that_is_slow_or_ignores_unicast_keeps_its_address_with_steering() {
-    owners_keep_their_addresses_against_a_proxy("--steer");
+fn proxy_does_not_displace_live_host_with_steering() {
+    assert_proxy_does_not_displace_owner("--steer");
 }
 
 #[test]
-fn a_host_that_is_slow_or_ignores_unicast_keeps_its_address_without_steering() {
-    owners_keep_their_addresses_against_a_proxy("--heal");
+fn proxy_does_not_displace_live_host_without_steering() {
+    assert_proxy_does_not_displace_owner("--heal");
 }
 
 #[test]
-fn a_moved_host_gets_its_address_although_a_proxy_replies_after_it() {
+fn moved_host_wins_over_later_proxy_reply() {
     let (rig, _agent) = node(Lab::builder(), "--steer");
-    let addresses = ["172.18.0.7", "fd00:18::7"].map(|text| text.parse::<IpAddr>().unwrap());
+    let addresses = ["172.18.0.7", "fd00:18::7"].map(|literal| literal.parse::<IpAddr>().unwrap());
     let mut hosts = Vec::new();
     for ip in addresses {
         hosts.extend([Host::new(OWNER, ip, 0), Host::new(OTHER_MAC, ip, 500)]);
@@ -142,7 +146,7 @@ fn a_moved_host_gets_its_address_although_a_proxy_replies_after_it() {
 }
 
 #[test]
-fn an_address_heals_although_its_old_mac_is_alive_and_its_new_mac_sends_to_the_node() {
+fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
     let (rig, _agent) = node(Lab::builder(), "--heal");
     let lab = &rig.lab;
     let old = lab.add_peer_node(1).unwrap();
@@ -155,7 +159,8 @@ fn an_address_heals_although_its_old_mac_is_alive_and_its_new_mac_sends_to_the_n
     let _other = Stream::start(&pod, old.namespace(), old.ipv4().into(), Kind::Queries).unwrap();
     rig.ping(Network(1), address);
 
-    // The new owner has the node's MAC already, so it sends no ARP request that would correct the rows.
+    // Give the new owner a static entry for the node. Otherwise it would send an ARP request that
+    // corrects the rows.
     old.namespace().sysctl("net/ipv4/ip_forward", "0").unwrap();
     old.namespace()
         .ip(&format!("addr del {address}/16 dev eth0\n"))
@@ -174,28 +179,28 @@ fn an_address_heals_although_its_old_mac_is_alive_and_its_new_mac_sends_to_the_n
     )
     .unwrap();
     inbound.wait_for_exchanges(1).unwrap();
-    let fault = Instant::now();
+    let fault_time = Instant::now();
     let stream = Stream::start(&pod, new.namespace(), address, Kind::Queries).unwrap();
-    assert_recovered(&rig, &[stream], fault);
+    assert_recovered(&rig, &[stream], fault_time);
 }
 
 #[test]
-fn a_tenant_that_sends_to_many_dead_hosts_exceeds_no_limit_and_delays_no_other_tenant() {
+fn probes_to_dead_hosts_are_rate_limited_and_fair_across_tenants() {
     let (rig, _agent) = node(Lab::builder(), "--steer");
-    let mut dead = Vec::new();
+    let mut dead_hosts = Vec::new();
     for host in 1..=60 {
         let ip = IpAddr::from(Ipv4Addr::new(172, 18, 30, host));
         let mac = Mac([2, 0xaa, 0, 0, 30, host]).to_string();
         rig.lab
             .insert_mac_binding(Network::DEFAULT, &ip.to_string(), &mac, now_ms())
             .unwrap();
-        dead.push(ip);
+        dead_hosts.push(ip);
     }
 
     rig.lab.sync().unwrap();
     let capture = rig.lab.capture_outside().unwrap();
-    let requests = || capture.count(|frame| dead.iter().any(|ip| is_request(frame, *ip)));
-    while_sending(&rig, Network::DEFAULT, &dead, || {
+    let requests = || capture.count(|frame| dead_hosts.iter().any(|ip| is_request(frame, *ip)));
+    while_sending(&rig, Network::DEFAULT, &dead_hosts, || {
         let start = Instant::now();
         healing::move_host(&rig, Network(1));
         let count = requests();
@@ -204,12 +209,13 @@ fn a_tenant_that_sends_to_many_dead_hosts_exceeds_no_limit_and_delays_no_other_t
             "{count}"
         );
 
-        // The probes that are due during a stall of ovs-vswitchd must not leave in a burst.
+        // Probes that fall due while ovs-vswitchd is stalled must not pile up and be sent in a
+        // burst.
         rig.lab
             .signal_daemon(Daemon::Vswitchd, Signal::SIGSTOP)
             .unwrap();
         let before: u64 = frames_sent(&rig).iter().sum();
-        // The length of the stall.
+        // Keep ovs-vswitchd stalled for two seconds.
         std::thread::sleep(Duration::from_secs(2));
         let queued = frames_sent(&rig).iter().sum::<u64>() - before;
         rig.lab

@@ -1,4 +1,5 @@
-//! The conditions for healing, and how a repair is reported.
+//! Tests when healing is paused or unavailable, and that repairs show up in the log, `events`,
+//! `status` and Kubernetes Node events.
 
 use std::time::{Duration, Instant};
 
@@ -27,8 +28,8 @@ fn a_pause_stops_healing_and_the_repair_after_it_is_visible() {
     };
 
     let (server, runtime) = rig.lab.node_netns().enter(start_server).unwrap();
-    let (_serving, ended) = tokio::sync::oneshot::channel::<()>();
-    std::thread::spawn(move || runtime.block_on(ended));
+    let (_shutdown_tx, shutdown_rx) = tokio::sync::oneshot::channel::<()>();
+    std::thread::spawn(move || runtime.block_on(shutdown_rx));
     server.put(
         NODES,
         node_manifest(NODE, &rig.lab.chassis(), BRIDGE_MAC, NODE_IPV4, NODE_IPV6),
@@ -37,8 +38,8 @@ fn a_pause_stops_healing_and_the_repair_after_it_is_visible() {
     let mut agent = healing_agent(&rig, &["--heal", "--nodes=kubernetes", &kubeconfig]);
     let streams = routed_streams(&rig, Network(1));
     stdout(&mut rig.query(&["pause"]));
-    let fault = set_gateway_mac(&rig, OTHER_MAC);
-    assert_eq!(streams[0].outage(fault, Duration::from_secs(3)), None);
+    let fault_time = set_gateway_mac(&rig, OTHER_MAC);
+    assert_eq!(streams[0].outage(fault_time, Duration::from_secs(3)), None);
     assert_eq!(status(&rig)["probes"], 0);
     stdout(&mut rig.query(&["resume"]));
     assert_recovered(&rig, &streams, Instant::now());
@@ -64,7 +65,7 @@ fn a_pause_stops_healing_and_the_repair_after_it_is_visible() {
 }
 
 #[test]
-fn status_and_doctor_say_if_the_uplink_gives_no_evidence() {
+fn status_and_doctor_explain_why_healing_is_unavailable() {
     let rig = Rig::on(Lab::builder().udns(0).start().unwrap());
     for (flag, reason) in [
         ("--datapath=none", "--datapath none"),

@@ -1,4 +1,5 @@
-//! A network without a row gets a stale MAC from the shared lookup.
+//! Tests healing when a follower does not have its own row and inherits a stale MAC through the
+//! shared lookup.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use neighsteer_tests::{
 use crate::node;
 
 /// Adds a host that only the default network has used.
-fn known_host(rig: &Rig, number: u8) -> PeerNode {
+fn add_known_host(rig: &Rig, number: u8) -> PeerNode {
     let host = rig.lab.add_peer_node(number).unwrap();
     rig.ping(Network::DEFAULT, host.ipv4().into());
     host
@@ -33,14 +34,14 @@ fn assert_connects(rig: &Rig, host: &PeerNode) {
 }
 
 #[test]
-fn a_recreated_host_is_reached_also_after_an_operator_has_deleted_the_networks_row() {
+fn recreated_host_is_reachable_even_after_follower_row_is_deleted() {
     let (rig, _agent) = node(Lab::builder(), "--steer");
-    let mut host = known_host(&rig, 1);
+    let mut host = add_known_host(&rig, 1);
     host.set_mac(OTHER_MAC).unwrap();
     assert_connects(&rig, &host);
     host.remove().unwrap();
 
-    let mut host = known_host(&rig, 2);
+    let mut host = add_known_host(&rig, 2);
     let ip = host.ipv4().to_string();
     rig.lab
         .insert_mac_binding(Network(1), &ip, &host.mac().to_string(), now_ms())
@@ -52,9 +53,9 @@ fn a_recreated_host_is_reached_also_after_an_operator_has_deleted_the_networks_r
 }
 
 #[test]
-fn a_second_host_is_reached_once_the_first_has_stopped_answering() {
+fn traffic_moves_to_second_mac_once_first_stops_answering() {
     let (rig, _agent) = node(Lab::builder(), "--steer");
-    let mut host = known_host(&rig, 1);
+    let mut host = add_known_host(&rig, 1);
     let request = who_has(OTHER_MAC, host.ipv4(), NODE_IPV4);
     rig.lab
         .send_from_outside(&[request], Duration::ZERO)
@@ -62,15 +63,15 @@ fn a_second_host_is_reached_once_the_first_has_stopped_answering() {
     eventually(
         "the source to have the new MAC, and the lookup the old one",
         || {
-            let (listed, _) = rig.query_json(&["neighbors", &host.ipv4().to_string()]);
+            let (neighbours, _) = rig.query_json(&["neighbors", &host.ipv4().to_string()]);
             let rows = rig.lab.mac_bindings(host.ipv4().into()).unwrap();
-            if listed[0]["claims"][1].is_object()
+            if neighbours[0]["claims"][1].is_object()
                 && rows[0].mac == OTHER_MAC.to_string()
-                && listed[0]["record"]["shared_lookup"] == host.mac().to_string()
+                && neighbours[0]["record"]["shared_lookup"] == host.mac().to_string()
             {
                 Ok(())
             } else {
-                Err(listed)
+                Err(neighbours)
             }
         },
     );

@@ -1,4 +1,5 @@
-//! Hosts that reply in unusual ways, and one-way traffic to them.
+//! Helpers that simulate external hosts with unusual ARP and NDP behaviour, such as replying late
+//! or ignoring unicast, and send one-way traffic to them.
 
 use std::{
     net::{IpAddr, UdpSocket},
@@ -19,7 +20,7 @@ use neighsteer_tests::{
     stream::with_background_task,
 };
 
-/// A host that replies to ARP requests or NS, and to nothing else.
+/// A simulated host that only responds to ARP requests and neighbour solicitations.
 #[derive(Clone, Copy)]
 pub(crate) struct Host {
     pub(crate) mac: Mac,
@@ -44,17 +45,17 @@ impl Host {
 pub(crate) struct Frames(Mutex<Vec<Vec<u8>>>);
 
 impl Frames {
-    pub(crate) fn matching(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
+    pub(crate) fn matching(&self, predicate: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
         let frames = self.0.lock().unwrap();
         frames
             .iter()
-            .filter(|frame| is_wanted(frame))
+            .filter(|frame| predicate(frame))
             .cloned()
             .collect()
     }
 }
 
-/// Runs `work` while these hosts reply.
+/// Runs `work` while a background thread answers requests on behalf of `hosts`.
 pub(crate) fn with_hosts<T>(rig: &Rig, hosts: &[Host], work: impl FnOnce(&Frames) -> T) -> T {
     let outside = rig.lab.external_netns();
     let socket = outside
@@ -112,7 +113,7 @@ pub(crate) fn while_sending<T>(
     with_background_task(send, work).1
 }
 
-/// Returns whether a frame is UDP for an address.
+/// Returns whether `frame` is a UDP packet addressed to `ip`.
 pub(crate) fn is_udp_for(frame: &[u8], ip: IpAddr) -> bool {
     // Compare the EtherType, the IP protocol (17 is UDP) and the destination address.
     match ip {

@@ -1,4 +1,5 @@
-//! The chart's alerts fire for the metrics that an agent serves during a fault.
+//! Injects faults and checks that the agent's metrics trigger the expected Prometheus alerts from
+//! the Helm chart.
 
 use std::{collections::BTreeSet, fs, process::Command};
 
@@ -16,7 +17,8 @@ use crate::{
     rig::{Rig, TIMEOUT},
 };
 
-/// Asserts that an alert with these labels fires, if the agent keeps serving its current metrics for 16 minutes.
+/// Uses `promtool` to assert that `alert` would fire with `labels` if the agent's current metrics
+/// stayed unchanged for 16 minutes.
 #[track_caller]
 pub(crate) fn assert_fires(rig: &Rig, alert: &str, labels: &str) {
     let metrics = get_from_agent(rig, "/metrics");
@@ -75,7 +77,7 @@ fn wait_for_alerts(rig: &Rig, expected: &[&str], fault: impl Fn()) {
 }
 
 #[test]
-fn a_dead_gateway_and_a_taken_address_fire_their_alerts() {
+fn dead_gateway_and_address_conflict_fire_alerts() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let mut ip = rig.lab.external_netns().command("ip");
     ip.args(["-4", "addr", "flush", "dev", EXTERNAL_INTERFACE]);
@@ -93,7 +95,7 @@ fn a_dead_gateway_and_a_taken_address_fire_their_alerts() {
 }
 
 #[test]
-fn a_dead_ovn_controller_fires_one_alert() {
+fn dead_ovn_controller_fires_single_alert() {
     let (mut rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     wait_for_alerts(&rig, &["NeighsteerNodeAtRisk daemon-down"], || {

@@ -1,4 +1,5 @@
-//! Faults that both observing and steering agents detect. The cases of a test share one lab.
+//! Tests for network faults that the agent detects whether it is observing or steering, plus
+//! helpers shared by the other incident tests. Cases within a test reuse the same lab.
 
 use std::{
     cell::Cell,
@@ -36,13 +37,15 @@ pub(crate) fn start_node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
         Mode::Observing => rig.agent(&["--http", HTTP]),
         Mode::Steering => rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat()),
     };
-    // The second reading is the first that has a rate, and the meters are read between the two.
+    // Wait for two counter readings: rates need two samples, and the agent reads the meters in
+    // between.
     wait_for_reading(&rig, 1);
     wait_for_reading(&rig, 2);
     (rig, agent)
 }
 
-/// Waits until the agent has read all frames sent so far. Each call needs a unique `number`.
+/// Sends a marker frame and waits for the agent to report it, which shows that all earlier frames
+/// have been processed. Each call needs a unique `number`.
 pub(crate) fn wait_for_reading(rig: &Rig, number: u8) {
     let marker = Ipv4Addr::new(172, 18, 9, number);
     eventually("a reading of the counters", || {
@@ -50,11 +53,11 @@ pub(crate) fn wait_for_reading(rig: &Rig, number: u8) {
             rig,
             &[arp_announcement(Mac([2, 0, 0, 0, 9, number]), marker)],
         );
-        let (listed, _) = rig.query_json(&["neighbors", &marker.to_string()]);
-        if listed[0]["claims"][0].is_object() {
+        let (neighbours, _) = rig.query_json(&["neighbors", &marker.to_string()]);
+        if neighbours[0]["claims"][0].is_object() {
             Ok(())
         } else {
-            Err(listed)
+            Err(neighbours)
         }
     });
 }
@@ -104,7 +107,9 @@ fn incident_key(incident: &Value) -> String {
     format!("{cause} {subject}")
 }
 
-/// Repeats `fault` until each `(key, text)` pair matches an incident. Returns the incidents in order.
+/// Repeats `fault` until each `(key, text)` pair matches an incident, and returns those incidents
+/// in order. `key` is `"cause subject"`, and `text` must appear in the description, effect or
+/// advice.
 pub(crate) fn provoke<const N: usize>(
     rig: &Rig,
     expected: [(String, &str); N],
@@ -113,15 +118,15 @@ pub(crate) fn provoke<const N: usize>(
     wait_until(TIMEOUT * 2, format!("{expected:?}"), || {
         fault();
         let all = all_incidents(rig);
-        let found = expected.iter().filter_map(|(wanted, words)| {
-            let has_words = |incident: &Value| {
+        let found = expected.iter().filter_map(|(expected_key, expected_text)| {
+            let contains_text = |incident: &Value| {
                 ["what", "effect", "advice"]
                     .map(|key| incident[key].as_str().unwrap())
                     .join("; ")
-                    .contains(words)
+                    .contains(expected_text)
             };
             all.iter()
-                .find(|incident| incident_key(incident) == *wanted && has_words(incident))
+                .find(|incident| incident_key(incident) == *expected_key && contains_text(incident))
                 .cloned()
         });
         let found = <[Value; N]>::try_from(found.collect::<Vec<_>>());
@@ -153,12 +158,12 @@ pub(crate) fn incident_addresses(rig: &Rig) -> BTreeSet<IpAddr> {
         .collect()
 }
 
-fn unanswered_requests(mode: Mode) {
+fn check_unanswered_requests(mode: Mode) {
     let (rig, _agent) = start_node(Lab::builder(), mode);
-    let lost = Ipv4Addr::new(172, 18, 0, 78);
-    rig.lab.add_external_host(lost.into()).unwrap();
+    let dropped_ip = Ipv4Addr::new(172, 18, 0, 78);
+    rig.lab.add_external_host(dropped_ip.into()).unwrap();
     rig.lab.pause_manager().unwrap();
-    let flow = format!("priority=200,arp,arp_op=2,arp_spa={lost},actions=drop");
+    let flow = format!("priority=200,arp,arp_op=2,arp_spa={dropped_ip},actions=drop");
     rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
     let sender = match mode {
         Mode::Observing => "this node has sent",
@@ -166,13 +171,13 @@ fn unanswered_requests(mode: Mode) {
     };
     let expected = [
         (format!("no-answer {UNUSED_IP}"), sender),
-        (format!("answer-lost {lost}"), sender),
+        (format!("answer-lost {dropped_ip}"), sender),
     ];
     provoke(&rig, expected, || {
-        send_from_pod(&rig, Network(1), &[UNUSED_IP.into(), lost.into()])
+        send_from_pod(&rig, Network(1), &[UNUSED_IP.into(), dropped_ip.into()])
     });
 
-    // The gateway dies, and only the default network sends.
+    // Take the gateway down and send traffic from the default network only.
     let hops = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     for hop in hops {
         rig.lab.remove_external_host(hop).unwrap();
@@ -205,10 +210,10 @@ fn unanswered_requests(mode: Mode) {
     });
     assert_eq!(
         incident_addresses(&rig),
-        [UNUSED_IP.into(), lost.into(), hops[0], hops[1]].into()
+        [UNUSED_IP.into(), dropped_ip.into(), hops[0], hops[1]].into()
     );
 
-    let scanned: Vec<IpAddr> = (100..112).map(|host| [172, 18, 0, host].into()).collect();
+    let scan_targets: Vec<IpAddr> = (100..112).map(|host| [172, 18, 0, host].into()).collect();
     let expected = match mode {
         Mode::Observing => (
             "scan this node".to_owned(),
@@ -220,27 +225,27 @@ fn unanswered_requests(mode: Mode) {
         ),
     };
     provoke(&rig, [expected], || {
-        send_from_pod(&rig, Network(1), &scanned)
+        send_from_pod(&rig, Network(1), &scan_targets)
     });
 }
 
 #[test]
-fn an_observer_finds_a_silent_host_a_lost_reply_a_dead_gateway_and_a_scan() {
-    unanswered_requests(Mode::Observing);
+fn observer_detects_unanswered_requests() {
+    check_unanswered_requests(Mode::Observing);
 }
 
 #[test]
-fn a_steering_agent_finds_unanswered_requests_and_names_the_network() {
-    unanswered_requests(Mode::Steering);
+fn steering_agent_attributes_unanswered_requests_to_network() {
+    check_unanswered_requests(Mode::Steering);
 }
 
 #[test]
-fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac() {
-    routers_keep_an_old_mac(Mode::Observing, &[0, 1, 2]);
+fn observer_lists_bindings_and_detects_stale_macs() {
+    check_stale_mac_incident(Mode::Observing, &[0, 1, 2]);
 }
 
 #[test]
-fn a_follower_without_a_row_counts_with_the_mac_of_the_shared_lookup() {
+fn follower_without_row_is_listed_with_shared_lookup_mac() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let peer = rig.lab.add_peer_node(1).unwrap();
     wait_for_mac_on_three_routers(&rig, peer.ipv4(), peer.mac(), &[0, 1]);
@@ -255,25 +260,26 @@ fn wait_for_mac_on_three_routers(rig: &Rig, address: Ipv4Addr, mac: Mac, with_ro
     );
     rig.wait_for_bindings(address.into(), with_row);
     eventually("three routers with the MAC", || {
-        let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
+        let (neighbours, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let found =
-            ["source", "routers", "others", "routers_not_read"].map(|field| &listed[0][field]);
+            ["source", "routers", "others", "routers_not_read"].map(|field| &neighbours[0][field]);
         if json!(found) == json!([mac.to_string(), 3, 0, 0]) {
             Ok(())
         } else {
-            Err(listed)
+            Err(neighbours)
         }
     });
 }
 
-fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
+fn check_stale_mac_incident(mode: Mode, with_row: &[u16]) {
     let (rig, _agent) = start_node(Lab::builder(), mode);
     let mut peer = rig.lab.add_peer_node(1).unwrap();
     let address = peer.ipv4();
     let old = peer.mac();
     wait_for_mac_on_three_routers(&rig, address, old, with_row);
 
-    // The host changes its MAC silently. Its reply to the node kernel's probe reaches no router.
+    // The host changes its MAC without announcing it. Its reply to the kernel's probe is delivered
+    // to the node but not to the routers.
     rig.lab.pause_manager().unwrap();
     let flow = format!("priority=200,dl_src={MAC_B},actions=LOCAL");
     rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
@@ -297,7 +303,7 @@ fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
 }
 
 #[test]
-fn a_short_burst_that_ovns_meter_cuts_is_reported_with_the_meter_its_rate_and_the_drops() {
+fn rate_limited_burst_reports_meter_rate_and_drops() {
     for mode in [Mode::Observing, Mode::Steering] {
         let (rig, _agent) = start_node(Lab::builder(), mode);
         let hosts =
@@ -305,18 +311,19 @@ fn a_short_burst_that_ovns_meter_cuts_is_reported_with_the_meter_its_rate_and_th
         let burst: Vec<_> = hosts
             .map(|(mac, ip)| arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4))
             .collect();
-        let sent = Cell::new(None::<Instant>);
+        let last_burst = Cell::new(None::<Instant>);
         let expected = [(
             "rate-limit arp-rate-limiter".to_owned(),
             "allows 25 packets a second",
         )];
         let [incident] = provoke(&rig, expected, || {
-            // A second burst is needed only if a stall has put the first before the agent's first read of the meters.
-            if sent.get().is_none_or(|at| at.elapsed() > TIMEOUT / 2) {
+            // Resend only after a long wait, in case a stall caused the first burst to arrive
+            // before the agent's baseline meter reading.
+            if last_burst.get().is_none_or(|at| at.elapsed() > TIMEOUT / 2) {
                 rig.lab
                     .send_from_outside(&burst, Duration::from_millis(1))
                     .unwrap();
-                sent.set(Some(Instant::now()));
+                last_burst.set(Some(Instant::now()));
             }
         });
         let figures = &incident["figures"];
@@ -328,7 +335,7 @@ fn a_short_burst_that_ovns_meter_cuts_is_reported_with_the_meter_its_rate_and_th
 }
 
 #[test]
-fn a_host_that_sends_requests_and_one_that_announces_the_same_address_are_in_dispute() {
+fn conflicting_requests_and_announcements_raise_dispute() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     // For three seconds one host sends requests, and the other announcements.
     let pair = || {
@@ -348,10 +355,11 @@ fn a_host_that_sends_requests_and_one_that_announces_the_same_address_are_in_dis
 }
 
 #[test]
-fn two_load_balancer_nodes_a_stale_egress_ip_and_proxy_arp_each_get_their_advice() {
+fn address_conflict_advice_matches_likely_cause() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
-    // Two nodes answer for a load balancer's address, and one has kept an EgressIP that this node has now.
-    let balanced = Ipv4Addr::new(172, 18, 4, 1);
+    // Two nodes answer for the same load balancer address. One of them also still claims an
+    // EgressIP that has moved to this node.
+    let load_balancer_ip = Ipv4Addr::new(172, 18, 4, 1);
     let egress = Ipv4Addr::new(172, 18, 4, 2);
     let nodes = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
     for node in &nodes {
@@ -361,25 +369,25 @@ fn two_load_balancer_nodes_a_stale_egress_ip_and_proxy_arp_each_get_their_advice
                 "ip",
                 "addr",
                 "add",
-                &format!("{balanced}/16"),
+                &format!("{load_balancer_ip}/16"),
                 "dev",
                 "eth0",
             ],
         );
     }
     add_host_address(&rig, egress);
-    // A router with proxy ARP answers after each of three hosts.
+    // A proxy ARP router replies for three hosts, each time just after the real owner.
     let proxy = Mac([2, 0, 0, 0, 4, 0xff]);
-    let proxied =
+    let proxied_hosts =
         [11, 12, 13].map(|host| (Mac([2, 0, 0, 0, 4, host]), Ipv4Addr::new(172, 18, 4, host)));
-    let replies = proxied
+    let replies = proxied_hosts
         .iter()
         .flat_map(|(mac, ip)| [*mac, proxy].map(|mac| arp_reply(mac, *ip, BRIDGE_MAC, NODE_IPV4)));
     let mut frames: Vec<_> = replies.collect();
     frames.push(arp_announcement(nodes[0].mac(), egress));
     let expected = [
         (
-            format!("address-disputed {balanced}"),
+            format!("address-disputed {load_balancer_ip}"),
             "load balancer nodes",
         ),
         (
@@ -387,19 +395,19 @@ fn two_load_balancer_nodes_a_stale_egress_ip_and_proxy_arp_each_get_their_advice
             "a VIP or EgressIP of this node",
         ),
         (
-            format!("address-disputed {}", proxied[0].1),
+            format!("address-disputed {}", proxied_hosts[0].1),
             "turn off proxy ARP",
         ),
     ];
     provoke(&rig, expected, || {
         rig.lab.clear_mac_bindings().unwrap();
-        send_from_pod(&rig, Network(1), &[balanced.into()]);
+        send_from_pod(&rig, Network(1), &[load_balancer_ip.into()]);
         send(&rig, &frames);
     });
 }
 
 #[test]
-fn a_flood_of_replies_to_the_nodes_own_requests_names_the_node() {
+fn self_induced_reply_flood_is_attributed_to_node() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     // Send requests out of the uplink, like OVN's probes. The eBPF program counts the replies even if the bridge drops them.
     rig.lab.pause_manager().unwrap();

@@ -1,4 +1,5 @@
-//! A healthy OVN-Kubernetes node raises no incident, whether the agent observes or steers.
+//! Guards against false positives. Traffic to the node's own addresses, OVN's probes and brief
+//! stalls must not raise incidents, whether the agent is observing or steering.
 
 use std::{
     net::Ipv4Addr,
@@ -18,18 +19,19 @@ use crate::{
     faults::{Mode, add_host_address, send, send_from_pod, start_node, wait_for_reading},
 };
 
-/// Longer than any fault needs to become an incident. The node's own checks wait 15.5 s.
+/// Long enough for any fault to raise an incident. The node checks, for example, wait 15.5 s.
 const DURATION: Duration = Duration::from_secs(25);
 const STALL: Duration = Duration::from_secs(6);
 
 fn assert_no_incidents(mode: Mode) {
-    // This OVN probes unused rows every 3 s, from masquerade addresses.
+    // With this version and age threshold, OVN probes unused rows every 3 s from masquerade
+    // addresses.
     let builder = Lab::builder().version(OvnVersion::newest());
     let (rig, agent) = start_node(builder.age_threshold(16), mode);
     let vip = Ipv4Addr::new(172, 18, 0, 60);
     add_host_address(&rig, vip);
     // These hosts disappear right after the routers learn them.
-    let gone = (1..=12).map(|host| {
+    let transient_hosts = (1..=12).map(|host| {
         arp_reply(
             Mac([2, 0, 0, 0, 6, host]),
             Ipv4Addr::new(172, 18, 6, host),
@@ -38,17 +40,18 @@ fn assert_no_incidents(mode: Mode) {
         )
     });
 
-    // Each reply reaches three routers, so this pace stays below OVN's meter of 25 a second.
-    let replies: Vec<_> = gone.collect();
+    // Each reply reaches three routers, so pace them to stay below OVN's meter limit of 25 packets
+    // per second.
+    let replies: Vec<_> = transient_hosts.collect();
     rig.lab
         .send_from_outside(&replies, Duration::from_millis(300))
         .unwrap();
     let masquerade = Network(1).snat_ipv4();
-    let probes_of_other_nodes = [MAC_A, MAC_B].map(|mac| who_has(mac, masquerade, GATEWAY_IPV4));
+    let peer_probes = [MAC_A, MAC_B].map(|mac| who_has(mac, masquerade, GATEWAY_IPV4));
     let unspecified_target = [who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED)];
     let start = Instant::now();
     while start.elapsed() < DURATION {
-        send(&rig, &probes_of_other_nodes);
+        send(&rig, &peer_probes);
         rig.lab
             .send(
                 rig.lab.node_netns(),
@@ -64,23 +67,23 @@ fn assert_no_incidents(mode: Mode) {
         );
     }
 
-    // A host gets another MAC while the switch stalls; then the agent stalls.
-    let moved = Ipv4Addr::new(172, 18, 6, 100);
-    send(&rig, &[arp_reply(MAC_A, moved, BRIDGE_MAC, NODE_IPV4)]);
+    // Change a host's MAC while ovs-vswitchd is stalled, then stall the agent.
+    let moved_ip = Ipv4Addr::new(172, 18, 6, 100);
+    send(&rig, &[arp_reply(MAC_A, moved_ip, BRIDGE_MAC, NODE_IPV4)]);
     wait_for_reading(&rig, 3);
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGSTOP)
         .unwrap();
-    send(&rig, &[arp_reply(MAC_B, moved, BRIDGE_MAC, NODE_IPV4)]);
-    // The stall must outlast the time that routers are allowed for learning a new MAC.
+    send(&rig, &[arp_reply(MAC_B, moved_ip, BRIDGE_MAC, NODE_IPV4)]);
+    // The stall must outlast the grace period for routers to learn a new MAC.
     thread::sleep(STALL + Duration::from_secs(3));
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGCONT)
         .unwrap();
     // The switch may have dropped the first reply.
-    send(&rig, &[arp_reply(MAC_B, moved, BRIDGE_MAC, NODE_IPV4)]);
+    send(&rig, &[arp_reply(MAC_B, moved_ip, BRIDGE_MAC, NODE_IPV4)]);
     agent.signal(Signal::SIGSTOP).unwrap();
-    // The agent's stall spans several readings of the counters.
+    // Stall the agent long enough to miss several counter readings.
     thread::sleep(STALL);
     agent.signal(Signal::SIGCONT).unwrap();
     for number in 4..8 {
@@ -88,16 +91,16 @@ fn assert_no_incidents(mode: Mode) {
     }
 
     let (report, _) = rig.query_json(&["incidents", "--all"]);
-    let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
-    assert_eq!(report, none);
+    let empty_report = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(report, empty_report);
 }
 
 #[test]
-fn own_addresses_probes_and_stalls_are_no_incident_for_an_observer() {
+fn healthy_node_raises_no_incidents_while_observing() {
     assert_no_incidents(Mode::Observing);
 }
 
 #[test]
-fn own_addresses_probes_and_stalls_are_no_incident_for_an_agent_that_steers() {
+fn healthy_node_raises_no_incidents_while_steering() {
     assert_no_incidents(Mode::Steering);
 }

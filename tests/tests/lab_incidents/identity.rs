@@ -1,4 +1,5 @@
-//! Another host uses this node's MAC, or this node's bridge gets a new MAC.
+//! Tests that the agent detects another host using this node's MAC, and does not mistake a change
+//! to its own bridge MAC for such a conflict.
 
 use std::{net::IpAddr, process::Stdio};
 
@@ -33,11 +34,13 @@ fn start_node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
 
 fn causes(rig: &Rig) -> Vec<Value> {
     let incidents = all_incidents(rig).into_iter();
-    incidents.map(|found| found["cause"].clone()).collect()
+    incidents
+        .map(|incident| incident["cause"].clone())
+        .collect()
 }
 
 #[test]
-fn a_clone_with_this_nodes_mac_is_named_by_its_node_object_and_found_by_its_frames() {
+fn cloned_node_mac_is_detected_from_node_object_and_frames() {
     for mode in [Mode::Observing, Mode::Steering] {
         let (rig, manifests, _agent) = start_node(mode);
         let ipv6 = "fd00:18::9".parse().unwrap();
@@ -56,14 +59,14 @@ fn a_clone_with_this_nodes_mac_is_named_by_its_node_object_and_found_by_its_fram
             who_has(BRIDGE_MAC, SHARED, GATEWAY_IPV4),
             neighbor_solicitation(BRIDGE_MAC, ipv6, GATEWAY_IPV6),
         ];
-        let words = format!("it sends ARP or NDP as {SHARED}, {ipv6}");
-        provoke(&rig, [(key, &*words)], || send(&rig, &frames));
+        let expected_text = format!("it sends ARP or NDP as {SHARED}, {ipv6}");
+        provoke(&rig, [(key, &*expected_text)], || send(&rig, &frames));
         assert_eq!(causes(&rig), ["node-address-taken"]);
     }
 }
 
 #[test]
-fn a_new_mac_and_link_local_address_of_the_bridge_are_this_nodes_own() {
+fn new_bridge_mac_and_link_local_address_are_recognised_as_local() {
     const LINK_LOCAL: &str = "fe80::42:acff:fe12:77";
     for mode in [Mode::Observing, Mode::Steering] {
         let (rig, _manifests, _agent) = start_node(mode);
@@ -84,19 +87,23 @@ fn a_new_mac_and_link_local_address_of_the_bridge_are_this_nodes_own() {
         };
         let expected = ("old-mac this node".to_owned(), "restart ovnkube-node");
         provoke(&rig, [expected], resolve);
-        // These readings take long enough for a claimed VIP to open an incident.
+        // Wait long enough that an incident would open if the agent treated the address as a VIP
+        // claimed by another host.
         for number in 2..7 {
             resolve();
             wait_for_reading(&rig, number);
         }
-        eventually("the link-local address as this node's", || {
-            let (listed, _) = rig.query_json(&["neighbors", LINK_LOCAL]);
-            if listed[0]["role"] == "this-node" {
-                Ok(())
-            } else {
-                Err(listed)
-            }
-        });
+        eventually(
+            "the link-local address to be attributed to this node",
+            || {
+                let (neighbours, _) = rig.query_json(&["neighbors", LINK_LOCAL]);
+                if neighbours[0]["role"] == "this-node" {
+                    Ok(())
+                } else {
+                    Err(neighbours)
+                }
+            },
+        );
         assert_eq!(causes(&rig), ["old-mac"]);
     }
 }

@@ -1,4 +1,5 @@
-//! Incidents that involve the node's other programs, ports and limits, not just a faulty host.
+//! Tests for incidents that involve the node's other programs, bridge ports and table limits. They
+//! also check that `why` fails only for the affected addresses and networks.
 
 use std::{net::Ipv4Addr, time::Duration};
 
@@ -16,7 +17,7 @@ use crate::{
 };
 
 #[test]
-fn two_hosts_with_one_address_affect_only_traffic_to_that_address() {
+fn duplicate_address_does_not_affect_other_destinations() {
     let rig = Rig::start(1, &[1]);
     let _agent = rig.steering_agent();
     let shared = SHARED.to_string();
@@ -31,38 +32,39 @@ fn two_hosts_with_one_address_affect_only_traffic_to_that_address() {
         rig.lab.ping(Network(1), SHARED.into(), PING).unwrap();
     });
 
-    let part = |address: &str| failing_step(&rig, &["tenant-1", address]);
+    let failed_step = |address: &str| failing_step(&rig, &["tenant-1", address]);
     // `why` sends an ARP request, and both hosts reply.
-    assert_eq!(part(&shared).as_deref(), Some("wire"));
-    assert_eq!(part(&GATEWAY_IPV4.to_string()), None);
+    assert_eq!(failed_step(&shared).as_deref(), Some("wire"));
+    assert_eq!(failed_step(&GATEWAY_IPV4.to_string()), None);
 }
 
 #[test]
-fn routers_that_keep_an_old_mac_are_named_and_why_fails_only_for_their_networks() {
+fn stale_mac_fails_why_only_for_affected_networks() {
     let rig = Rig::start(2, &[0, 1]);
-    // A redirect would deliver the followers' packets for a minute.
+    // Disable redirects, which would hide the fault by delivering the followers' packets for a
+    // minute.
     let _agent =
         rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect", crate::rig::LONG_GRACE]);
     arping(&rig, MAC_A, SHARED, 1).wait();
     crate::give_followers_rows(&rig);
-    // Another agent has the lock, and does nothing.
+    // Simulate another agent that holds the lock but does not mirror.
     let holder = LockHolder::start(&rig, "steal");
-    rig.wait_until_status("the loss of the mirror lock", |status| {
+    rig.wait_until_status("the agent to lose the mirror lock", |status| {
         status["mirror_lock"] != "held"
     });
 
     let expected = [format!("old-mac {SHARED}")];
     wait_for_incidents(&rig, &expected, || arping(&rig, MAC_B, SHARED, 1).wait());
     let address = SHARED.to_string();
-    let part = |network: &str| failing_step(&rig, &[network, &address, "--passive"]);
-    assert_eq!(part("tenant-1").as_deref(), Some("binding"));
-    assert_eq!(part("default"), None);
+    let failed_step = |network: &str| failing_step(&rig, &[network, &address, "--passive"]);
+    assert_eq!(failed_step("tenant-1").as_deref(), Some("binding"));
+    assert_eq!(failed_step("default"), None);
     drop(holder);
     wait_for_incidents(&rig, &[], || {});
 }
 
 #[test]
-fn dropped_replies_and_a_mac_hidden_by_a_drop_flow_are_reported() {
+fn drop_flows_raise_answer_lost_and_not_learnt() {
     let rig = Rig::start(2, &[0, 1]);
     let _agent = rig.steering_agent();
     rig.lab.add_external_host(SHARED.into()).unwrap();
@@ -72,13 +74,13 @@ fn dropped_replies_and_a_mac_hidden_by_a_drop_flow_are_reported() {
     rig.lab
         .ofctl_on("br-ex", &["add-flow"], &[&drop_mac])
         .unwrap();
-    let hidden = Ipv4Addr::new(172, 18, 0, 8);
+    let hidden_ip = Ipv4Addr::new(172, 18, 0, 8);
     let expected = [
         format!("answer-lost {SHARED}"),
         format!("not-learnt {MAC_A}"),
     ];
     wait_for_incidents(&rig, &expected, || {
-        arping(&rig, MAC_A, hidden, 1).wait();
+        arping(&rig, MAC_A, hidden_ip, 1).wait();
         rig.lab
             .ping(Network(1), SHARED.into(), Duration::from_secs(1))
             .unwrap();
@@ -94,11 +96,11 @@ fn dropped_replies_and_a_mac_hidden_by_a_drop_flow_are_reported() {
         None
     );
     rig.lab.set_flows(FlowSet::Base).unwrap();
-    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, hidden, 1).wait());
+    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, hidden_ip, 1).wait());
 }
 
 #[test]
-fn a_mac_that_flaps_between_ports_is_reported_with_both_ports() {
+fn flapping_mac_is_reported_with_both_ports() {
     let rig = Rig::start(1, &[]);
     add_port(&rig);
     let _agent = rig.steering_agent();
@@ -109,35 +111,36 @@ fn a_mac_that_flaps_between_ports_is_reported_with_both_ports() {
     });
 
     let why_arguments = ["tenant-1", &SHARED.to_string(), "--passive"];
-    // While the MAC is on vm0, the router's packets miss it too.
-    let part = failing_step(&rig, &why_arguments);
+    // The `flows` step may fail first, because the router's packets do not reach the MAC while it
+    // is on vm0.
+    let failed_step = failing_step(&rig, &why_arguments);
     assert!(
-        matches!(part.as_deref(), Some("incident" | "flows")),
-        "{part:?}"
+        matches!(failed_step.as_deref(), Some("incident" | "flows")),
+        "{failed_step:?}"
     );
     assert_eq!(
         failing_step(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]),
         None
     );
     let (report, _) = rig.query_json(&["incidents"]);
-    let what = report["open"][0]["what"].as_str().unwrap();
+    let description = report["open"][0]["what"].as_str().unwrap();
     assert!(
-        what.contains("vm0") && what.contains(&rig.lab.uplink()),
-        "{what}"
+        description.contains("vm0") && description.contains(&rig.lab.uplink()),
+        "{description}"
     );
-    let (listed, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
-    let claims = listed[0]["claims"].as_array().unwrap();
+    let (neighbours, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
+    let claims = neighbours[0]["claims"].as_array().unwrap();
     let mut ports: Vec<_> = claims
         .iter()
         .filter_map(|claim| claim["port"].as_str())
         .collect();
     ports.sort_unstable();
-    assert_eq!(ports, [&*rig.lab.uplink(), "vm0"], "{listed}");
+    assert_eq!(ports, [&*rig.lab.uplink(), "vm0"], "{neighbours}");
     wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, SHARED, 1).wait());
 }
 
 #[test]
-fn tables_and_limits_that_cut_neighbours_off_are_named() {
+fn full_tables_and_rate_limits_are_reported() {
     let rig = Rig::start(2, &[]);
     control_plane::set(&rig.lab, 2).unwrap();
     let size = "other_config:mac-table-size=16";
@@ -161,9 +164,9 @@ fn tables_and_limits_that_cut_neighbours_off_are_named() {
         "mirror-full mirror".to_owned(),
     ];
     wait_for_incidents(&rig, &expected, many_hosts);
-    let part = |address| failing_step(&rig, &["tenant-1", address, "--passive"]);
-    assert_eq!(part("172.18.0.99").as_deref(), Some("incident"));
-    assert_eq!(part("fd00:18::1"), None);
+    let failed_step = |address| failing_step(&rig, &["tenant-1", address, "--passive"]);
+    assert_eq!(failed_step("172.18.0.99").as_deref(), Some("incident"));
+    assert_eq!(failed_step("fd00:18::1"), None);
 
     let size = "other_config:mac-table-size=8192";
     rig.lab.vsctl(["set", "bridge", "br-ex", size]).unwrap();

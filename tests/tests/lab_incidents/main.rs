@@ -1,4 +1,5 @@
-//! Tests that the agent detects, explains and closes incidents, in a lab with real hosts.
+//! End-to-end tests that inject faults into a lab and check that the agent opens, explains and
+//! closes the right incidents.
 
 mod alerts;
 mod faults;
@@ -155,7 +156,8 @@ impl Drop for ChildGuard {
     }
 }
 
-/// Gives both followers the source's row for `SHARED`, as if their pods used that host.
+/// Copies the source's row for `SHARED` to both followers, as if their pods had contacted that
+/// host.
 fn give_followers_rows(rig: &Rig) {
     let ip = SHARED.to_string();
     let mac = MAC_A.to_string();
@@ -169,7 +171,7 @@ fn give_followers_rows(rig: &Rig) {
 }
 
 #[test]
-fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explained_and_closed() {
+fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     let rig = Rig::start(2, &[0, 1]);
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
     assert!(
@@ -194,8 +196,12 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
             .unwrap();
     });
 
-    let (listed, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
-    assert_eq!(listed[0]["claims"].as_array().unwrap().len(), 2, "{listed}");
+    let (neighbours, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
+    assert_eq!(
+        neighbours[0]["claims"].as_array().unwrap().len(),
+        2,
+        "{neighbours}"
+    );
 
     let gateway = ["tenant-2", &GATEWAY_IPV4.to_string()];
     assert_eq!(failing_step(&rig, &gateway).as_deref(), Some("incident"));
@@ -223,14 +229,15 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
 
     let uplink = rig.lab.uplink();
     for (kind, decision) in [("arp-reply", "steer-arp"), ("arp-announcement", "flood")] {
-        // The metrics are from the agent's last reading, and `why` has just caused a reply.
+        // Retry, because the metrics reflect the agent's last reading and `why` has just triggered
+        // another reply.
         eventually("the program's count in the metrics", || {
-            let counted = rig::packets(&rig, kind, decision);
+            let packet_count = rig::packets(&rig, kind, decision);
             let body = get_from_agent(&rig, "/metrics");
             let line = format!(
-                "neighsteer_frames_total{{bridge=\"br-ex\",interface=\"{uplink}\",direction=\"ingress\",kind=\"{kind}\",decision=\"{decision}\"}} {counted}.0\n"
+                "neighsteer_frames_total{{bridge=\"br-ex\",interface=\"{uplink}\",direction=\"ingress\",kind=\"{kind}\",decision=\"{decision}\"}} {packet_count}.0\n"
             );
-            if counted > 0 && body.contains(&line) {
+            if packet_count > 0 && body.contains(&line) {
                 Ok(())
             } else {
                 Err(line + &body)
@@ -256,8 +263,9 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
     ];
     let events = rig.lab.neighsteer(&events).unwrap().output().unwrap();
     let events = String::from_utf8(events.stdout).unwrap();
-    let announced = format!("{NODE_IPV4} is at {MAC_B}, to all; flood (node-address-announced)");
-    assert!(events.contains(&announced), "{events}");
+    let expected_event =
+        format!("{NODE_IPV4} is at {MAC_B}, to all; flood (node-address-announced)");
+    assert!(events.contains(&expected_event), "{events}");
 
     let filter = format!("arp.src.proto_ipv4 == {SHARED} && arp.src.hw_mac == {MAC_A}");
     let read = Command::new("tshark")
@@ -273,48 +281,48 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
 }
 
 #[test]
-fn a_real_prometheus_scrapes_the_agent_and_answers_every_query_of_the_dashboard_and_the_alerts() {
+fn prometheus_evaluates_all_dashboard_and_alert_queries() {
     let rig = Rig::start(1, &[]);
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
-    let folder = rig.lab.directory().join("prometheus");
-    fs::create_dir(&folder).unwrap();
+    let dir = rig.lab.directory().join("prometheus");
+    fs::create_dir(&dir).unwrap();
     let config = format!(
         "scrape_configs: [{{job_name: neighsteer, scrape_interval: 1s, static_configs: [{{targets: ['{HTTP}']}}]}}]"
     );
-    fs::write(folder.join("prometheus.yml"), config).unwrap();
+    fs::write(dir.join("prometheus.yml"), config).unwrap();
     let mut prometheus = rig.lab.node_netns().command("prometheus");
     prometheus.arg(format!(
         "--config.file={}",
-        folder.join("prometheus.yml").display()
+        dir.join("prometheus.yml").display()
     ));
     prometheus.arg(format!(
         "--storage.tsdb.path={}",
-        folder.join("data").display()
+        dir.join("data").display()
     ));
     prometheus.arg(format!("--web.listen-address={PROMETHEUS}"));
-    prometheus.stderr(File::create(folder.join("log")).unwrap());
+    prometheus.stderr(File::create(dir.join("log")).unwrap());
     let _prometheus = ChildGuard(prometheus.spawn().unwrap());
     let query = |text: &str| {
         let encoded: String = text.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/api/v1/query?query={encoded}");
-        let answer = http_get(rig.lab.node_netns(), PROMETHEUS, &path)?;
-        let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+        let response = http_get(rig.lab.node_netns(), PROMETHEUS, &path)?;
+        let (_, body) = response.split_once("\r\n\r\n").unwrap_or_default();
         let body = body.trim_start_matches(|c| c != '{');
         Ok::<Value, std::io::Error>(serde_json::from_str(body).unwrap_or_else(|_| body.into()))
     };
     eventually("a first scrape", || match query("neighsteer_build_info") {
-        Ok(answer) if answer["data"]["result"][0]["value"][1] == "1" => Ok(()),
+        Ok(response) if response["data"]["result"][0]["value"][1] == "1" => Ok(()),
         other => Err(format!("{other:?}")),
     });
 
     for text in queries().unwrap() {
-        let answer = query(&text.replace("$instance", ".*")).unwrap();
-        assert_eq!(answer["status"], "success", "{text}: {answer}");
+        let response = query(&text.replace("$instance", ".*")).unwrap();
+        assert_eq!(response["status"], "success", "{text}: {response}");
     }
 }
 
 #[test]
-fn why_names_the_first_failing_step_on_the_path_to_an_address() {
+fn why_reports_first_failing_step() {
     let rig = Rig::start(2, &[0, 1]);
     let _agent = rig.steering_agent();
     assert_eq!(
@@ -323,12 +331,12 @@ fn why_names_the_first_failing_step_on_the_path_to_an_address() {
     );
     assert_eq!(failing_step(&rig, &["default", "8.8.8.8"]), None);
 
-    let nobody = ["tenant-1", &UNUSED_IP.to_string()];
-    assert_eq!(failing_step(&rig, &nobody).as_deref(), Some("wire"));
+    let to_unused_ip = ["tenant-1", &UNUSED_IP.to_string()];
+    assert_eq!(failing_step(&rig, &to_unused_ip).as_deref(), Some("wire"));
 }
 
 #[test]
-fn without_an_agent_why_finds_the_router_that_keeps_an_old_mac() {
+fn why_detects_stale_mac_without_agent() {
     let rig = Rig::start(2, &[0, 1]);
     let gateway = GATEWAY_IPV4.to_string();
     rig.lab
@@ -344,10 +352,12 @@ fn without_an_agent_why_finds_the_router_that_keeps_an_old_mac() {
 }
 
 #[test]
-fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_routers() {
-    // One reply that fans out to these routers would exceed the meter: a second incident.
+fn observer_detects_fan_out_over_resubmit_limit() {
+    // Disable the meter. A single reply fanned out to this many routers would exceed it and raise a
+    // second incident.
     let rig = Rig::build(Lab::builder().meter(false), 100, &[]);
-    // The ports keep their no-flood flags.
+    // Install the legacy flows first. The no-flood flags remain set after switching to the base
+    // flows.
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     rig.lab.set_flows(FlowSet::Base).unwrap();
     let _agent = rig.agent(&[]);
@@ -384,7 +394,7 @@ fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_rou
 }
 
 #[test]
-fn a_network_that_scans_and_a_host_that_floods_are_named() {
+fn scans_and_floods_are_reported() {
     let rig = Rig::start(2, &[0, 1]);
     let _agent = rig.steering_agent();
     let scan = || {
@@ -397,12 +407,12 @@ fn a_network_that_scans_and_a_host_that_floods_are_named() {
             }
         });
     };
-    let scans = format!("scan {}", Network(1).external_port());
-    wait_for_incidents(&rig, std::slice::from_ref(&scans), scan);
-    let part = |address: &str| failing_step(&rig, &["tenant-1", address, "--passive"]);
-    assert_eq!(part("172.18.0.100").as_deref(), Some("incident"));
-    assert_eq!(part("172.18.0.99"), None);
-    wait_for_incidents(&rig, &[scans, "flood uplink".to_owned()], || {
+    let scan_incident = format!("scan {}", Network(1).external_port());
+    wait_for_incidents(&rig, std::slice::from_ref(&scan_incident), scan);
+    let failed_step = |address: &str| failing_step(&rig, &["tenant-1", address, "--passive"]);
+    assert_eq!(failed_step("172.18.0.100").as_deref(), Some("incident"));
+    assert_eq!(failed_step("172.18.0.99"), None);
+    wait_for_incidents(&rig, &[scan_incident, "flood uplink".to_owned()], || {
         thread::scope(|scope| {
             scope.spawn(scan);
             // Unlike arping, this sender catches up after a delay, so it keeps its rate.
@@ -411,20 +421,20 @@ fn a_network_that_scans_and_a_host_that_floods_are_named() {
             rig.lab.send_from_outside(&flood, pace).unwrap();
         });
     });
-    assert_eq!(part("172.18.0.99").as_deref(), Some("incident"));
+    assert_eq!(failed_step("172.18.0.99").as_deref(), Some("incident"));
     wait_for_incidents(&rig, &[], || {});
 }
 
 #[test]
-fn a_network_with_escape_codes_and_markup_in_its_name_is_printed_harmlessly_everywhere() {
+fn hostile_network_name_is_escaped_in_all_output() {
     const NAME: &str = "<b>\u{1b}[31m\n\u{202e}evil";
     let rig = Rig::start(1, &[1]);
     let key = "k8s.ovn.org/network";
-    let named = |name: &str| json!(["map", [[key, name]]]);
+    let external_ids = |name: &str| json!(["map", [[key, name]]]);
     let rename = ["Logical_Router", "Logical_Switch"].map(|table| {
         json!({"op": "mutate", "table": table,
-            "where": [["external_ids", "includes", named(&Network(1).name())]],
-            "mutations": [["external_ids", "delete", ["set", [key]]], ["external_ids", "insert", named(NAME)]]})
+            "where": [["external_ids", "includes", external_ids(&Network(1).name())]],
+            "mutations": [["external_ids", "delete", ["set", [key]]], ["external_ids", "insert", external_ids(NAME)]]})
     });
     rig.lab
         .with_database(Daemon::Northbound, |northbound| {
@@ -446,11 +456,11 @@ fn a_network_with_escape_codes_and_markup_in_its_name_is_printed_harmlessly_ever
         .map(|command| rig.query(&[command]).output().unwrap().stdout);
     let network = [&["why", NAME, "172.18.0.1"][..], &["topology"]];
     let others = network.map(|arguments| rig.run(arguments).stdout);
-    let printed = agent_outputs
+    let outputs = agent_outputs
         .into_iter()
         .chain(others)
         .map(|bytes| String::from_utf8(bytes).unwrap());
-    for text in printed.chain([agent.log()]) {
+    for text in outputs.chain([agent.log()]) {
         let is_harmless = |c: char| !c.is_control() && c != '\u{202e}' || c == '\n';
         assert!(
             !text.is_empty() && text.chars().all(is_harmless),
@@ -464,7 +474,7 @@ fn a_network_with_escape_codes_and_markup_in_its_name_is_printed_harmlessly_ever
 }
 
 #[test]
-fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
+fn stats_metrics_and_bpftool_counts_are_exact_across_restart() {
     let rig = Rig::start(1, &[]);
     let flags = [&STEER[..], &["--http", HTTP]].concat();
     let mut agent = rig.steering_agent_with(&flags);
@@ -487,21 +497,21 @@ fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
 
     let uplink = rig.lab.uplink();
     let pin = Pins::new(rig.bpffs(), &uplink).map("counters");
-    let dumped = Command::new("bpftool")
+    let dump = Command::new("bpftool")
         .args(["-j", "map", "dump", "pinned"])
         .arg(pin)
         .output()
         .unwrap();
-    let dumped: Value = serde_json::from_slice(&dumped.stdout).unwrap();
-    let entries = dumped
+    let dump: Value = serde_json::from_slice(&dump.stdout).unwrap();
+    let entries = dump
         .as_array()
         .unwrap()
         .iter()
         .map(|entry| &entry["formatted"]);
     let replies = entries.filter(|entry| entry["key"]["decision"] == "SteerArp");
     let values = replies.flat_map(|entry| entry["values"].as_array().unwrap());
-    let counted = values.map(|value| value["value"]["packets"].as_u64().unwrap());
-    assert_eq!(counted.sum::<u64>(), expected, "{dumped}");
+    let packet_count = values.map(|value| value["value"]["packets"].as_u64().unwrap());
+    assert_eq!(packet_count.sum::<u64>(), expected, "{dump}");
 
     let line = format!(
         "interface=\"{uplink}\",direction=\"ingress\",kind=\"arp-reply\",decision=\"steer-arp\"}} {expected}.0\n"

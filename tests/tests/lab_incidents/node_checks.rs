@@ -1,4 +1,6 @@
-//! If a node fault breaks pods' new connections, `status` names the faulty part until it is repaired.
+//! Tests for faults on the node itself, such as dead daemons, missing ports and bad flows. When a
+//! fault stops pods from opening new connections, `status` must identify the failing component
+//! until it is repaired.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -36,8 +38,8 @@ fn new_host(rig: &Rig, is_ipv4: bool) -> IpAddr {
     host
 }
 
-/// Returns whether a UDN's pod reaches a new neighbour over both IPv4 and IPv6.
-fn connects(rig: &Rig) -> bool {
+/// Returns whether a UDN pod can reach a previously unseen neighbour over both IPv4 and IPv6.
+fn can_connect(rig: &Rig) -> bool {
     [true, false].into_iter().all(|is_ipv4| {
         let reply = rig
             .lab
@@ -55,12 +57,12 @@ fn status(rig: &Rig) -> (bool, String) {
 }
 
 #[track_caller]
-fn wait_for_loss(rig: &Rig, words: &str) {
+fn wait_for_outage(rig: &Rig, expected: &str) {
     let start = Instant::now();
-    wait_until(TIMEOUT * 2, words, || {
-        let works = connects(rig);
+    wait_until(TIMEOUT * 2, expected, || {
+        let works = can_connect(rig);
         let (is_healthy, text) = status(rig);
-        if !works && !is_healthy && text.contains(words) {
+        if !works && !is_healthy && text.contains(expected) {
             Ok(())
         } else {
             Err(format!("works: {works}\n{text}"))
@@ -68,7 +70,7 @@ fn wait_for_loss(rig: &Rig, words: &str) {
     })
     .unwrap();
     println!(
-        "{words}: after {:.0?}, {:?}",
+        "{expected}: after {:.0?}, {:?}",
         start.elapsed(),
         open_incidents(rig)
     );
@@ -77,7 +79,11 @@ fn wait_for_loss(rig: &Rig, words: &str) {
 #[track_caller]
 fn wait_for_recovery(rig: &Rig) {
     wait_until(TIMEOUT * 2, "a new connection", || {
-        if connects(rig) { Ok(()) } else { Err("lost") }
+        if can_connect(rig) {
+            Ok(())
+        } else {
+            Err("lost")
+        }
     })
     .unwrap();
     wait_until(TIMEOUT * 2, "a healthy status", || {
@@ -88,20 +94,21 @@ fn wait_for_recovery(rig: &Rig) {
 }
 
 #[track_caller]
-fn assert_prints(rig: &Rig, command: &[&str], code: i32, words: &str) {
+fn assert_prints(rig: &Rig, command: &[&str], code: i32, expected: &str) {
     let output = rig.run(command);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
-        output.status.code() == Some(code) && text.contains(words),
+        output.status.code() == Some(code) && text.contains(expected),
         "{command:?}: {text}{}",
         output.status
     );
 }
 
-/// Waits for the only incident, and checks that its alert, `audit`, `doctor` and `why` agree.
+/// Waits until all open incidents have the given `cause`, then checks that the alert fires and that
+/// `audit`, `doctor` and `why` report it.
 #[track_caller]
-fn assert_reported_everywhere(rig: &Rig, cause: &str, words: &str) {
-    wait_for_loss(rig, words);
+fn assert_reported_everywhere(rig: &Rig, cause: &str, expected: &str) {
+    wait_for_outage(rig, expected);
     eventually("no other cause", || {
         let open = open_incidents(rig);
         if open.iter().all(|key| key.starts_with(cause)) {
@@ -118,16 +125,21 @@ fn assert_reported_everywhere(rig: &Rig, cause: &str, words: &str) {
         &["doctor"],
         &["why", "tenant-1", &host, "--passive"],
     ] {
-        assert_prints(rig, command, 1, words);
+        assert_prints(rig, command, 1, expected);
     }
 }
 
-/// Stalls and then kills a daemon. `words` holds the expected status text for each case, or is `None` if pods do not need the daemon.
-fn stall_and_kill(rig: &mut Rig, daemon: Daemon, words: Option<[&str; 2]>) {
-    let check = |rig: &Rig, case: usize| match words {
-        Some(words) => wait_for_loss(rig, words[case]),
+/// Stalls and then kills a daemon. `expected` holds the status text for `[stalled, killed]`, or
+/// `None` if pods should be unaffected.
+fn stall_and_kill(rig: &mut Rig, daemon: Daemon, expected: Option<[&str; 2]>) {
+    let check = |rig: &Rig, case: usize| match expected {
+        Some(expected) => wait_for_outage(rig, expected[case]),
         None => eventually(daemon.name(), || {
-            if connects(rig) { Ok(()) } else { Err("lost") }
+            if can_connect(rig) {
+                Ok(())
+            } else {
+                Err("lost")
+            }
         }),
     };
     rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();
@@ -142,27 +154,27 @@ fn stall_and_kill(rig: &mut Rig, daemon: Daemon, words: Option<[&str; 2]>) {
 }
 
 #[test]
-fn a_stalled_or_dead_ovn_controller_is_named() {
+fn stalled_or_dead_ovn_controller_is_reported() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
-    let words = [
+    let expected = [
         "ovn-controller does not answer",
         "ovn-controller is not running",
     ];
-    stall_and_kill(&mut rig, Daemon::Controller, Some(words));
+    stall_and_kill(&mut rig, Daemon::Controller, Some(expected));
 }
 
 #[test]
-fn a_stalled_or_dead_ovs_vswitchd_is_named() {
+fn stalled_or_dead_ovs_vswitchd_is_reported() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Observing);
-    let words = [
+    let expected = [
         "ovs-vswitchd does not answer",
         "ovs-vswitchd is not running",
     ];
-    stall_and_kill(&mut rig, Daemon::Vswitchd, Some(words));
+    stall_and_kill(&mut rig, Daemon::Vswitchd, Some(expected));
 }
 
 #[test]
-fn a_stalled_or_dead_southbound_database_is_named_and_pods_need_no_northd_or_northbound() {
+fn pods_depend_on_southbound_but_not_northbound_or_northd() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Observing);
     stall_and_kill(
         &mut rig,
@@ -178,12 +190,12 @@ fn a_stalled_or_dead_southbound_database_is_named_and_pods_need_no_northd_or_nor
 }
 
 #[test]
-fn a_stalled_or_dead_database_of_open_vswitch_is_named() {
+fn stalled_or_dead_ovs_database_is_reported() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
-    let wait_for_error = |rig: &Rig, words: &str| {
-        wait_until(TIMEOUT * 2, words, || {
+    let wait_for_error = |rig: &Rig, expected: &str| {
+        wait_until(TIMEOUT * 2, expected, || {
             let (is_healthy, text) = status(rig);
-            if !is_healthy && text.contains(words) {
+            if !is_healthy && text.contains(expected) {
                 Ok(())
             } else {
                 Err(text)
@@ -196,13 +208,13 @@ fn a_stalled_or_dead_database_of_open_vswitch_is_named() {
         .unwrap();
     wait_for_error(&rig, "Open_vSwitch does not answer");
     rig.lab.kill_daemon(Daemon::OvsDatabase).unwrap();
-    wait_for_loss(&rig, "Open_vSwitch is disconnected");
+    wait_for_outage(&rig, "Open_vSwitch is disconnected");
     rig.lab.start_daemon(Daemon::OvsDatabase).unwrap();
     wait_for_recovery(&rig);
 }
 
 #[test]
-fn restarts_of_all_daemons_are_no_fault_of_the_node() {
+fn daemon_restarts_raise_no_incidents() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
     for daemon in [
         Daemon::Controller,
@@ -220,25 +232,30 @@ fn restarts_of_all_daemons_are_no_fault_of_the_node() {
 }
 
 #[test]
-fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
+fn stopped_ovn_controller_makes_why_fail_or_report_unknown() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
-    let known = new_host(&rig, true);
-    rig.ping(Network(1), known);
+    let known_host = new_host(&rig, true);
+    rig.ping(Network(1), known_host);
     // ovn-controller can send the first packet before it has installed the row's flow.
-    rig.wait_for_bindings(known, &[0, 1]);
+    rig.wait_for_bindings(known_host, &[0, 1]);
     rig.nbctl(&["--wait=hv", "sync"]);
     rig.lab.stop_daemon(Daemon::Controller).unwrap();
-    let words = "ovn-controller is not running";
-    assert_reported_everywhere(&rig, "daemon-down", words);
+    let expected = "ovn-controller is not running";
+    assert_reported_everywhere(&rig, "daemon-down", expected);
 
     // `bindings` gets the mirror's mode from the agent.
     let state = rig.lab.state_directory().display().to_string();
-    assert_prints(&rig, &["bindings", "--state-dir", &state], 0, words);
-    rig.ping(Network(1), known);
-    let known = known.to_string();
+    assert_prints(&rig, &["bindings", "--state-dir", &state], 0, expected);
+    rig.ping(Network(1), known_host);
+    let known_host = known_host.to_string();
     let unknown = "unknown  binding";
-    assert_prints(&rig, &["why", "tenant-1", &known], 2, words);
-    assert_prints(&rig, &["why", "tenant-1", &known, "--passive"], 2, unknown);
+    assert_prints(&rig, &["why", "tenant-1", &known_host], 2, expected);
+    assert_prints(
+        &rig,
+        &["why", "tenant-1", &known_host, "--passive"],
+        2,
+        unknown,
+    );
 
     let bundle = rig
         .lab
@@ -247,35 +264,35 @@ fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
         .display()
         .to_string();
     rig.run(&["bundle", &bundle]);
-    assert_prints(&rig, &["audit", "--from", &bundle], 1, words);
+    assert_prints(&rig, &["audit", "--from", &bundle], 1, expected);
     assert_prints(
         &rig,
-        &["why", "tenant-1", &known, "--from", &bundle],
+        &["why", "tenant-1", &known_host, "--from", &bundle],
         2,
         unknown,
     );
 }
 
 #[test]
-fn an_uplink_that_is_gone_and_then_has_another_number_is_named() {
+fn removed_or_renumbered_uplink_is_reported() {
     let (rig, _agent) = start_v1_3_node(Mode::Steering);
     let uplink = rig.lab.uplink();
     let old = rig.lab.ofport(&uplink).unwrap();
-    let assert_why_reports = |words: &str| {
+    let assert_why_reports = |expected: &str| {
         let output = rig.run(&["why", "tenant-1", "172.18.0.1"]);
         let text = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{text}");
         assert!(
-            text.contains(words) && !text.contains("give a UDN"),
+            text.contains(expected) && !text.contains("give a UDN"),
             "{text}"
         );
     };
     rig.lab.vsctl(["del-port", BRIDGE, &uplink]).unwrap();
     // The incident is not open yet.
     assert_why_reports("uplink");
-    wait_for_loss(&rig, "is not a working port of br-ex");
+    wait_for_outage(&rig, "is not a working port of br-ex");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='port-missing'");
-    wait_for_loss(&rig, &format!("is not steering: the uplink {uplink} "));
+    wait_for_outage(&rig, &format!("is not steering: the uplink {uplink} "));
     assert_why_reports(&format!("the uplink {uplink} is not a working port"));
     rig.lab.vsctl(["add-port", BRIDGE, &uplink]).unwrap();
     assert_reported_everywhere(&rig, "stale-flows", &format!("stale port number {old},"));
@@ -284,7 +301,7 @@ fn an_uplink_that_is_gone_and_then_has_another_number_is_named() {
 }
 
 #[test]
-fn a_patch_port_with_another_number_is_named() {
+fn renumbered_patch_port_is_reported() {
     let (rig, _agent) = start_node(
         Lab::builder().release(Release::V1_1).vlan(100),
         Mode::Observing,
@@ -313,7 +330,7 @@ fn a_patch_port_with_another_number_is_named() {
 }
 
 #[test]
-fn a_follower_without_egress_flows_is_named() {
+fn follower_without_egress_flows_is_reported() {
     let (rig, _agent) = start_v1_3_node(Mode::Steering);
     let first = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     let last = rig.lab.ofport(&Network(2).patch_port()).unwrap();
@@ -330,7 +347,7 @@ fn a_follower_without_egress_flows_is_named() {
 }
 
 #[test]
-fn the_agents_own_flows_do_not_hide_that_those_of_ovnkube_are_gone() {
+fn steering_flows_do_not_mask_missing_ovnkube_flows() {
     let (rig, _agent) = start_v1_3_node(Mode::Steering);
     // With these flows, the bridge does not look newly started, so the agent keeps steering.
     for flow in [
@@ -342,15 +359,15 @@ fn the_agents_own_flows_do_not_hide_that_those_of_ovnkube_are_gone() {
     rig.lab
         .ofctl_on(BRIDGE, &["del-flows"], &["cookie=0xdeff105/-1"])
         .unwrap();
-    let words = "has no flow of ovnkube-node";
-    wait_for_loss(&rig, words);
-    assert_prints(&rig, &["doctor"], 1, words);
+    let expected = "has no flow of ovnkube-node";
+    wait_for_outage(&rig, expected);
+    assert_prints(&rig, &["doctor"], 1, expected);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(&rig);
 }
 
 #[test]
-fn flows_that_drop_replies_or_requests_are_named() {
+fn flows_dropping_replies_or_requests_are_reported() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     for flow in [
         "priority=998,arp,arp_op=2",
@@ -360,15 +377,15 @@ fn flows_that_drop_replies_or_requests_are_named() {
             .ofctl_on(BRIDGE, &["add-flow"], &[&format!("{flow},actions=drop")])
             .unwrap();
     }
-    wait_for_loss(&rig, "priority=998");
-    wait_for_loss(&rig, "drops the neighbour solicitations");
+    wait_for_outage(&rig, "priority=998");
+    wait_for_outage(&rig, "drops the neighbour solicitations");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='frames-dropped'");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(&rig);
 }
 
 #[test]
-fn a_port_that_does_not_forward_or_receive_is_named() {
+fn no_forward_and_no_receive_ports_are_reported() {
     let (rig, _agent) = start_v1_3_node(Mode::Steering);
     for (name, action) in [
         (rig.lab.uplink(), "forward"),
@@ -392,13 +409,13 @@ fn a_port_that_does_not_forward_or_receive_is_named() {
 }
 
 #[test]
-fn a_flow_that_drops_replies_inside_the_integration_bridge_is_named() {
+fn drop_flow_on_integration_bridge_is_reported() {
     let (rig, _agent) = start_v1_3_node(Mode::Observing);
     let flow = "table=9,priority=999,arp,arp_op=2";
     rig.lab
         .ofctl_on("br-int", &["add-flow"], &[&format!("{flow},actions=drop")])
         .unwrap();
-    wait_for_loss(&rig, "lost behind the patch port");
+    wait_for_outage(&rig, "lost behind the patch port");
     rig.lab
         .ofctl_on("br-int", &["--strict", "del-flows"], &[flow])
         .unwrap();
@@ -406,7 +423,7 @@ fn a_flow_that_drops_replies_inside_the_integration_bridge_is_named() {
 }
 
 #[test]
-fn replies_that_one_follower_of_a_steered_bridge_loses_are_named() {
+fn replies_lost_by_single_follower_are_reported() {
     let (rig, _agent) = start_v1_3_node(Mode::Steering);
     let port = Network(1).external_port();
     rig.nbctl(&["lrp-set-enabled", &port, "disabled"]);
@@ -416,10 +433,10 @@ fn replies_that_one_follower_of_a_steered_bridge_loses_are_named() {
 }
 
 #[test]
-fn one_missing_or_foreign_flow_of_the_last_follower_is_named() {
+fn missing_or_foreign_flow_on_last_follower_is_reported() {
     let (rig, _agent) = start_v1_3_node(Mode::Steering);
     let port = rig.lab.ofport(&Network(2).patch_port()).unwrap();
-    for (verb, flow, words) in [
+    for (verb, flow, expected) in [
         (
             "del-flows",
             "cookie=0xdeff105/-1,ip",
@@ -434,23 +451,23 @@ fn one_missing_or_foreign_flow_of_the_last_follower_is_named() {
         rig.lab
             .ofctl_on(BRIDGE, &[verb], &[&format!("in_port={port},{flow}")])
             .unwrap();
-        wait_until(TIMEOUT * 2, words, || {
+        wait_until(TIMEOUT * 2, expected, || {
             let (is_healthy, text) = status(&rig);
-            if !is_healthy && text.contains(words) {
+            if !is_healthy && text.contains(expected) {
                 Ok(())
             } else {
                 Err(text)
             }
         })
         .unwrap();
-        assert_prints(&rig, &["doctor"], 1, words);
+        assert_prints(&rig, &["doctor"], 1, expected);
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
         wait_for_recovery(&rig);
     }
 }
 
 #[test]
-fn an_observer_names_harmful_no_flood_flags_and_leaves_them() {
+fn observer_reports_harmful_no_flood_flags_without_clearing_them() {
     let (rig, _agent) = start_v1_3_node(Mode::Observing);
     rig.lab.set_no_flood(Network(1), true).unwrap();
     let before = rig.lab.bridge_state().unwrap();
@@ -470,11 +487,11 @@ fn audit_does_not_advise_no_flood_without_lasting_flows() {
 }
 
 #[test]
-fn a_dead_mirror_is_named_although_no_pod_tries_a_neighbour_twice() {
+fn dead_mirror_is_reported_without_repeated_requests() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
-    wait_for_loss(&rig, "no program mirrors");
+    wait_for_outage(&rig, "no program mirrors");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='not-mirrored'");
 
     let host = new_host(&rig, true).to_string();
@@ -485,14 +502,14 @@ fn a_dead_mirror_is_named_although_no_pod_tries_a_neighbour_twice() {
 }
 
 #[test]
-fn a_crowded_localnet_is_named_on_each_vlan() {
+fn crowded_localnet_is_reported_per_vlan() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
     for (vlan, key) in [
         (Some(200), "lookup-limit localnet on VLAN 200"),
         (None, "lookup-limit localnet"),
     ] {
         let network = rig.lab.crowd_localnet(300, vlan).unwrap().network();
-        let words = format!(
+        let expected = format!(
             "localnet networks {}",
             network.trim_start_matches("cluster_udn_")
         );
@@ -506,10 +523,10 @@ fn a_crowded_localnet_is_named_on_each_vlan() {
         .unwrap();
         let (_, text) = status(&rig);
         assert!(
-            text.contains(&words) && text.contains("steering does not cure"),
+            text.contains(&expected) && text.contains("steering does not cure"),
             "{text}"
         );
-        assert_prints(&rig, &["audit"], 1, &words);
+        assert_prints(&rig, &["audit"], 1, &expected);
         assert_prints(
             &rig,
             &["audit"],
@@ -521,7 +538,7 @@ fn a_crowded_localnet_is_named_on_each_vlan() {
 }
 
 #[test]
-fn a_warning_comes_before_the_first_network_is_lost() {
+fn warning_precedes_resubmit_limit() {
     let mut rig = Rig::build(Lab::builder().release(Release::V1_3), 5, &[]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--http", HTTP]);

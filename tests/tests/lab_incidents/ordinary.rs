@@ -1,4 +1,5 @@
-//! Normal traffic on a busy network raises no incident: VRRP, DHCP and ten thousand ARP frames.
+//! Guards against false positives on a busy network. VRRP failover, DHCP, OVN's refresh probes and
+//! ten thousand ordinary ARP frames must not raise an incident.
 
 use std::{
     fs,
@@ -69,13 +70,13 @@ fn keepalived(rig: &Rig, host: &PeerNode, priority: u8) -> ChildGuard {
 /// Waits until `mac` claims the address, then asserts that a pod can ping it.
 fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
     eventually(format!("{address} at {mac}"), || {
-        let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
-        let is_claimed = listed[0]["claims"][0]["mac"] == mac.to_string();
-        if is_claimed { Ok(()) } else { Err(listed) }
+        let (listing, _) = rig.query_json(&["neighbors", &address.to_string()]);
+        let is_claimed = listing[0]["claims"][0]["mac"] == mac.to_string();
+        if is_claimed { Ok(()) } else { Err(listing) }
     });
 
     // OVN learns the MAC independently of the agent's neighbour table.
-    eventually("no router with another MAC", || {
+    eventually("all routers to have the current MAC", || {
         let rows = rig.lab.mac_bindings(address).unwrap();
         let is_current = rows.iter().all(|row| row.mac == mac.to_string());
         if is_current {
@@ -89,15 +90,16 @@ fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
 }
 
 #[test]
-fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
-    // A hundred new hosts at this rate would exceed OVN-Kubernetes' meter and raise an incident.
+fn busy_network_raises_no_incidents() {
+    // Disable OVN-Kubernetes' meter, since a hundred new hosts at this rate would exceed it and
+    // raise an incident.
     let rig = Rig::build(Lab::builder().meter(false), 2, &[1]);
     add_port(&rig);
     let _agent = rig.steering_agent();
     let hosts = [1, 2, 3, 4].map(|number| rig.lab.add_peer_node(number).unwrap());
-    let known = (0..5_000).map(|number| u8::try_from(number % 100).unwrap());
-    let known = known.map(|host| (Mac([2, 0, 0, 0, 2, host]), Ipv4Addr::new(172, 18, 7, host)));
-    let frames = known.flat_map(|(mac, ip)| {
+    let senders = (0..5_000).map(|number| u8::try_from(number % 100).unwrap());
+    let senders = senders.map(|host| (Mac([2, 0, 0, 0, 2, host]), Ipv4Addr::new(172, 18, 7, host)));
+    let frames = senders.flat_map(|(mac, ip)| {
         let request = who_has(mac, ip, GATEWAY_IPV4);
         [request, arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4)]
     });
@@ -143,35 +145,36 @@ fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
         run_on_host(&hosts[3], &["ping", "-c", "1", &NODE_IPV6.to_string()]);
 
         // A VM migrates off this node and announces itself from outside. A bond failover looks the same.
-        let announced = vec![arp_announcement(MAC_A, SHARED); 5];
+        let announcements = vec![arp_announcement(MAC_A, SHARED); 5];
         let pace = Duration::from_millis(50);
         rig.lab
-            .send(rig.lab.node_netns(), "vm1", &announced, pace)
+            .send(rig.lab.node_netns(), "vm1", &announcements, pace)
             .unwrap();
-        rig.lab.send_from_outside(&announced, pace).unwrap();
+        rig.lab.send_from_outside(&announcements, pace).unwrap();
     });
 
     let last = Ipv4Addr::new(172, 18, 7, 200);
     let frame = arp_reply(MAC_A, last, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
     eventually("all frames to be read", || {
-        let (listed, _) = rig.query_json(&["neighbors", &last.to_string()]);
-        if listed[0].is_object() {
+        let (listing, _) = rig.query_json(&["neighbors", &last.to_string()]);
+        if listing[0].is_object() {
             Ok(())
         } else {
-            Err(listed)
+            Err(listing)
         }
     });
 
     let (report, _) = rig.query_json(&["incidents", "--all"]);
-    let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
-    assert_eq!(report, none);
+    let empty_report = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(report, empty_report);
 }
 
 #[test]
-fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
-    // OVN probes a row in use once the neighbour has sent nothing for this long. A reply refreshes the row without a
-    // probe, so the pods send UDP to a socket that never answers.
+fn ovn_refresh_probes_raise_no_incidents() {
+    // OVN probes an active row once the neighbour has been silent for the age threshold. Return
+    // traffic would refresh the row without a probe, so the pods send UDP to a socket that never
+    // replies.
     let rig = Rig::build(Lab::builder().age_threshold(16), 2, &[0, 1]);
     let _agent = rig.steering_agent();
     let bind = || UdpSocket::bind("[::]:9").unwrap();
@@ -192,7 +195,7 @@ fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
     // The rows exist, so each further request is a probe.
     let capture = rig.lab.capture_outside().unwrap();
     let start = Instant::now();
-    wait_until(TIMEOUT * 4, "two probes of each neighbour", || {
+    wait_until(TIMEOUT * 4, "two probes to each neighbour", || {
         let probes: Vec<_> = neighbours
             .iter()
             .map(|neighbour| {
@@ -212,8 +215,8 @@ fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
     })
     .unwrap();
     let (report, _) = rig.query_json(&["incidents", "--all"]);
-    let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
-    assert_eq!(report, none);
+    let empty_report = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(report, empty_report);
 
     // The masquerade next hop never replies, but it is not on the packet's path.
     assert_eq!(failing_step(&rig, &["tenant-1", "192.0.2.1"]), None);

@@ -1,4 +1,5 @@
-//! OVN-Kubernetes' own steering is enabled, but its mirror is not running.
+//! Tests the case where OVN-Kubernetes' built-in steering is enabled but its mirror is not running.
+//! The agent must report the lost replies until the follower's rows appear.
 
 use std::net::IpAddr;
 
@@ -17,7 +18,7 @@ fn check_missing_mirror(mode: Mode) {
         bridge["standing_down"] == true && bridge["converged"] == true
     });
 
-    let hosts = ["172.18.0.50", "fd00:18::50"].map(|text| text.parse::<IpAddr>().unwrap());
+    let hosts = ["172.18.0.50", "fd00:18::50"].map(|ip| ip.parse::<IpAddr>().unwrap());
     for host in hosts {
         rig.lab.add_external_host(host).unwrap();
     }
@@ -28,10 +29,10 @@ fn check_missing_mirror(mode: Mode) {
         hosts.map(|host| (format!("answer-lost {host}"), "does not mirror")),
         send,
     );
-    eventually("`why` to name the mirror", || {
+    eventually("`why` to blame the mirror", || {
         let output = rig.run(&["why", "tenant-1", "172.18.0.50"]);
-        let is_named = String::from_utf8_lossy(&output.stdout).contains("has not mirrored");
-        if is_named {
+        let is_reported = String::from_utf8_lossy(&output.stdout).contains("has not mirrored");
+        if is_reported {
             Ok(())
         } else {
             Err(format!("{output:?}"))
@@ -49,11 +50,11 @@ fn check_missing_mirror(mode: Mode) {
 }
 
 #[test]
-fn an_observer_reports_rows_that_are_not_mirrored_until_they_are() {
+fn observer_reports_unmirrored_rows() {
     check_missing_mirror(Mode::Observing);
 }
 
 #[test]
-fn an_agent_that_stands_down_reports_rows_that_are_not_mirrored_until_they_are() {
+fn steering_agent_reports_unmirrored_rows_while_standing_down() {
     check_missing_mirror(Mode::Steering);
 }

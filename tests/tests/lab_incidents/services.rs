@@ -1,4 +1,5 @@
-//! A service address that no host announces raises no incident.
+//! Tests that unanswered requests raise an incident for an unused address, but not for a Service
+//! address that no host announces.
 
 use std::net::IpAddr;
 
@@ -8,31 +9,31 @@ use crate::faults::{
     Mode, incident_addresses, provoke, send_from_pod, start_node, wait_for_reading,
 };
 
-fn unannounced_service(mode: Mode) {
+fn check_unannounced_service(mode: Mode) {
     let (rig, _agent) = start_node(Lab::builder(), mode);
-    let parse = |text: &str| text.parse::<IpAddr>().unwrap();
+    let parse = |ip: &str| ip.parse::<IpAddr>().unwrap();
     let service = ["172.18.0.50", "fd00:18::50"].map(parse);
-    let vacant = ["172.18.0.77", "fd00:18::77"].map(parse);
+    let unused = ["172.18.0.77", "fd00:18::77"].map(parse);
     rig.lab.set_flows_with_service(&service).unwrap();
-    let expected = vacant.map(|address| (format!("no-answer {address}"), "no host answers"));
+    let expected = unused.map(|address| (format!("no-answer {address}"), "no host answers"));
     provoke(&rig, expected, || {
-        send_from_pod(&rig, Network(1), &[service, vacant].concat());
+        send_from_pod(&rig, Network(1), &[service, unused].concat());
     });
     wait_for_reading(&rig, 3);
-    assert_eq!(incident_addresses(&rig), vacant.into());
+    assert_eq!(incident_addresses(&rig), unused.into());
 
-    // The service is deleted, and pods still send to its addresses.
+    // Once the Service is deleted, traffic to its former addresses does raise incidents.
     rig.lab.set_flows_with_service(&[]).unwrap();
     let expected = service.map(|address| (format!("no-answer {address}"), "no host answers"));
     provoke(&rig, expected, || send_from_pod(&rig, Network(1), &service));
 }
 
 #[test]
-fn an_observer_names_a_vacant_address_but_not_that_of_a_service() {
-    unannounced_service(Mode::Observing);
+fn observer_ignores_unanswered_service_addresses() {
+    check_unannounced_service(Mode::Observing);
 }
 
 #[test]
-fn an_agent_that_steers_names_a_vacant_address_but_not_that_of_a_service() {
-    unannounced_service(Mode::Steering);
+fn steering_agent_ignores_unanswered_service_addresses() {
+    check_unannounced_service(Mode::Steering);
 }

@@ -1,4 +1,5 @@
-//! Two real hosts behind one address: routers that share load, and a duplicate.
+//! Tests two hosts answering for the same address. Routers that take turns replying to share load
+//! are healthy, whereas two replies to a single request indicate a duplicate address.
 
 use std::{
     net::{IpAddr, Ipv6Addr},
@@ -30,7 +31,8 @@ use crate::{
 const SHARED_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 9);
 const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(SHARED), IpAddr::V6(SHARED_IPV6)];
 
-/// Adds two hosts with both shared addresses on `interface`. On `lo`, they accept packets but ignore ARP and NDP requests.
+/// Adds two hosts and assigns both shared addresses to `interface` on each. With `lo`, the hosts
+/// accept packets for those addresses but ignore ARP and NDP requests.
 fn add_sharing_hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
     [1, 2].map(|number| {
         let host = rig.lab.add_peer_node(number).unwrap();
@@ -49,8 +51,9 @@ fn add_sharing_hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
     })
 }
 
-/// Runs `test` while each request for a shared address gets `replies` replies, alternating between `macs`.
-fn with_replies_in_turn(rig: &Rig, replies: usize, macs: [Mac; 2], test: impl FnOnce()) {
+/// Runs `test` while answering each request for a shared address `replies` times, alternating
+/// between `macs`.
+fn with_alternating_replies(rig: &Rig, replies: usize, macs: [Mac; 2], test: impl FnOnce()) {
     let open = || {
         let index = nix::net::if_::if_nametoindex(EXTERNAL_INTERFACE).unwrap();
         let socket = PacketSocket::open(EXTERNAL_INTERFACE).unwrap();
@@ -96,10 +99,10 @@ fn ping_all(rig: &Rig) {
     }
 }
 
-fn load_sharing(mode: Mode) {
+fn check_load_sharing(mode: Mode) {
     let (rig, _agent) = start_node(Lab::builder(), mode);
     let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
-    with_replies_in_turn(&rig, 1, macs, || {
+    with_alternating_replies(&rig, 1, macs, || {
         for _ in 0..4 {
             ping_all(&rig);
             for address in ADDRESSES.map(|address| address.to_string()) {
@@ -111,7 +114,7 @@ fn load_sharing(mode: Mode) {
             }
         }
         for address in ADDRESSES {
-            eventually("both MACs as shared", || {
+            eventually("both MACs to be listed in shared_by", || {
                 let record = record(&rig, address);
                 let is_shared = record["shared_by"] == json!(macs);
                 if is_shared { Ok(()) } else { Err(record) }
@@ -120,7 +123,7 @@ fn load_sharing(mode: Mode) {
             assert_eq!(failing_step(&rig, &passive), None);
         }
         if mode == Mode::Observing {
-            // Each router keeps the MAC of the last reply that it has learnt from.
+            // Routers can legitimately disagree, since each keeps whichever MAC it learned last.
             for (network, mac) in [Network::DEFAULT, Network(2)].into_iter().zip(macs) {
                 let ip = SHARED.to_string();
                 rig.lab.delete_mac_binding(network, &ip).unwrap();
@@ -138,7 +141,7 @@ fn load_sharing(mode: Mode) {
             assert!(report[0]["total"]["wrong"].as_u64() > Some(0), "{report}");
             assert!(output.status.success(), "{report}");
         }
-        // These readings take long enough for `old-mac` to open.
+        // Wait long enough for a spurious `old-mac` incident to open.
         for number in 3..8 {
             wait_for_reading(&rig, number);
         }
@@ -148,46 +151,46 @@ fn load_sharing(mode: Mode) {
 }
 
 #[test]
-fn routers_that_reply_in_turn_are_no_duplicate_if_only_the_host_has_a_mac() {
+fn load_sharing_passes_why_when_only_host_has_entry() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
-    // The first reply has the other MAC.
+    // Seed the host with the second MAC, so that the first reply contradicts its entry.
     let entry = format!(
         "neigh replace {SHARED} lladdr {} dev br-ex nud stale",
         macs[1]
     );
     let mut ip = rig.lab.node_netns().command("ip");
     assert!(ip.args(entry.split(' ')).status().unwrap().success());
-    with_replies_in_turn(&rig, 1, macs, || {
+    with_alternating_replies(&rig, 1, macs, || {
         assert_eq!(failing_step(&rig, &["tenant-1", &SHARED.to_string()]), None);
     });
 }
 
 #[test]
-fn routers_that_reply_in_turn_are_no_duplicate_if_most_rows_have_the_other_mac() {
+fn load_sharing_passes_why_when_most_rows_disagree() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
     let address = SHARED.to_string();
-    // The first reply has the MAC of tenant-1's row.
+    // Seed the rows so that only tenant-1 matches the first reply.
     for network in rig.lab.networks() {
         let mac = macs[usize::from(network != Network(1))].to_string();
         rig.lab
             .insert_mac_binding(network, &address, &mac, now_ms())
             .unwrap();
     }
-    with_replies_in_turn(&rig, 1, macs, || {
+    with_alternating_replies(&rig, 1, macs, || {
         assert_eq!(failing_step(&rig, &["tenant-1", &address]), None);
     });
 }
 
 #[test]
-fn routers_that_reply_in_turn_are_healthy_for_an_observer_and_for_why() {
-    load_sharing(Mode::Observing);
+fn load_sharing_is_healthy_while_observing() {
+    check_load_sharing(Mode::Observing);
 }
 
 #[test]
-fn routers_that_reply_in_turn_are_healthy_for_an_agent_that_steers_and_for_why() {
-    load_sharing(Mode::Steering);
+fn load_sharing_is_healthy_while_steering() {
+    check_load_sharing(Mode::Steering);
 }
 
 #[test]
@@ -196,20 +199,20 @@ fn one_request_that_two_hosts_reply_to_names_both() {
         let (rig, _agent) = start_node(Lab::builder(), mode);
         let [one, other] = add_sharing_hosts(&rig, "eth0").map(|host| host.mac());
         ping_all(&rig);
-        let both = format!("{one}, {other}: each replies to the same request");
-        let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), &*both));
+        let message = format!("{one}, {other}: each replies to the same request");
+        let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), &*message));
         provoke(&rig, expected, || {});
         for address in ADDRESSES.map(|address| address.to_string()) {
-            let part = failing_step(&rig, &["tenant-1", &address]);
-            assert_eq!(part.as_deref(), Some("wire"));
+            let failed_step = failing_step(&rig, &["tenant-1", &address]);
+            assert_eq!(failed_step.as_deref(), Some("wire"));
         }
     }
 }
 
 /// Checks the advice for a host that replies to each request from two interfaces.
-fn second_interface(macs: [[u8; 6]; 2], advice: &str) {
+fn check_dual_interface_advice(macs: [[u8; 6]; 2], advice: &str) {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
-    with_replies_in_turn(&rig, 2, macs.map(Mac), || {
+    with_alternating_replies(&rig, 2, macs.map(Mac), || {
         send_from_pod(&rig, Network(1), &ADDRESSES);
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), advice));
         provoke(&rig, expected, || {});
@@ -217,19 +220,19 @@ fn second_interface(macs: [[u8; 6]; 2], advice: &str) {
 }
 
 #[test]
-fn a_vrrp_master_that_replies_from_its_other_virtual_interface_too_is_named_as_such() {
+fn vrrp_master_replying_from_two_interfaces_is_identified() {
     let macs = [[0, 0, 0x5e, 0, 1, 19], [0, 0, 0x5e, 0, 2, 20]];
-    second_interface(macs, "VRRP router 19");
+    check_dual_interface_advice(macs, "VRRP router 19");
 }
 
 #[test]
-fn a_load_balancer_node_that_replies_from_both_ports_of_a_card_is_named_as_such() {
+fn node_replying_from_both_nic_ports_is_identified() {
     let macs = [0xeb, 0xec].map(|last| [0, 0x23, 0x8b, 0, 0, last]);
-    second_interface(macs, "one network card");
+    check_dual_interface_advice(macs, "one network card");
 }
 
 #[test]
-fn vrrp_with_load_balancing_is_healthy_also_if_the_program_sees_no_request() {
+fn vrrp_load_balancing_is_healthy_even_if_requests_are_unseen() {
     let rig = Rig::build(Lab::builder(), 1, &[]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--datapath", "xdp"]);

@@ -1,4 +1,5 @@
-//! Packets go unanswered because of a changed MAC, a firewall, a stopped host or a cut cable.
+//! Tests how the agent classifies unanswered traffic. A changed MAC, a stopped host or an unplugged
+//! cable must raise an incident, while a firewall that filters packets must not.
 
 use std::{
     net::{IpAddr, TcpStream},
@@ -86,8 +87,8 @@ fn ignore_pings(namespace: &Namespace) {
     }
 }
 
-fn silent_hosts(mode: Mode) {
-    // OVN's probes would end the silence.
+fn check_silent_hosts(mode: Mode) {
+    // Use a high age threshold, or OVN's refresh probes would repair the stale bindings.
     let (rig, mut agent) = start_node(Lab::builder().age_threshold(3_600), mode);
     let _agent = if mode == Mode::Steering {
         agent.terminate(TIMEOUT).unwrap();
@@ -100,7 +101,7 @@ fn silent_hosts(mode: Mode) {
     let ignore = "net/ipv4/icmp_echo_ignore_all";
     firewall.namespace().sysctl(ignore, "1").unwrap();
     let remote = "192.0.2.1".parse().unwrap();
-    let blocked = "198.51.100.1".parse().unwrap();
+    let blocked_ip = "198.51.100.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
     let [ipv4, ipv6] = peer.addresses();
     wait_for_ping_replies(&rig, &[ipv4, ipv6, remote]);
@@ -109,8 +110,8 @@ fn silent_hosts(mode: Mode) {
     let old = peer.mac();
     peer.set_mac(MAC_B).unwrap();
     let expected = [ipv4, ipv6].map(|ip| (format!("silent-host {ip}"), "answers no packets"));
-    let pinged = [firewall.ipv4().into(), blocked, ipv4, ipv6];
-    for incident in provoke(&rig, expected, || ping_each(&rig, &pinged)) {
+    let targets = [firewall.ipv4().into(), blocked_ip, ipv4, ipv6];
+    for incident in provoke(&rig, expected, || ping_each(&rig, &targets)) {
         let figures = &incident["figures"];
         assert_eq!(figures["macs"], json!([old.to_string()]), "{incident}");
         let networks = figures["networks"].as_array().unwrap();
@@ -134,32 +135,32 @@ fn silent_hosts(mode: Mode) {
 }
 
 #[test]
-fn an_observer_names_a_host_and_a_gateway_with_a_new_mac_but_no_firewall_and_no_blocked_address() {
-    silent_hosts(Mode::Observing);
+fn observer_reports_changed_macs_but_not_filtered_traffic() {
+    check_silent_hosts(Mode::Observing);
 }
 
 #[test]
-fn an_agent_that_steers_without_healing_names_a_host_and_a_gateway_with_a_new_mac() {
-    silent_hosts(Mode::Steering);
+fn steering_agent_reports_changed_macs_when_healing_is_off() {
+    check_silent_hosts(Mode::Steering);
 }
 
 #[test]
-fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays_one() {
+fn stopped_host_raises_incident_but_filtered_ports_do_not() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let firewall = rig.lab.add_peer_node(1).unwrap();
-    let stopped = rig.lab.add_peer_node(2).unwrap();
+    let stopped_host = rig.lab.add_peer_node(2).unwrap();
     let remote = "192.0.2.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
     pin_node_entries(firewall.namespace(), "eth0");
-    pin_node_entries(stopped.namespace(), "eth0");
+    pin_node_entries(stopped_host.namespace(), "eth0");
     block_tcp_port(firewall.namespace(), 81);
     block_tcp_port(rig.lab.external_netns(), 81);
     let others = [remote, GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
-    let filtering = [&firewall.addresses()[..], &others].concat();
-    let [ipv4, ipv6] = stopped.addresses();
-    wait_for_ping_replies(&rig, &filtering);
+    let firewalled_ips = [&firewall.addresses()[..], &others].concat();
+    let [ipv4, ipv6] = stopped_host.addresses();
+    wait_for_ping_replies(&rig, &firewalled_ips);
     wait_for_ping_replies(&rig, &[ipv4]);
-    for &address in filtering.iter().chain([&ipv6]) {
+    for &address in firewalled_ips.iter().chain([&ipv6]) {
         eventually("a reset", || {
             if is_answered(&rig, address, 80) {
                 Ok(())
@@ -169,11 +170,11 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
         });
     }
 
-    ignore_pings(stopped.namespace());
-    block_tcp_port(stopped.namespace(), 80);
+    ignore_pings(stopped_host.namespace());
+    block_tcp_port(stopped_host.namespace(), 80);
     let send = || {
         thread::scope(|scope| {
-            for &address in &filtering {
+            for &address in &firewalled_ips {
                 let rig = &rig;
                 scope.spawn(move || assert!(!is_answered(rig, address, 81)));
             }
@@ -181,7 +182,8 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
             ping_each(&rig, &[ipv4]);
         });
     };
-    let expected = |words| [ipv4, ipv6].map(|address| (format!("silent-host {address}"), words));
+    let expected =
+        |message| [ipv4, ipv6].map(|address| (format!("silent-host {address}"), message));
     // The hosts reply to the agent's healing probes.
     provoke(&rig, expected("is answered, packets are not"), send);
     assert_eq!(open_incidents(&rig), expected("").map(|(key, _)| key));
@@ -202,19 +204,19 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
 }
 
 #[test]
-fn why_fails_for_a_stopped_host_although_its_probe_gets_a_reply() {
+fn why_fails_for_stopped_host_despite_probe_reply() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
-    let stopped = rig.lab.add_peer_node(1).unwrap();
-    pin_node_entries(stopped.namespace(), "eth0");
-    let address = stopped.ipv4().into();
+    let stopped_host = rig.lab.add_peer_node(1).unwrap();
+    pin_node_entries(stopped_host.namespace(), "eth0");
+    let address = stopped_host.ipv4().into();
     wait_for_ping_replies(&rig, &[address]);
-    ignore_pings(stopped.namespace());
+    ignore_pings(stopped_host.namespace());
     let key = format!("silent-host {address}");
     provoke(&rig, [(key.clone(), "answers no packets")], || {
         ping_each(&rig, &[address])
     });
 
-    // Without NET_RAW, `why` sends no probe, and must not claim that ARP is answered.
+    // Without NET_RAW, `why` cannot probe, so it must not claim that the host answers ARP.
     let mut unprivileged = rig.lab.node_netns().command("setpriv");
     unprivileged.args(["--bounding-set=-net_raw", "--inh-caps=-all", "--"]);
     unprivileged.arg(binary().unwrap());
@@ -232,7 +234,7 @@ fn why_fails_for_a_stopped_host_although_its_probe_gets_a_reply() {
 }
 
 #[test]
-fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
+fn dead_host_incident_stays_open_until_host_replies() {
     let (rig, _agent) = start_node(Lab::builder().age_threshold(3_600), Mode::Observing);
     let hosts = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
     let [unresolved, silent] = hosts.each_ref().map(|host| IpAddr::from(host.ipv4()));
@@ -253,13 +255,13 @@ fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
         "both incidents, 30 s after the last packet",
         || {
             let (report, _) = rig.query_json(&["incidents"]);
-            let is_kept = |index: usize| {
+            let is_still_open = |index: usize| {
                 let since = report["open"][index]["since_ms"].as_i64();
                 let changed = report["open"][index]["changed_ms"].as_i64();
                 let last = report["open"][index]["last_ms"].as_i64();
                 last > changed.or(since).map(|at| at + 30_000)
             };
-            if is_kept(0) && is_kept(1) {
+            if is_still_open(0) && is_still_open(1) {
                 Ok(())
             } else {
                 Err(report)
@@ -286,17 +288,17 @@ fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
 }
 
 #[test]
-fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
+fn unplugging_and_replugging_cable_raises_single_incident() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
-    let known = rig.lab.add_peer_node(1).unwrap().addresses();
+    let resolved_ips = rig.lab.add_peer_node(1).unwrap().addresses();
     let unresolved = rig.lab.add_peer_node(2).unwrap().addresses();
-    wait_for_ping_replies(&rig, &known);
-    let pinged = [known, unresolved].concat();
+    wait_for_ping_replies(&rig, &resolved_ips);
+    let targets = [resolved_ips, unresolved].concat();
 
     set_cable(&rig, "down");
     let key = format!("no-carrier {}", rig.lab.uplink());
-    wait_until(TIMEOUT * 2, "an incident of 10 s", || {
-        ping_each(&rig, &pinged);
+    wait_until(TIMEOUT * 2, "the incident to last 10 s", || {
+        ping_each(&rig, &targets);
         let (report, _) = rig.query_json(&["incidents"]);
         let since = report["open"][0]["since_ms"].as_i64();
         let last = report["open"][0]["last_ms"].as_i64();
@@ -310,8 +312,8 @@ fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
     assert_eq!(open_incidents(&rig), [key]);
 
     set_cable(&rig, "up");
-    wait_for_ping_replies(&rig, &[known[0]]);
-    let why = rig.run(&["why", "tenant-1", &known[0].to_string()]);
+    wait_for_ping_replies(&rig, &[resolved_ips[0]]);
+    let why = rig.run(&["why", "tenant-1", &resolved_ips[0].to_string()]);
     assert!(why.status.success(), "{why:?}");
     eventually("the incident to close", || {
         let open = open_incidents(&rig);
@@ -328,7 +330,7 @@ fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
 }
 
 #[test]
-fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why() {
+fn hardware_offload_suppresses_silent_host_incidents_with_note() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let peer = rig.lab.add_peer_node(1).unwrap();
     pin_node_entries(peer.namespace(), "eth0");
@@ -339,7 +341,7 @@ fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why(
         .unwrap();
     wait_for_reading(&rig, 3);
 
-    // The eBPF program does not see offloaded replies, so simulate them by sending none.
+    // Offloaded replies bypass the eBPF program. Simulate that by not replying at all.
     ignore_pings(peer.namespace());
     for number in 4..11 {
         ping_each(&rig, &peer.addresses());
@@ -367,11 +369,11 @@ fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why(
 }
 
 #[test]
-fn a_port_that_forwards_late_and_a_link_that_flaps_are_the_uplinks_incident() {
+fn late_forwarding_and_link_flaps_are_attributed_to_uplink() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
-    let known = rig.lab.add_peer_node(1).unwrap().addresses();
-    wait_for_ping_replies(&rig, &known);
-    let expected = |words| [(format!("no-carrier {}", rig.lab.uplink()), words)];
+    let resolved_ips = rig.lab.add_peer_node(1).unwrap().addresses();
+    wait_for_ping_replies(&rig, &resolved_ips);
+    let expected = |message| [(format!("no-carrier {}", rig.lab.uplink()), message)];
 
     // Simulate a switch port in spanning tree's listening and learning states.
     set_cable(&rig, "down");
@@ -380,20 +382,21 @@ fn a_port_that_forwards_late_and_a_link_that_flaps_are_the_uplinks_incident() {
     assert!(tc.status().unwrap().success());
     set_cable(&rig, "up");
     provoke(&rig, expected("has a carrier again"), || {
-        ping_each(&rig, &known)
+        ping_each(&rig, &resolved_ips)
     });
 
     provoke(&rig, expected("times in 10 s"), || {
         set_cable(&rig, "down");
         set_cable(&rig, "up");
-        ping_each(&rig, &known);
+        ping_each(&rig, &resolved_ips);
     });
     assert_eq!(incident_addresses(&rig), [].into());
 }
 
-/// After a failover, a VRRP master that does not own the address forwards but drops pings.
+/// After a failover, a VRRP master that does not own the address still forwards traffic but drops
+/// pings.
 #[test]
-fn a_gateway_that_begins_to_drop_pings_and_forwards_is_no_incident() {
+fn forwarding_gateway_may_drop_pings_without_incident() {
     let (rig, _agent) = start_node(Lab::builder().age_threshold(3_600), Mode::Observing);
     let remote = "192.0.2.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();

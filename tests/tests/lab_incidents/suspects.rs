@@ -1,4 +1,5 @@
-//! Each fault raises one incident with the error that the agent saw. A failed check closes no incident.
+//! Tests that each fault raises a single incident with the underlying error, and that an incident
+//! stays open when the agent is unable to recheck it.
 
 use std::{net::IpAddr, process::Command, time::Duration};
 
@@ -14,7 +15,7 @@ use crate::{
 };
 
 #[test]
-fn an_incident_stays_open_while_its_check_fails() {
+fn incident_stays_open_while_check_cannot_run() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let flow = "priority=998,arp,arp_op=2,actions=drop";
     rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[flow]).unwrap();
@@ -50,42 +51,43 @@ fn an_incident_stays_open_while_its_check_fails() {
 }
 
 #[test]
-fn a_southbound_database_that_cannot_write_its_file_is_named_with_its_error() {
-    // The daemons inherit the signal mask. SIGXFSZ would kill a server whose file cannot grow.
+fn southbound_write_failure_is_reported_with_io_error() {
+    // Block SIGXFSZ, which would kill ovsdb-server when it hits the file size limit. The daemons
+    // inherit this signal mask.
     SigSet::from(Signal::SIGXFSZ).thread_block().unwrap();
     let (rig, agent) = start_node(Lab::builder(), Mode::Steering);
     rig.lab.add_external_host(UNUSED_IP.into()).unwrap();
     agent.signal(Signal::SIGSTOP).unwrap();
     rig.source_learns_next_hop(&SHARED.to_string());
     let pid = rig.lab.pid(Daemon::Southbound).unwrap().to_string();
-    let limited = Command::new("prlimit")
+    let set_limit = Command::new("prlimit")
         .args(["--fsize=1:", "--pid", &pid])
         .status();
-    assert!(limited.unwrap().success());
+    assert!(set_limit.unwrap().success());
     agent.signal(Signal::SIGCONT).unwrap();
-    let words = "OVN_Southbound cannot write: I/O error";
+    let expected_error = "OVN_Southbound cannot write: I/O error";
     provoke(
         &rig,
-        [("daemon-down OVN_Southbound".to_owned(), words)],
+        [("daemon-down OVN_Southbound".to_owned(), expected_error)],
         || {},
     );
     let output = rig.run(&["why", "tenant-1", &UNUSED_IP.to_string()]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(
-        output.status.code() == Some(1) && text.contains(words),
+        output.status.code() == Some(1) && text.contains(expected_error),
         "{text}"
     );
     assert!(!text.contains("ovn-controller runs"), "{text}");
 
-    let lifted = Command::new("prlimit")
+    let clear_limit = Command::new("prlimit")
         .args(["--fsize=unlimited:", "--pid", &pid])
         .status();
-    assert!(lifted.unwrap().success());
+    assert!(clear_limit.unwrap().success());
     wait_for_incidents(&rig, &[], || {});
 }
 
 #[test]
-fn a_switch_port_in_another_vlan_is_one_incident() {
+fn wrong_switch_port_vlan_raises_single_incident() {
     let (rig, _agent) = start_node(Lab::builder().vlan(100), Mode::Steering);
     rig.lab
         .vsctl(["set", "port", "access0", "tag=200"])
@@ -100,6 +102,7 @@ fn a_switch_port_in_another_vlan_is_one_incident() {
         let others = report["open"][0]["figures"]["addresses"]
             .as_array()
             .map(Vec::len);
+        // The 12 hosts and the IPv6 gateway are folded into the IPv4 gateway's incident.
         if others == Some(13) && open_incidents(&rig) == [format!("no-answer {GATEWAY_IPV4}")] {
             Ok(())
         } else {
@@ -115,7 +118,7 @@ fn a_switch_port_in_another_vlan_is_one_incident() {
 }
 
 #[test]
-fn a_localnet_pod_that_a_udn_of_its_node_cannot_reach_is_not_reported_as_down() {
+fn localnet_pod_unreachable_from_udn_is_not_reported_as_down() {
     let (mut rig, _agent) = start_node(Lab::builder().release(Release::V1_3), Mode::Steering);
     rig.lab.add_secondary_localnet("phys").unwrap();
     let pod = rig.lab.pod_netns(Network(u16::MAX));

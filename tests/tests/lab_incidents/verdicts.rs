@@ -1,4 +1,5 @@
-//! An incident lasts until the repair, and `why` agrees with it.
+//! Tests that an incident stays open until its fault is repaired, and that `why` reaches the same
+//! conclusion as the agent.
 
 use std::{
     net::Ipv6Addr,
@@ -22,7 +23,7 @@ use crate::{
 };
 
 #[test]
-fn a_second_mac_for_the_gateway_outlasts_the_alerts_delay_and_ends_once_why_finds_the_repair() {
+fn gateway_dispute_stays_open_until_why_confirms_repair() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let gateway = GATEWAY_IPV4.to_string();
     let host = rig.lab.add_peer_node(1).unwrap();
@@ -42,7 +43,7 @@ fn a_second_mac_for_the_gateway_outlasts_the_alerts_delay_and_ends_once_why_find
         ping();
     });
 
-    // Readings are 2 s apart, and the alert waits for a minute.
+    // The incident must outlast the alert's one-minute delay. Readings are 2 s apart.
     for number in 3..36 {
         ping();
         wait_for_reading(&rig, number);
@@ -62,7 +63,7 @@ fn a_second_mac_for_the_gateway_outlasts_the_alerts_delay_and_ends_once_why_find
 }
 
 #[test]
-fn no_answer_fails_why_without_a_probe_and_is_an_incident_in_the_status() {
+fn no_answer_incident_appears_in_passive_why_and_status() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let address = UNUSED_IP.to_string();
     let bundle = rig
@@ -95,7 +96,7 @@ fn no_answer_fails_why_without_a_probe_and_is_an_incident_in_the_status() {
 }
 
 #[test]
-fn the_announcements_of_a_host_that_answers_no_solicitation_are_no_reply() {
+fn unsolicited_advertisements_are_not_treated_as_replies() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let address = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 9);
     let frames = vec![unsolicited_advertisement(MAC_A, address); 3];
@@ -116,7 +117,7 @@ fn the_announcements_of_a_host_that_answers_no_solicitation_are_no_reply() {
 }
 
 #[test]
-fn the_advice_for_a_gateway_outside_the_nodes_subnet_corrects_the_rows() {
+fn suggested_fix_for_off_subnet_gateway_corrects_rows() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let hop = "192.0.2.1".parse().unwrap();
     for network in [0, 1, 2].map(Network) {
@@ -136,11 +137,11 @@ fn the_advice_for_a_gateway_outside_the_nodes_subnet_corrects_the_rows() {
     });
     eventually("the new MAC in all rows", || {
         send(&rig, &[arp_reply(MAC_A, hop, Mac([0xff; 6]), hop)]);
-        let (listed, _) = rig.query_json(&["neighbors", "192.0.2.1"]);
-        if listed[0]["routers"] == 3 {
+        let (neighbours, _) = rig.query_json(&["neighbors", "192.0.2.1"]);
+        if neighbours[0]["routers"] == 3 {
             Ok(())
         } else {
-            Err(listed)
+            Err(neighbours)
         }
     });
 }

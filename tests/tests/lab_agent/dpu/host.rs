@@ -1,4 +1,5 @@
-//! On the host of a DPU, the agent only observes.
+//! Tests for `--mode dpu-host`. The agent runs on the machine that hosts the DPU, where there are
+//! no OVN databases, so it only observes traffic.
 
 use neighsteer_tests::lab::BRIDGE_MAC;
 
@@ -6,7 +7,7 @@ use super::support::{attached, wait_for_attachments};
 use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
 #[test]
-fn the_gate_is_refused_on_the_host_with_the_reason() {
+fn steering_gate_is_rejected_in_dpu_host_mode() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.agent(&[&STEER[..], &["--mode", "dpu-host"]].concat());
     let status = agent.wait(TIMEOUT).unwrap();
@@ -20,7 +21,7 @@ fn the_gate_is_refused_on_the_host_with_the_reason() {
 }
 
 #[test]
-fn a_host_interface_is_tracked_when_it_is_added_and_renamed() {
+fn host_interface_is_tracked_across_creation_and_rename() {
     let rig = Rig::start(1, &[]);
     let _agent = rig.agent(&[
         "--mode",
@@ -30,7 +31,7 @@ fn a_host_interface_is_tracked_when_it_is_added_and_renamed() {
         "--check-interval",
         "3600",
     ]);
-    rig.wait_until_status("an agent that waits", |status| status["mode"] == "dpu-host");
+    rig.wait_until_status("the agent to start", |status| status["mode"] == "dpu-host");
     assert!(attached(&rig).is_empty());
 
     let ip = |arguments: &str| {
@@ -53,7 +54,7 @@ fn a_host_interface_is_tracked_when_it_is_added_and_renamed() {
 
     ip("link add later type veth peer name later-peer");
     wait_for_attachments(&rig, &["later"]);
-    // Rename the interface to a name that still has the pins of a deleted interface.
+    // Rename the interface to a name under which a deleted interface left stale BPF pins.
     ip("link add taken type veth peer name taken-peer");
     let attach = rig.datapath(&["attach", "taken"]);
     assert!(attach.status.success(), "{attach:?}");
@@ -63,7 +64,7 @@ fn a_host_interface_is_tracked_when_it_is_added_and_renamed() {
 }
 
 #[test]
-fn commands_that_would_open_a_database_say_that_the_host_has_none() {
+fn database_commands_fail_with_hint_to_run_on_dpu() {
     let rig = Rig::start(1, &[]);
     for command in ["flows", "topology", "bindings", "audit"] {
         let output = rig.run(&[command, "--mode", "dpu-host"]);

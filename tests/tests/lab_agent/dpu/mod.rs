@@ -1,4 +1,5 @@
-//! A DPU and its host. The host is behind a representor, which can be added, removed and renamed.
+//! Tests for the agent on a DPU and on the DPU's host. The DPU reaches the host through a
+//! representor port, which can be added, removed or renamed at runtime.
 
 mod host;
 mod modes;

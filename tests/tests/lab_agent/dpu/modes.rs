@@ -1,4 +1,5 @@
-//! What each mode does with the gate off and on: the table in docs/reference/layouts.md, "DPU nodes".
+//! Checks which features are active in each `--mode`, with the steering gate off and on. The cases
+//! follow the "DPU nodes" table in docs/reference/layouts.md.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -13,12 +14,13 @@ const REPRESENTOR: &str = "pf0hpf";
 /// A neighbour that the source learns.
 const NEIGHBOUR: &str = "172.18.0.77";
 
-/// One row of the table.
+/// A mode and gate setting with the expected behaviour, matching one row in the documented table.
 #[derive(Clone, Copy)]
 struct Case {
     mode: &'static str,
     gate: bool,
-    /// Interfaces with a program; `UPLINK` is the uplink's name.
+    /// Interfaces that should have an eBPF program attached. `UPLINK` is a placeholder for the
+    /// uplink's name.
     datapath: &'static [&'static str],
     flows: usize,
     databases: &'static [&'static str],
@@ -30,7 +32,7 @@ const UPLINK: &str = "uplink";
 const ALL_DATABASES: &[&str] = &["db.sock", "nb.sock", "sb.sock"];
 
 #[test]
-fn full_with_the_gate_off_observes() {
+fn full_mode_only_observes_with_gate_off() {
     check(Case {
         mode: "full",
         gate: false,
@@ -43,7 +45,7 @@ fn full_with_the_gate_off_observes() {
 }
 
 #[test]
-fn full_with_the_gate_on_does_everything() {
+fn full_mode_enables_all_features_with_gate_on() {
     check(Case {
         mode: "full",
         gate: true,
@@ -56,7 +58,7 @@ fn full_with_the_gate_on_does_everything() {
 }
 
 #[test]
-fn a_dpu_with_the_gate_off_observes_both_sides() {
+fn dpu_mode_observes_uplink_and_host_with_gate_off() {
     check(Case {
         mode: "dpu",
         gate: false,
@@ -82,7 +84,7 @@ fn a_dpu_with_the_gate_on_does_everything_for_ipv4() {
 }
 
 #[test]
-fn a_dpus_host_observes_and_opens_nothing() {
+fn dpu_host_mode_observes_without_opening_connections() {
     check(Case {
         mode: "dpu-host",
         gate: false,
@@ -95,12 +97,12 @@ fn a_dpus_host_observes_and_opens_nothing() {
 }
 
 #[test]
-fn audit_and_doctor_without_flags_describe_the_agent_of_a_dpu() {
+fn audit_and_doctor_detect_dpu_mode_from_running_agent() {
     let rig = dpu(2, REPRESENTOR);
     let sysfs = rig.lab.sysfs().display().to_string();
     let flags = ["--mode", "dpu", "--sysfs", &sysfs];
     let _agent = rig.agent(&[&["--steer"], &flags[..]].concat());
-    eventually("the audit of a DPU", || {
+    eventually("audit to detect DPU mode", || {
         let (plain, _) = rig.query_json(&["audit"]);
         let flagged = rig.json(&[&["audit"], &flags[..]].concat());
         if plain[0]["steered"] == true && plain[0]["findings"] == flagged[0]["findings"] {
@@ -117,7 +119,7 @@ fn audit_and_doctor_without_flags_describe_the_agent_of_a_dpu() {
 }
 
 #[test]
-fn a_dpu_finds_its_hosts_node_by_the_name_in_open_vswitch() {
+fn dpu_mode_reads_host_node_name_from_open_vswitch() {
     let rig = dpu(1, REPRESENTOR);
     let file = rig.lab.directory().join("host.json");
     let host = node_manifest("host-7", "replaced-dpu", BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
@@ -170,22 +172,22 @@ fn check(case: Case) {
         rig.wait_for_bindings(neighbour, &[0, 1, 2]);
     }
     if case.static_rows {
-        eventually("static bindings of the peer", || {
+        eventually("the peer's static bindings", || {
             let rows = rig.lab.static_bindings().unwrap();
             let ours: BTreeSet<IpAddr> = rows
                 .iter()
                 .filter(|row| !row.is_masquerade())
                 .filter_map(|row| row.ip.parse().ok())
                 .collect();
-            let wanted: BTreeSet<IpAddr> = peer
+            let expected: BTreeSet<IpAddr> = peer
                 .addresses()
                 .into_iter()
                 .filter(|ip| case.mode == "full" || ip.is_ipv4())
                 .collect();
-            if ours == wanted {
+            if ours == expected {
                 Ok(())
             } else {
-                Err(format!("{ours:?} instead of {wanted:?}"))
+                Err(format!("{ours:?} instead of {expected:?}"))
             }
         });
     }
@@ -217,7 +219,7 @@ fn start(rig: &Rig, case: Case, nodes: &str) -> AgentProcess {
         flags.extend(STEER);
     }
     let agent = rig.agent(&flags);
-    rig.wait_until_status("an agent of that mode", |status| {
+    rig.wait_until_status("the expected mode and gate", |status| {
         let Some(gate) = status["steering_gate"].as_bool() else {
             return false;
         };
@@ -227,9 +229,9 @@ fn start(rig: &Rig, case: Case, nodes: &str) -> AgentProcess {
 }
 
 /// Waits until the agent is connected to exactly these databases.
-fn wait_for_connections(rig: &Rig, agent: &AgentProcess, wanted: &[&str]) {
-    let wanted: BTreeSet<&str> = wanted.iter().copied().collect();
-    eventually(format_args!("connections to {wanted:?}"), || {
+fn wait_for_connections(rig: &Rig, agent: &AgentProcess, expected: &[&str]) {
+    let expected: BTreeSet<&str> = expected.iter().copied().collect();
+    eventually(format_args!("connections to {expected:?}"), || {
         let connections = rig.lab.connections(agent.pid()).unwrap();
         let servers = connections
             .iter()
@@ -242,15 +244,15 @@ fn wait_for_connections(rig: &Rig, agent: &AgentProcess, wanted: &[&str]) {
         let databases: BTreeSet<&str> = servers
             .filter(|name| !name.ends_with(".mgmt") && !is_control(name))
             .collect();
-        if databases == wanted {
+        if databases == expected {
             Ok(())
         } else {
             Err(format!("{databases:?} of {connections:?}"))
         }
     });
 
-    if wanted.is_empty() {
-        // No bridge or control socket either.
+    if expected.is_empty() {
+        // The agent must not connect to any bridge or control socket either.
         let connections = rig.lab.connections(agent.pid()).unwrap();
         assert_eq!(connections, BTreeSet::new());
     }

@@ -1,4 +1,5 @@
-//! The agent finds and tracks the host's representor, and points the static FDB entry at it.
+//! Tests that an agent on a DPU discovers the host's representor port, tracks it as it is recreated
+//! or renamed, and keeps the static FDB entry pointing at it.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -8,15 +9,16 @@ use neighsteer_tests::{
 };
 
 use super::support::{
-    agent, attached, counted, dpu, wait_for_attachments, wait_for_entry, wait_until_left_out,
-    wait_until_steered,
+    agent, attached, dpu, packet_counts, wait_for_attachments, wait_for_fdb_entry,
+    wait_until_skipped, wait_until_steered,
 };
 use crate::rig::{Rig, STEER, eventually, now_ms};
 
 const REPRESENTOR: &str = "pf0hpf";
 
-/// Asserts that the host gets ARP replies from the gateway, both with `arping` and with crafted requests.
-fn assert_host_gets_replies(rig: &Rig) {
+/// Asserts that the gateway's ARP replies reach the host, using both `arping` and hand-built
+/// requests.
+fn assert_host_receives_replies(rig: &Rig) {
     let host = rig.lab.host_netns();
     let gateway = GATEWAY_IPV4.to_string();
     // `arping` exits after the first reply.
@@ -45,7 +47,7 @@ fn send(rig: &Rig, host: &Namespace, frames: &[Vec<u8>]) {
 }
 
 #[test]
-fn the_host_behind_a_representor_is_steered_to_and_answered() {
+fn steered_replies_reach_host_behind_representor() {
     let rig = dpu(3, REPRESENTOR);
     let _agent = agent(&rig, &STEER);
     let status = wait_until_steered(&rig, REPRESENTOR);
@@ -53,16 +55,16 @@ fn the_host_behind_a_representor_is_steered_to_and_answered() {
     assert_eq!(status["groups"][0]["bridge_mac"], BRIDGE_MAC.to_string());
     let ingress = &status["groups"][0]["external_ingress_ports"];
     assert_eq!(ingress, &serde_json::json!([rig.lab.uplink()]));
-    wait_for_entry(&rig, REPRESENTOR);
+    wait_for_fdb_entry(&rig, REPRESENTOR);
     let flows = rig.our_flows();
     assert!(
         flows.iter().all(|flow| flow.contains(",arp")),
-        "no flow for IPv6: {flows:?}"
+        "expected only ARP flows: {flows:?}"
     );
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
-    assert_host_gets_replies(&rig);
-    assert!(sent_by_host(&rig, REPRESENTOR) > 0);
-    let replies = counted(&rig, &rig.lab.uplink(), "arp-reply");
+    assert_host_receives_replies(&rig);
+    assert!(host_request_count(&rig, REPRESENTOR) > 0);
+    let replies = packet_counts(&rig, &rig.lab.uplink(), "arp-reply");
     assert!(
         replies
             .iter()
@@ -72,7 +74,7 @@ fn the_host_behind_a_representor_is_steered_to_and_answered() {
 }
 
 #[test]
-fn bindings_of_ipv4_are_mirrored_and_those_of_ipv6_are_not() {
+fn only_ipv4_bindings_are_mirrored() {
     let rig = dpu(2, REPRESENTOR).mirroring_to_all();
     let _agent = agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
@@ -94,33 +96,33 @@ fn bindings_of_ipv4_are_mirrored_and_those_of_ipv6_are_not() {
 }
 
 #[test]
-fn a_removed_and_recreated_representor_is_tracked_without_polling() {
+fn recreated_representor_is_tracked_without_polling() {
     let rig = dpu(2, REPRESENTOR);
     let _agent = agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
-    wait_for_entry(&rig, REPRESENTOR);
+    wait_for_fdb_entry(&rig, REPRESENTOR);
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
     rig.lab.remove_representor(REPRESENTOR).unwrap();
     wait_for_attachments(&rig, &[&rig.lab.uplink()]);
     // ovs-vswitchd keeps the port with a dead socket until the port is recreated.
     rig.lab.vsctl(["del-port", "br-ex", REPRESENTOR]).unwrap();
-    wait_until_left_out(&rig);
+    wait_until_skipped(&rig);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     rig.lab.make_representor(REPRESENTOR).unwrap();
     rig.lab.vsctl(["add-port", "br-ex", REPRESENTOR]).unwrap();
     wait_until_steered(&rig, REPRESENTOR);
-    wait_for_entry(&rig, REPRESENTOR);
+    wait_for_fdb_entry(&rig, REPRESENTOR);
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
-    assert_host_gets_replies(&rig);
+    assert_host_receives_replies(&rig);
 }
 
 #[test]
-fn a_representor_that_appears_after_the_agent_is_found() {
+fn representor_added_after_startup_is_discovered() {
     let rig = dpu(1, REPRESENTOR);
     rig.lab.remove_representor(REPRESENTOR).unwrap();
     rig.lab.vsctl(["del-port", "br-ex", REPRESENTOR]).unwrap();
     let _agent = agent(&rig, &STEER);
-    let reason = wait_until_left_out(&rig);
+    let reason = wait_until_skipped(&rig);
     assert!(
         reason.contains("none of its ports leads to the host"),
         "{reason}"
@@ -129,22 +131,23 @@ fn a_representor_that_appears_after_the_agent_is_found() {
     rig.lab.make_representor(REPRESENTOR).unwrap();
     rig.lab.vsctl(["add-port", "br-ex", REPRESENTOR]).unwrap();
     wait_until_steered(&rig, REPRESENTOR);
-    wait_for_entry(&rig, REPRESENTOR);
-    assert_host_gets_replies(&rig);
+    wait_for_fdb_entry(&rig, REPRESENTOR);
+    assert_host_receives_replies(&rig);
 }
 
 /// Counts the host's ARP requests that a representor has received.
-fn sent_by_host(rig: &Rig, representor: &str) -> u64 {
-    let counted = counted(rig, representor, "arp-request");
-    let sent = counted
+fn host_request_count(rig: &Rig, representor: &str) -> u64 {
+    let packet_counts = packet_counts(rig, representor, "arp-request");
+    let sent = packet_counts
         .iter()
         .filter(|(direction, _)| direction == "egress");
     sent.map(|(_, packets)| packets).sum()
 }
 
 #[test]
-fn a_named_representor_is_followed_to_another_name_and_its_counters_with_it() {
-    // As in a DPU simulator, the name is not a representor's, so only the flag identifies the port.
+fn renamed_representor_is_tracked_and_keeps_its_counters() {
+    // As in a DPU simulator, the port is not named like a representor, so it can only be identified
+    // through `--host-representor`.
     let rig = dpu(2, "hostport");
     let _agent = agent(
         &rig,
@@ -152,30 +155,30 @@ fn a_named_representor_is_followed_to_another_name_and_its_counters_with_it() {
     );
     wait_until_steered(&rig, "hostport");
     wait_for_attachments(&rig, &[&rig.lab.uplink(), "hostport"]);
-    assert_host_gets_replies(&rig);
-    let before = sent_by_host(&rig, "hostport");
+    assert_host_receives_replies(&rig);
+    let before = host_request_count(&rig, "hostport");
     rig.lab.rename_representor("hostport", "host0").unwrap();
     wait_until_steered(&rig, "host0");
-    wait_for_entry(&rig, "host0");
+    wait_for_fdb_entry(&rig, "host0");
     wait_for_attachments(&rig, &[&rig.lab.uplink(), "host0"]);
-    assert_host_gets_replies(&rig);
-    let after = sent_by_host(&rig, "host0");
-    assert!(after > before, "{after} after {before}");
+    assert_host_receives_replies(&rig);
+    let after = host_request_count(&rig, "host0");
+    assert!(after > before, "before: {before}, after: {after}");
     rig.lab.rename_representor("host0", "hostport").unwrap();
     wait_until_steered(&rig, "hostport");
-    wait_for_entry(&rig, "hostport");
-    assert_host_gets_replies(&rig);
+    wait_for_fdb_entry(&rig, "hostport");
+    assert_host_receives_replies(&rig);
 }
 
 #[test]
-fn cleanup_takes_the_entry_to_the_representor_and_both_programs_off() {
+fn cleanup_removes_fdb_entry_and_both_programs() {
     let rig = dpu(1, REPRESENTOR);
     let mut agent = agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
-    wait_for_entry(&rig, REPRESENTOR);
+    wait_for_fdb_entry(&rig, REPRESENTOR);
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
     agent.kill().unwrap();
-    // OVN-Kubernetes would need the entry too.
+    // Remove the manager, or `cleanup` would keep the static FDB entry for OVN-Kubernetes.
     rig.remove_manager();
     let cleaned = rig.run(&["cleanup", "--mode", "dpu"]);
     assert!(cleaned.status.success(), "{cleaned:?}");
@@ -189,7 +192,7 @@ fn one_shot_commands_find_the_representor() {
     let rig = dpu(1, REPRESENTOR);
     let _agent = agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
-    wait_for_entry(&rig, REPRESENTOR);
+    wait_for_fdb_entry(&rig, REPRESENTOR);
 
     let sysfs = rig.lab.sysfs().display().to_string();
     let run = |command: &str| {

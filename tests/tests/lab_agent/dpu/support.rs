@@ -7,10 +7,11 @@ use serde_json::Value;
 
 use crate::rig::{Rig, bridge, eventually};
 
-/// The number of steering flows on a DPU, which has only IPv4 and a port for the host.
+/// The expected number of steering flows on a DPU, which is IPv4-only and has an extra port for the
+/// host.
 pub const DPU_FLOWS: usize = 14;
 
-/// Starts a lab that simulates a DPU with this representor.
+/// Starts a lab that simulates a DPU whose host is behind `representor`.
 pub fn dpu(udns: u16, representor: &str) -> Rig {
     let rig = Rig::build(Lab::builder().manager(false), udns, &[]);
     rig.lab.become_dpu(representor).unwrap();
@@ -31,7 +32,7 @@ pub fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     rig.agent(&[&mode, flags].concat())
 }
 
-/// Waits until the bridge is steered with the host behind this port, and returns the status.
+/// Waits until steering has converged with `host` as the host port, and returns the agent's status.
 pub fn wait_until_steered(rig: &Rig, host: &str) -> Value {
     rig.wait_for_status("the bridge to be steered", |status| {
         let group = status["groups"].as_array()?.first()?;
@@ -42,8 +43,8 @@ pub fn wait_until_steered(rig: &Rig, host: &str) -> Value {
 }
 
 /// Waits until the agent skips the bridge, and returns the reason.
-pub fn wait_until_left_out(rig: &Rig) -> String {
-    rig.wait_for_status("the bridge to be left out", |status| {
+pub fn wait_until_skipped(rig: &Rig) -> String {
+    rig.wait_for_status("the bridge to be skipped", |status| {
         let steered = bridge(status, "br-ex")?;
         let skipped = status["skipped"].as_array()?;
         let bridge = skipped.iter().find(|skip| skip["object"] == "br-ex")?;
@@ -57,7 +58,7 @@ pub fn wait_until_left_out(rig: &Rig) -> String {
 }
 
 /// Waits until the static FDB entry for the bridge MAC points to the interface.
-pub fn wait_for_entry(rig: &Rig, interface: &str) {
+pub fn wait_for_fdb_entry(rig: &Rig, interface: &str) {
     eventually(format_args!("a static entry to {interface}"), || {
         let number = rig
             .lab
@@ -72,12 +73,12 @@ pub fn wait_for_entry(rig: &Rig, interface: &str) {
     });
 }
 
-/// Waits until exactly these interfaces have a program that is attached.
-pub fn wait_for_attachments(rig: &Rig, wanted: &[&str]) {
-    let wanted: BTreeSet<String> = wanted.iter().map(|name| (*name).to_owned()).collect();
-    eventually(format_args!("programs on {wanted:?}"), || {
+/// Waits until eBPF programs are attached to exactly the given interfaces.
+pub fn wait_for_attachments(rig: &Rig, expected: &[&str]) {
+    let expected: BTreeSet<String> = expected.iter().map(|name| (*name).to_owned()).collect();
+    eventually(format_args!("programs on {expected:?}"), || {
         let attached = attached(rig);
-        if attached == wanted {
+        if attached == expected {
             Ok(())
         } else {
             Err(format!("{attached:?}"))
@@ -85,7 +86,7 @@ pub fn wait_for_attachments(rig: &Rig, wanted: &[&str]) {
     });
 }
 
-/// Returns the interfaces with a program that is attached.
+/// Returns the interfaces that have an eBPF program attached.
 pub fn attached(rig: &Rig) -> BTreeSet<String> {
     let stats = rig.stats().unwrap_or_default();
     let attached = stats.iter().filter(|stats| stats["state"] == "attached");
@@ -93,8 +94,8 @@ pub fn attached(rig: &Rig) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Returns the packets of a kind that were counted on an interface, by direction.
-pub fn counted(rig: &Rig, interface: &str, kind: &str) -> Vec<(String, u64)> {
+/// Returns `(direction, packets)` for each counter on `interface` that matches `kind`.
+pub fn packet_counts(rig: &Rig, interface: &str, kind: &str) -> Vec<(String, u64)> {
     let stats = rig.stats().unwrap_or_default();
     stats
         .iter()

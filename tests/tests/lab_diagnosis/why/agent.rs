@@ -1,10 +1,11 @@
-//! `why`, `audit` and `bindings` while an agent observes, steers or is paused.
+//! Tests that `why`, `audit` and `bindings` adapt their findings and advice to whether the agent is
+//! observing, steering, paused or dead.
 
 use std::{process::Stdio, thread, time::Duration};
 
 use neighsteer_tests::lab::{BRIDGE_MAC, FlowSet, Network};
 
-use super::{ONE, add_flow, expect, node, ping, run_why, why};
+use super::{MAC_A, add_flow, expect, node, ping, run_why, why};
 use crate::rig::{Rig, now_ms};
 
 /// Runs a command with the agent's state directory.
@@ -14,8 +15,7 @@ fn with_state(rig: &Rig, mut command: std::process::Command) -> std::process::Ou
 }
 
 #[test]
-fn advice_fits_the_state_of_the_agent_and_its_incidents_and_the_effect_of_the_probe_are_mentioned()
-{
+fn why_reflects_agent_state_incidents_and_probe_effects() {
     let rig = node();
     let default = rig.lab.openflow_ports().unwrap()[&Network::DEFAULT.patch_port()];
     let to_default =
@@ -58,7 +58,7 @@ fn advice_fits_the_state_of_the_agent_and_its_incidents_and_the_effect_of_the_pr
 
     let port = Network(1).external_port();
     rig.lab
-        .insert_static_binding(&port, "172.18.0.8", &ONE.to_string())
+        .insert_static_binding(&port, "172.18.0.8", &MAC_A.to_string())
         .unwrap();
     rig.lab
         .add_external_host("172.18.0.8".parse().unwrap())
@@ -89,7 +89,7 @@ fn advice_fits_the_state_of_the_agent_and_its_incidents_and_the_effect_of_the_pr
 }
 
 #[test]
-fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
+fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     let rig = Rig::start(1, &[1]);
     let mut agent = rig.steering_agent_with(&["--steer", crate::rig::LONG_GRACE]);
     expect(0, &["no findings"], || {
@@ -97,7 +97,8 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
         rig.run(&["audit"])
     });
 
-    // Without the resolver's lease, a request makes a learnt flow. The manager would replace our flows.
+    // Without the resolver's lease, each request installs a learnt flow. Pause the manager so that
+    // it does not replace our flows.
     rig.lab.pause_manager().unwrap();
     let holder = neighsteer_tests::rig::LockHolder::start(&rig, "steal");
     expect(0, &["no findings"], || {
@@ -118,7 +119,7 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
 
     let learn = |network, ip: &str| {
         rig.lab
-            .insert_mac_binding(Network(network), ip, &ONE.to_string(), now_ms())
+            .insert_mac_binding(Network(network), ip, &MAC_A.to_string(), now_ms())
             .unwrap();
     };
     let mut host = 20;
@@ -141,7 +142,7 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
 }
 
 #[test]
-fn audit_says_if_our_flows_are_there_and_no_agent_holds_the_lease() {
+fn audit_reports_steering_flows_without_lease_holder() {
     let rig = Rig::unmanaged(1, &[]);
     let lease = || {
         let output = rig.run(&["audit", "--output", "json"]);
@@ -149,19 +150,19 @@ fn audit_says_if_our_flows_are_there_and_no_agent_holds_the_lease() {
         audits[0]["resolver_lease"].as_bool()
     };
     assert_eq!(lease(), None);
-    // Lasting flows would end a second after the resolver's lease.
+    // Disable lasting flows, which would expire a second after the resolver's lease.
     let mut agent = rig.steering_agent_with(&crate::rig::STEER_WITHOUT_LEASE);
     rig.wait_for_lease(true);
     assert_eq!(lease(), Some(true));
     agent.kill().unwrap();
     rig.wait_for_lease(false);
     assert_eq!(lease(), Some(false));
-    let words = ["no agent holds the resolver's lease"];
-    expect(0, &words, || rig.run(&["audit"]));
+    let expected = ["no agent holds the resolver's lease"];
+    expect(0, &expected, || rig.run(&["audit"]));
 }
 
 #[test]
-fn after_a_crash_audit_finds_the_fan_out_and_names_the_fallback_flows_as_ours() {
+fn audit_reports_fan_out_and_fallback_flows_after_crash() {
     let lab = neighsteer_tests::lab::Lab::builder().udns(1);
     let rig = Rig::on(
         lab.release(neighsteer_tests::lab::Release::V1_3)
@@ -169,12 +170,12 @@ fn after_a_crash_audit_finds_the_fan_out_and_names_the_fallback_flows_as_ours() 
             .unwrap(),
     );
     rig.steering_agent().kill().unwrap();
-    let words = ["fan-out to 2", "are neighsteer's fallback flows"];
-    expect(1, &words, || rig.run(&["audit"]));
+    let expected = ["fan-out to 2", "are neighsteer's fallback flows"];
+    expect(1, &expected, || rig.run(&["audit"]));
 }
 
 #[test]
-fn a_request_that_the_agent_sends_passes_unless_the_bridge_keeps_it_from_the_uplink() {
+fn why_checks_that_agent_requests_reach_uplink() {
     let rig = Rig::start(1, &[1]);
     let _agent = rig.steering_agent();
     let request = format!(
@@ -204,7 +205,7 @@ fn a_request_that_the_agent_sends_passes_unless_the_bridge_keeps_it_from_the_upl
 }
 
 #[test]
-fn the_fan_out_fails_an_audit_unless_the_agent_only_observes() {
+fn fan_out_fails_audit_unless_agent_is_observing() {
     let rig = Rig::start(2, &[]);
     rig.lab
         .set_flows(neighsteer_tests::lab::FlowSet::Legacy)
@@ -234,10 +235,10 @@ fn why_reports_a_missing_lease_only_while_no_agent_holds_it() {
     }
     agent.kill().unwrap();
     for address in addresses {
-        let texts = [
+        let expected_lines = [
             "no agent holds the resolver's lease on br-ex",
             "no agent answers",
         ];
-        why(&rig, &format!("tenant-1 {address}"), 0, &texts);
+        why(&rig, &format!("tenant-1 {address}"), 0, &expected_lines);
     }
 }

@@ -1,4 +1,4 @@
-//! The bridge's forwarding entry for a neighbour.
+//! Tests that `why` detects a stale or missing FDB entry for a neighbour on the external bridge.
 
 use std::time::Duration;
 
@@ -7,16 +7,16 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, Network},
 };
 
-use super::{add_flow, expect, node, ping, run_why, succeed};
+use super::{add_flow, expect, node, ping, run_checked, run_why};
 
 #[test]
-fn why_reports_a_stale_fdb_entry_on_a_localnet_port_and_its_repair_by_the_probe() {
+fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
     let mut rig = node();
     let localnet = rig.lab.add_secondary_localnet("phys").unwrap().patch_port();
     let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let mark = Network::DEFAULT.conntrack_mark();
 
-    // As on a node whose pods reach localnet machines.
+    // Install the flows that a node has when its pods can reach machines on a localnet network.
     for family in ["ip", "ipv6"] {
         let commit = format!("ct(commit,zone=64000,exec(set_field:{mark:#x}->ct_mark))");
         add_flow(
@@ -31,18 +31,18 @@ fn why_reports_a_stale_fdb_entry_on_a_localnet_port_and_its_repair_by_the_probe(
         &format!("{advertisements},actions=output:{default},NORMAL"),
     );
     let pod = rig.lab.pod_netns(Network(u16::MAX));
-    succeed(pod.command("ip"), "link set eth0 up");
+    run_checked(pod.command("ip"), "link set eth0 up");
     let machine = rig.lab.add_peer_node(1).unwrap();
     let mac = machine.mac();
     let uplink = rig.lab.uplink();
     let last_frame = [who_has(mac, [0; 4].into(), [172, 18, 0, 130].into())];
 
     for address in machine.addresses().map(|address| address.to_string()) {
-        let stale = format!(
+        let stale_message = format!(
             "WRONG    forwarding  the FDB of br-ex had {mac} on the localnet port {localnet}"
         );
-        let repaired = format!("moved the FDB entry of {mac} from {localnet} to {uplink}");
-        expect(1, &[&stale, &repaired], || {
+        let repair_message = format!("moved the FDB entry of {mac} from {localnet} to {uplink}");
+        expect(1, &[&stale_message, &repair_message], || {
             ping(&rig, 0, &address, true);
             rig.lab
                 .send(&pod, "eth0", &last_frame, Duration::ZERO)
@@ -57,7 +57,7 @@ fn why_reports_a_stale_fdb_entry_on_a_localnet_port_and_its_repair_by_the_probe(
 }
 
 #[test]
-fn why_reports_flooding_and_the_flow_without_normal_even_if_the_router_bypasses_the_fdb() {
+fn flow_without_normal_is_reported_even_if_router_bypasses_fdb() {
     let rig = node();
     // Unlike the default network, a UDN sends straight to the uplink.
     let udn = rig.lab.ofport(&Network(1).patch_port()).unwrap();
@@ -65,8 +65,8 @@ fn why_reports_flooding_and_the_flow_without_normal_even_if_the_router_bypasses_
     for (address, protocol) in peer.addresses().into_iter().zip(["arp", "icmp6"]) {
         let flow = format!("priority=200,{protocol},dl_dst={BRIDGE_MAC} actions=output:");
         add_flow(&rig, &format!("cookie=0x7,{flow}{udn},LOCAL"));
-        let named = format!("lacks NORMAL (cookie=0x7, table=0, {flow}patch-");
-        expect(0, &["br-ex floods the packets for", &named], || {
+        let flow_message = format!("lacks NORMAL (cookie=0x7, table=0, {flow}patch-");
+        expect(0, &["br-ex floods the packets for", &flow_message], || {
             rig.lab.flush_fdb().unwrap();
             run_why(&rig, &format!("tenant-1 {address}"))
         });

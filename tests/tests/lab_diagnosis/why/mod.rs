@@ -1,4 +1,5 @@
-//! Compares the results of `why`, `audit` and `bindings` with pings from real pods in a lab.
+//! Tests that the diagnoses from `why`, `audit` and `bindings` agree with what happens when a real
+//! pod sends a ping. This module holds the shared helpers.
 
 mod agent;
 mod forwarding;
@@ -28,9 +29,9 @@ use neighsteer_tests::{
 
 use crate::rig::Rig;
 
-const ONE: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
-const OTHER: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
-/// One run of `why` may take 20 s.
+const MAC_A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
+const MAC_B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+/// Allows for several retries, since a single `why` run can take 20 s.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Starts a node with OVN-Kubernetes' fan-out flows, two UDNs, and pods in the default network and the first UDN.
@@ -40,19 +41,25 @@ fn node() -> Rig {
     rig
 }
 
-/// Waits until a command ends with this code and prints all these texts. A stalled daemon can miss a probe.
-fn expect(code: i32, texts: &[&str], mut run: impl FnMut() -> Output) {
-    wait_until(TIMEOUT, format!("exit code {code} with {texts:?}"), || {
-        let output = run();
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        let is_expected =
-            output.status.code() == Some(code) && texts.iter().all(|wanted| text.contains(wanted));
-        if !is_expected {
-            return Err(format!("{}: {text}", output.status));
-        }
-        println!("{text}");
-        Ok(())
-    })
+/// Reruns a command until it exits with `code` and prints every string in `expected`. Retrying is
+/// necessary because a stalled daemon can miss a probe.
+fn expect(code: i32, expected: &[&str], mut run: impl FnMut() -> Output) {
+    wait_until(
+        TIMEOUT,
+        format!("exit code {code} with {expected:?}"),
+        || {
+            let output = run();
+            let text =
+                String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            let is_expected = output.status.code() == Some(code)
+                && expected.iter().all(|wanted| text.contains(wanted));
+            if !is_expected {
+                return Err(format!("{}: {text}", output.status));
+            }
+            println!("{text}");
+            Ok(())
+        },
+    )
     .unwrap();
 }
 
@@ -62,11 +69,11 @@ fn run_why(rig: &Rig, arguments: &str) -> Output {
     rig.run(&command)
 }
 
-fn why(rig: &Rig, arguments: &str, code: i32, texts: &[&str]) {
-    expect(code, texts, || run_why(rig, arguments));
+fn why(rig: &Rig, arguments: &str, code: i32, expected: &[&str]) {
+    expect(code, expected, || run_why(rig, arguments));
 }
 
-/// Checks that a pod's ping is answered, or that it is not.
+/// Pings `address` from a pod until the outcome matches `is_answered`.
 fn ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
     let ping = || {
         let timeout = Duration::from_secs(1);
@@ -74,10 +81,10 @@ fn ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
             .ping(Network(network), address.parse().unwrap(), timeout)
             .unwrap()
     };
-    // The datapath's cached flows outlive a change for a moment.
+    // Retry, because cached datapath flows briefly outlive a configuration change.
     wait_until(
         TIMEOUT,
-        format!("a ping of {address}: {is_answered}"),
+        format!("a ping to {address} (reply expected: {is_answered})"),
         || {
             if ping().is_some() == is_answered {
                 Ok(())
@@ -89,12 +96,12 @@ fn ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
     .unwrap();
 }
 
-fn succeed(mut command: Command, arguments: &str) {
+fn run_checked(mut command: Command, arguments: &str) {
     stdout(command.args(arguments.split(' ')));
 }
 
 fn nbctl(rig: &Rig, arguments: &str) {
-    succeed(rig.lab.tool("ovn-nbctl"), arguments);
+    run_checked(rig.lab.tool("ovn-nbctl"), arguments);
     rig.lab.sync().unwrap();
 }
 
@@ -107,7 +114,8 @@ fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
     frame
 }
 
-/// Runs `test` while a host outside responds to each ARP request for an address on a VLAN with these frames.
+/// Runs `test` while an external host sends `frames` in response to every ARP request for `address`
+/// on `vlan`.
 fn with_host(rig: &Rig, (address, vlan): (Ipv4Addr, u16), frames: &[Vec<u8>], test: impl FnOnce()) {
     let outside = rig.lab.external_netns();
     let socket = outside

@@ -1,4 +1,5 @@
-//! Next hops with ECMP and BFD, next hops that northd ignores, and those that are other nodes.
+//! Tests how `why` and `incidents` handle unusual next hops: ECMP routes with and without BFD, next
+//! hops that northd ignores, and routes through other nodes.
 
 use std::{
     net::{IpAddr, UdpSocket},
@@ -10,13 +11,13 @@ use std::{
 
 use neighsteer_tests::lab::{Network, POD_IPV4, POD_IPV6, PeerNode};
 
-use super::{ONE, add_flow, expect, nbctl, node, ping, succeed, why};
+use super::{MAC_A, add_flow, expect, nbctl, node, ping, run_checked, why};
 use crate::rig::{Rig, now_ms};
 
 const REMOTE: [&str; 2] = ["192.0.2.1", "2001:db8::1"];
 const BFD_PORT: u16 = 3784;
 
-/// A host that answers BFD (RFC 5880) until this is dropped.
+/// A minimal BFD responder (RFC 5880) that runs until dropped.
 struct BfdPeer {
     _running: Arc<()>,
 }
@@ -45,26 +46,27 @@ impl BfdPeer {
             };
             // The top two bits of byte 1 are the session state.
             packet[1] = if packet[1] >> 6 == DOWN { INIT } else { UP } << 6;
-            // The sender's discriminator serves as ours too.
+            // Reuse the sender's discriminator as our own.
             packet.copy_within(4..8, 8);
             sender.set_port(BFD_PORT);
-            // The link may be down.
+            // Ignore send errors, since the link may be down.
             drop(socket.send_to(&packet, sender));
         }
     }
 }
 
-/// Adds two hosts that own the remote addresses, as external gateways of the default network's pod.
+/// Adds two hosts that both own the `REMOTE` addresses, and makes them external gateways for the
+/// pod on the default network.
 fn external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
     let router = Network::DEFAULT.gateway_router();
     let port = Network::DEFAULT.external_port();
     [1, 2].map(|number| {
         let peer = rig.lab.add_peer_node(number).unwrap();
         let ip = || peer.namespace().command("ip");
-        succeed(ip(), "link set lo up");
+        run_checked(ip(), "link set lo up");
         let pods = [IpAddr::from(POD_IPV4), POD_IPV6.into()];
         for ((hop, pod), remote) in peer.addresses().into_iter().zip(pods).zip(REMOTE) {
-            succeed(ip(), &format!("addr add {remote} dev lo"));
+            run_checked(ip(), &format!("addr add {remote} dev lo"));
             nbctl(
                 rig,
                 &format!("{options} --policy=src-ip lr-route-add {router} {pod} {hop} {port}"),
@@ -79,7 +81,7 @@ fn query_agent(rig: &Rig, arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
+fn why_and_incidents_use_bfd_state_of_external_gateways() {
     let rig = node();
     let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
@@ -110,12 +112,12 @@ fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
 
     // The first gateway dies.
     drop(first_daemon);
-    succeed(
+    run_checked(
         peers[0].namespace().command("ip"),
         "addr flush scope global",
     );
     for (remote, first, second) in families() {
-        let texts = [
+        let expected = [
             format!("through {second} on"),
             format!("BFD to {first} is down"),
         ];
@@ -123,7 +125,7 @@ fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
             &rig,
             &format!("lab/pod {remote}"),
             0,
-            &[&texts[0], &texts[1]],
+            &[&expected[0], &expected[1]],
         );
         ping(&rig, 0, remote, true);
     }
@@ -134,7 +136,7 @@ fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
         &["checked only if it is named"],
     );
 
-    // The second one still answers ARP and NDP.
+    // Stop BFD on the second gateway, which still answers ARP and NDP.
     drop(second_daemon);
     for (remote, first, second) in families() {
         let cause = [
@@ -155,21 +157,21 @@ fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
 }
 
 #[test]
-fn a_stale_ecmp_route_and_a_policy_that_northd_ignores_are_named() {
+fn stale_ecmp_route_and_ignored_policy_are_reported() {
     let rig = node();
-    let [gone, alive] = external_gateways(&rig, "--ecmp");
-    let dead = gone.addresses();
-    let others = alive.addresses();
-    gone.remove().unwrap();
+    let [dead_gateway, live_gateway] = external_gateways(&rig, "--ecmp");
+    let dead = dead_gateway.addresses();
+    let others = live_gateway.addresses();
+    dead_gateway.remove().unwrap();
     for ((dead, other), remote) in dead.into_iter().zip(others).zip(REMOTE) {
-        let share = format!(
+        let ecmp_message = format!(
             "ECMP sends some connections to {dead}, and the others to {other}; without BFD"
         );
         why(
             &rig,
             &format!("lab/pod {remote}"),
             1,
-            &["no host answers", &share],
+            &["no host answers", &ecmp_message],
         );
     }
 
@@ -178,7 +180,7 @@ fn a_stale_ecmp_route_and_a_policy_that_northd_ignores_are_named() {
         ("192.0.2.9", "ip4", "203.0.113.1"),
         ("2001:db8::9", "ip6", "2001:db8:f::1"),
     ] {
-        succeed(
+        run_checked(
             rig.lab.external_netns().command("ip"),
             &format!("addr add {remote} dev ext0"),
         );
@@ -186,20 +188,20 @@ fn a_stale_ecmp_route_and_a_policy_that_northd_ignores_are_named() {
             &rig,
             &format!("lr-policy-add {router} 10 {field}.dst=={remote} reroute {hop}"),
         );
-        let ignored = format!("northd ignores the next hop {hop} of the reroute policy");
-        why(&rig, &format!("tenant-1 {remote}"), 0, &[&ignored]);
+        let policy_message = format!("northd ignores the next hop {hop} of the reroute policy");
+        why(&rig, &format!("tenant-1 {remote}"), 0, &[&policy_message]);
         ping(&rig, 1, remote, true);
     }
 }
 
 /// Adds routes through a dead node and a dead router, and asserts that only the router causes an incident.
-fn only_the_dead_router_is_an_incident(rig: &Rig, node: [&str; 2], flags: &[&str]) {
+fn assert_only_dead_router_raises_incident(rig: &Rig, node: [&str; 2], flags: &[&str]) {
     let router = Network::DEFAULT.gateway_router();
     let port = Network::DEFAULT.external_port();
     let routes = [
         ("10.244.1.1", format!("{} {port}", node[0])),
         ("fd00:244:1::1", format!("{} {port}", node[1])),
-        // The agent monitors a route without a port only by its row.
+        // These routes omit the output port, so the agent can only monitor them by row.
         ("192.0.2.1", "172.18.0.78".to_owned()),
         ("2001:db8::1", "fd00:18::78".to_owned()),
     ];
@@ -226,7 +228,7 @@ fn only_the_dead_router_is_an_incident(rig: &Rig, node: [&str; 2], flags: &[&str
 
     for address in node {
         rig.lab
-            .insert_mac_binding(Network::DEFAULT, address, &ONE.to_string(), now_ms())
+            .insert_mac_binding(Network::DEFAULT, address, &MAC_A.to_string(), now_ms())
             .unwrap();
         expect(0, &["  node\n"], || {
             query_agent(rig, &["neighbors", address])
@@ -235,22 +237,22 @@ fn only_the_dead_router_is_an_incident(rig: &Rig, node: [&str; 2], flags: &[&str
 }
 
 #[test]
-fn a_dead_node_that_the_databases_show_is_no_next_hop_and_no_incident() {
+fn dead_node_known_from_databases_raises_no_incident() {
     let rig = node();
     nbctl(
         &rig,
         "create address_set name=nodes addresses=\"fd00:18::77\" external_ids:\"k8s.ovn.org/name\"=node-ips \
          external_ids:\"k8s.ovn.org/owner-type\"=ClusterNodeIPs",
     );
-    succeed(
+    run_checked(
         rig.lab.tool("ovn-sbctl"),
         "chassis-add other geneve 172.18.0.77",
     );
-    only_the_dead_router_is_an_incident(&rig, ["172.18.0.77", "fd00:18::77"], &[]);
+    assert_only_dead_router_raises_incident(&rig, ["172.18.0.77", "fd00:18::77"], &[]);
 }
 
 #[test]
-fn a_dead_node_that_only_its_node_object_shows_is_no_next_hop_and_no_incident() {
+fn dead_node_known_from_node_object_raises_no_incident() {
     let rig = node();
     let manifests = rig.lab.manifests().unwrap();
     let peer = rig.lab.add_peer_node(7).unwrap();
@@ -258,5 +260,5 @@ fn a_dead_node_that_only_its_node_object_shows_is_no_next_hop_and_no_incident() 
     let [ipv4, ipv6] = peer.addresses().map(|address| address.to_string());
     peer.remove().unwrap();
     let flags = ["--nodes", manifests.directory().to_str().unwrap()];
-    only_the_dead_router_is_an_incident(&rig, [&ipv4, &ipv6], &flags);
+    assert_only_dead_router_raises_incident(&rig, [&ipv4, &ipv6], &flags);
 }

@@ -1,14 +1,15 @@
-//! `why` with routes, policies, and addresses that do not belong to a neighbour.
+//! Tests that `why` follows routes and policies to find the next hop, and recognises addresses that
+//! belong to a pod, a Service or the node itself.
 
 use neighsteer_tests::lab::{NODE, Network};
 
-use super::{add_flow, nbctl, node, ping, succeed, why};
+use super::{add_flow, nbctl, node, ping, run_checked, why};
 
 #[test]
-fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_node_are_named() {
+fn why_follows_routing_and_identifies_cluster_addresses() {
     let rig = node();
     let router = Network(1).gateway_router();
-    succeed(
+    run_checked(
         rig.lab.external_netns().command("ip"),
         "addr add 192.0.2.1/32 dev ext0",
     );
@@ -99,7 +100,7 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
     why(&rig, "default 172.18.0.3", 0, &["this node's own address"]);
     ping(&rig, 0, "172.18.0.3", true);
 
-    succeed(
+    run_checked(
         rig.lab.node_netns().command("ip"),
         "addr add 172.18.0.60/32 dev br-ex",
     );
@@ -140,7 +141,7 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
         );
     }
 
-    // Gateway mode local: the pods' packets go to the management port.
+    // Simulate local gateway mode, where pod traffic is routed to the management port.
     let switch = Network(1).pod_switch();
     let management = format!("k8s-{}", Network(1).pod_switch());
     nbctl(&rig, &format!("lsp-add {switch} {management}"));

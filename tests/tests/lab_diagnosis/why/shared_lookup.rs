@@ -1,4 +1,5 @@
-//! A follower without a row knows the source's neighbours, but only with the shared lookup.
+//! Tests how diagnostics account for the shared lookup, which lets a follower use the source's MAC
+//! binding when it does not have its own row.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use neighsteer_tests::{
     monitoring::http_get,
 };
 
-use super::{OTHER, expect, ping, why};
+use super::{MAC_B, expect, ping, why};
 use crate::rig::{Rig, STEER};
 
 const HOST: &str = "172.18.0.9";
@@ -26,7 +27,8 @@ fn node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
     (rig, agent)
 }
 
-/// Checks what the commands print on the node, and `why` and `bindings` for its bundle too.
+/// Checks the output on the live node, then repeats `why` and `bindings` against a bundle. `lookup`
+/// is expected from `status` and `doctor`, `binding` from `why`, and `rows` from `bindings`.
 fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
     expect(0, &[lookup], || {
         rig.query(&["status", "--details"]).output().unwrap()
@@ -41,11 +43,11 @@ fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
     let file = rig.lab.directory().join("bundle.tar.gz");
     let file = file.to_str().unwrap();
     expect(0, &[], || rig.run(&["bundle", file]));
-    for (words, text) in [
+    for (arguments, text) in [
         (&["why", "tenant-1", HOST][..], binding),
         (&["bindings"], rows),
     ] {
-        let mut command = rig.lab.neighsteer(words).unwrap();
+        let mut command = rig.lab.neighsteer(arguments).unwrap();
         command.args(["--from", file]);
         expect(0, &[text], || command.output().unwrap());
     }
@@ -63,18 +65,20 @@ fn a_neighbour_of_the_source_is_known_to_followers_and_so_is_its_stale_mac() {
     );
     rig.wait_until_known_to_all(HOST.parse().unwrap());
 
-    let moved = "172.18.0.10";
-    rig.lab.add_external_host(moved.parse().unwrap()).unwrap();
-    rig.source_learns(moved);
+    let moved_ip = "172.18.0.10";
+    rig.lab
+        .add_external_host(moved_ip.parse().unwrap())
+        .unwrap();
+    rig.source_learns(moved_ip);
     rig.lab.sync().unwrap();
-    ping(&rig, 1, moved, false);
-    let texts = [binding, "the probe has corrected the row"];
-    why(&rig, &format!("tenant-1 {moved}"), 1, &texts);
-    ping(&rig, 1, moved, true);
+    ping(&rig, 1, moved_ip, false);
+    let expected = [binding, "the probe has corrected the row"];
+    why(&rig, &format!("tenant-1 {moved_ip}"), 1, &expected);
+    ping(&rig, 1, moved_ip, true);
 }
 
 #[test]
-fn with_the_lookup_off_only_rows_count_and_nothing_warns() {
+fn disabled_lookup_reports_only_rows_without_warning() {
     let (rig, _agent) = node(&["--no-shared-lookup"], "off");
     expect_reports(
         &rig,
@@ -86,21 +90,22 @@ fn with_the_lookup_off_only_rows_count_and_nothing_warns() {
 }
 
 #[test]
-fn a_mac_that_followers_keep_after_a_stray_frame_is_no_fault() {
+fn followers_keeping_mac_after_stray_frame_is_not_a_fault() {
     let (rig, _agent) = node(&[], "active");
     ping(&rig, 0, &GATEWAY_IPV4.to_string(), true);
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
-    let stray = [who_has(OTHER, GATEWAY_IPV4, NODE_IPV4)];
+    let stray = [who_has(MAC_B, GATEWAY_IPV4, NODE_IPV4)];
     let state = rig.lab.state_directory().display().to_string();
     expect(0, &["several MACs answer"], || {
-        // The gateway's own next request, about 5 s after the ping, gives the source the right MAC again.
+        // Resend on each attempt: about 5 s after the ping, the gateway sends a request that
+        // restores the correct MAC on the source.
         rig.lab.send_from_outside(&stray, Duration::ZERO).unwrap();
         rig.run(&["bindings", "--state-dir", &state])
     });
 }
 
 #[test]
-fn an_unavailable_lookup_is_a_warning_and_its_metric_is_zero() {
+fn unavailable_lookup_warns_and_zeroes_metric() {
     let port = "127.0.0.1:9410";
     let (mut rig, _agent) = node(&["--http", port], "active");
     let assert_metric = |rig: &Rig, value: u8| {
@@ -111,8 +116,8 @@ fn an_unavailable_lookup_is_a_warning_and_its_metric_is_zero() {
     assert_metric(&rig, 1);
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
-    let texts = ["warning shared lookup on br-ex", "may wait a second"];
-    expect(1, &texts, || rig.run(&["doctor", STEER[0], STEER[1]]));
+    let expected = ["warning shared lookup on br-ex", "may wait a second"];
+    expect(1, &expected, || rig.run(&["doctor", STEER[0], STEER[1]]));
     assert_metric(&rig, 0);
     assert_eq!(rig.query_json(&["neighbors", HOST]).0[0]["routers"], 1);
 }

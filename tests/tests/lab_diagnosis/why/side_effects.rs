@@ -1,4 +1,6 @@
-//! The effect of the probe of `why` on the routers' rows, and its unicast requests to the MAC in those rows.
+//! Tests that probing with `why` does not break working traffic. A broadcast probe can draw a late
+//! reply from a second host, such as a firewall, so `why` also sends unicast requests to the MAC
+//! that the routers were already using.
 
 use std::{
     net::IpAddr,
@@ -20,7 +22,7 @@ use nix::{
     unistd::{Pid, read},
 };
 
-use super::{ONE, OTHER, node, ping, run_why, succeed, why};
+use super::{MAC_A, MAC_B, node, ping, run_checked, run_why, why};
 use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
 /// Returns the router ports whose row for `address` has a MAC other than `mac`.
@@ -30,7 +32,7 @@ fn ports_with_other_mac(rig: &Rig, address: IpAddr, mac: &str) -> Vec<String> {
     rows.map(|row| row.logical_port).collect()
 }
 
-fn a_late_firewall_takes_no_traffic(rig: &Rig) {
+fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac().to_string();
     for (address, delay_ms) in server.addresses().into_iter().zip([600, 20]) {
@@ -38,7 +40,7 @@ fn a_late_firewall_takes_no_traffic(rig: &Rig) {
             ping(rig, id, &address.to_string(), true);
         }
         wait_for_refill();
-        let firewall = [(OTHER, address)];
+        let firewall = [(MAC_B, address)];
         let delay = Duration::from_millis(delay_ms);
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(rig, &format!("tenant-1 {address}"));
@@ -55,24 +57,26 @@ fn a_late_firewall_takes_no_traffic(rig: &Rig) {
     }
 }
 
-/// With 21 routers, OVN's meter drops most copies of the reply that follows the firewall's.
+/// With 21 routers, OVN's meter drops most copies of any reply that arrives right after the
+/// firewall has replied.
 #[test]
-fn routers_keep_a_mac_that_answers_although_a_firewall_answers_later() {
+fn routers_keep_working_mac_despite_late_firewall_reply() {
     let rig = Rig::build(Lab::builder(), 20, &[0, 1]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    a_late_firewall_takes_no_traffic(&rig);
+    assert_late_firewall_does_not_steal_traffic(&rig);
 }
 
 #[test]
-fn steered_routers_keep_a_mac_that_answers_although_a_firewall_answers_later() {
+fn steered_routers_keep_working_mac_despite_late_firewall_reply() {
     let rig = node();
     let _agent = rig.steering_agent();
-    a_late_firewall_takes_no_traffic(&rig);
+    assert_late_firewall_does_not_steal_traffic(&rig);
 }
 
-/// Runs `why` for a server in use, for which a firewall answers 400 ms later. Calls `on_broadcast` with the number of each
-/// broadcast request and its frame, and returns their count.
-fn broadcasts_to_find_a_firewall(
+/// Runs `why` against an active server while a firewall also answers for its address, 400 ms later.
+/// Calls `on_broadcast` with the 1-based index and frame for each broadcast request, and returns
+/// how many were sent.
+fn count_probe_broadcasts(
     rig: &Rig,
     address: IpAddr,
     on_broadcast: impl Fn(usize, Vec<u8>) + Sync,
@@ -97,7 +101,7 @@ fn broadcasts_to_find_a_firewall(
         broadcasts
     };
 
-    let firewall = [(OTHER, address)];
+    let firewall = [(MAC_B, address)];
     let delay = Duration::from_millis(400);
     let run = || with_background_task(count, || run_why(rig, &format!("tenant-1 {address}")));
     let (broadcasts, output) = with_responders(&rig.lab, &firewall, delay, run).unwrap();
@@ -111,41 +115,41 @@ fn two_broadcasts_are_enough_to_find_a_slow_firewall() {
     let rig = node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
-    // A stall of ovs-vswitchd can cause one more request.
+    // Retry, because an ovs-vswitchd stall can cause an extra request.
     eventually("two broadcasts", || {
-        match broadcasts_to_find_a_firewall(&rig, address, |_, _| {}) {
+        match count_probe_broadcasts(&rig, address, |_, _| {}) {
             2 => Ok(()),
             broadcasts => Err(broadcasts),
         }
     });
 }
 
-/// OVN, the host and the agent send such probes at any time.
+/// OVN, the host and the agent can all send unrelated unicast probes while `why` is running.
 #[test]
-fn an_unanswered_probe_of_another_mac_does_not_hide_the_firewall() {
+fn unrelated_unanswered_probe_does_not_hide_firewall() {
     let rig = node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     let open = || PacketSocket::open("br-ex").unwrap();
     let host = rig.lab.node_netns().enter(open).unwrap();
-    broadcasts_to_find_a_firewall(&rig, address, |number, mut request| {
+    count_probe_broadcasts(&rig, address, |number, mut request| {
         if number <= 2 {
-            request[..6].copy_from_slice(&ONE.0);
+            request[..6].copy_from_slice(&MAC_A.0);
             host.send(&request).unwrap();
         }
     });
 }
 
 #[test]
-fn the_host_keeps_a_mac_that_no_router_has_although_a_firewall_answers_later() {
+fn host_neighbour_entry_survives_late_firewall_reply() {
     let rig = node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac();
     let ip = || rig.lab.node_netns().command("ip");
     for address in server.addresses() {
         let entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
-        succeed(ip(), &entry);
-        let firewall = [(OTHER, address)];
+        run_checked(ip(), &entry);
+        let firewall = [(MAC_B, address)];
         let delay = Duration::from_millis(600);
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(&rig, &format!("tenant-1 {address}"));
@@ -159,13 +163,13 @@ fn the_host_keeps_a_mac_that_no_router_has_although_a_firewall_answers_later() {
 }
 
 #[test]
-fn the_host_keeps_its_mac_although_the_routers_have_the_firewalls() {
+fn host_neighbour_entry_survives_when_routers_use_firewall_mac() {
     let rig = node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac();
     let ip = || rig.lab.node_netns().command("ip");
     let [address, _] = server.addresses();
-    let firewall = [(OTHER, address)];
+    let firewall = [(MAC_B, address)];
     let delay = Duration::from_millis(20);
     with_responders(&rig.lab, &firewall, delay, || {
         eventually("the firewall's MAC on all routers", || {
@@ -176,7 +180,7 @@ fn the_host_keeps_its_mac_although_the_routers_have_the_firewalls() {
             socket
                 .unwrap()
                 .unwrap()
-                .send(&reply(OTHER, address))
+                .send(&reply(MAC_B, address))
                 .unwrap();
             let rows = rig.lab.mac_bindings(address).unwrap().len();
             if rows == rig.lab.networks().count() {
@@ -186,23 +190,23 @@ fn the_host_keeps_its_mac_although_the_routers_have_the_firewalls() {
             }
         });
         let entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
-        succeed(ip(), &entry);
+        run_checked(ip(), &entry);
         let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {address}")).stdout).unwrap();
         let host_entry = stdout(ip().args(["neigh", "show", &address.to_string()]));
         assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
-        assert!(text.contains(&format!("went to {OTHER} alone")), "{text}");
+        assert!(text.contains(&format!("went to {MAC_B} alone")), "{text}");
     })
     .unwrap();
 }
 
 #[test]
-fn two_commands_at_once_both_find_the_firewall_and_leave_the_routers_with_their_mac() {
+fn concurrent_probes_detect_firewall_and_preserve_bindings() {
     let rig = node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     ping(&rig, 1, &address.to_string(), true);
     rig.wait_for_bindings(address, &[0, 1, 2]);
-    let firewall = [(OTHER, address)];
+    let firewall = [(MAC_B, address)];
     let delay = Duration::from_millis(300);
     let outputs = with_responders(&rig.lab, &firewall, delay, || {
         let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
@@ -219,7 +223,7 @@ fn two_commands_at_once_both_find_the_firewall_and_leave_the_routers_with_their_
 }
 
 #[test]
-fn an_interrupted_probe_still_leaves_the_routers_with_their_mac() {
+fn interrupted_probe_preserves_bindings() {
     let rig = node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
@@ -229,7 +233,7 @@ fn an_interrupted_probe_still_leaves_the_routers_with_their_mac() {
     for signal in [Signal::SIGINT, Signal::SIGHUP] {
         let listener = rig.lab.external_netns().enter(NeighborSocket::open);
         let listener = listener.unwrap().unwrap();
-        let firewall = [(OTHER, address)];
+        let firewall = [(MAC_B, address)];
         let delay = Duration::from_millis(600);
         let output = with_responders(&rig.lab, &firewall, delay, || {
             let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
@@ -254,7 +258,7 @@ fn an_interrupted_probe_still_leaves_the_routers_with_their_mac() {
 }
 
 #[test]
-fn each_changed_row_is_named_and_a_host_without_multicast_answers_unicast_only() {
+fn why_reports_unicast_only_host_and_every_changed_row() {
     let rig = node();
     let mut host = rig.lab.add_peer_node(1).unwrap();
     let [ipv4, ipv6] = host.addresses();
@@ -264,20 +268,20 @@ fn each_changed_row_is_named_and_a_host_without_multicast_answers_unicast_only()
     }
 
     let without_multicast = "-6 route flush table local type multicast";
-    succeed(host.namespace().command("ip"), without_multicast);
-    let texts = ["answers unicast only", "MLD snooping"];
-    why(&rig, &format!("tenant-1 {ipv6}"), 1, &texts);
+    run_checked(host.namespace().command("ip"), without_multicast);
+    let expected = ["answers unicast only", "MLD snooping"];
+    why(&rig, &format!("tenant-1 {ipv6}"), 1, &expected);
     ping(&rig, 1, &ipv6.to_string(), true);
 
-    host.set_mac(OTHER).unwrap();
+    host.set_mac(MAC_B).unwrap();
     let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {ipv4}")).stdout).unwrap();
     let changes = text.lines().find(|line| line.contains("probe has changed"));
     for network in rig.lab.networks() {
-        let is_named = changes.is_some_and(|line| line.contains(&network.gateway_router()));
-        assert!(is_named, "{text}");
+        let is_reported = changes.is_some_and(|line| line.contains(&network.gateway_router()));
+        assert!(is_reported, "{text}");
     }
     eventually("the new MAC on all routers", || {
-        let stale = ports_with_other_mac(&rig, ipv4, &OTHER.to_string());
+        let stale = ports_with_other_mac(&rig, ipv4, &MAC_B.to_string());
         if stale.is_empty() {
             Ok(())
         } else {
@@ -287,11 +291,11 @@ fn each_changed_row_is_named_and_a_host_without_multicast_answers_unicast_only()
 }
 
 #[test]
-fn routers_keep_their_mac_although_ovn_controller_is_busy_during_the_probe() {
+fn probe_preserves_bindings_while_ovn_controller_is_busy() {
     let rig = node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
-    broadcasts_to_find_a_firewall(&rig, address, |number, _| {
+    count_probe_broadcasts(&rig, address, |number, _| {
         if number == 1 {
             rig.lab
                 .signal_daemon(Daemon::Controller, Signal::SIGSTOP)

@@ -1,4 +1,5 @@
-//! How `why` judges the replies of external hosts, and the bridge's handling of those replies.
+//! Tests how `why` evaluates replies from external hosts, and whether it notices when the bridge
+//! drops or misdirects them.
 
 use std::net::Ipv4Addr;
 
@@ -10,43 +11,44 @@ use neighsteer_tests::{
 };
 
 use super::{
-    ONE, OTHER, add_flow, expect, nbctl, node, ping, run_why, succeed, tagged, why, with_host,
+    MAC_A, MAC_B, add_flow, expect, nbctl, node, ping, run_checked, run_why, tagged, why, with_host,
 };
 use crate::rig::now_ms;
 
 const HOST: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 
 #[test]
-fn only_what_ovn_accepts_from_one_host_counts_as_a_reply() {
+fn why_requires_valid_reply_from_exactly_one_host() {
     let rig = node();
     let reply = |mac| arp_reply(mac, HOST, BRIDGE_MAC, NODE_IPV4);
-    for (frames, found) in [
+    for (frames, message) in [
         (
-            vec![tagged(reply(ONE), 7)],
+            vec![tagged(reply(MAC_A), 7)],
             "on VLAN 7, but the gateway routers accept frames only untagged",
         ),
         (
-            vec![arp_announcement(ONE, HOST)],
+            vec![arp_announcement(MAC_A, HOST)],
             "only announces the address",
         ),
         (
-            vec![arp_reply(ONE, HOST, OTHER, NODE_IPV4)],
+            vec![arp_reply(MAC_A, HOST, MAC_B, NODE_IPV4)],
             "sends its replies to 52:00:00:00:00:0b",
         ),
     ] {
         with_host(&rig, (HOST, 0), &frames, || {
-            why(&rig, "tenant-1 172.18.0.9", 1, &[found]);
+            why(&rig, "tenant-1 172.18.0.9", 1, &[message]);
             ping(&rig, 1, "172.18.0.9", false);
         });
         assert!(
             rig.lab.mac_bindings(HOST.into()).unwrap().is_empty(),
-            "{found}"
+            "{message}"
         );
     }
 
-    // A second host that replies too, as a proxy does, and one that defends its address.
-    for second in [reply(OTHER), arp_announcement(OTHER, HOST)] {
-        with_host(&rig, (HOST, 0), &[reply(ONE), second], || {
+    // Add a second host that either replies as well, like a proxy, or defends the address with an
+    // announcement.
+    for second in [reply(MAC_B), arp_announcement(MAC_B, HOST)] {
+        with_host(&rig, (HOST, 0), &[reply(MAC_A), second], || {
             why(
                 &rig,
                 "tenant-1 172.18.0.9",
@@ -60,13 +62,13 @@ fn only_what_ovn_accepts_from_one_host_counts_as_a_reply() {
     let mut number = 0;
     for address in peer.addresses() {
         let address = address.to_string();
-        let texts = [
+        let expected = [
             "WRONG    binding",
             "the probe has corrected the row",
             "probe has changed the binding of",
         ];
-        expect(1, &texts, || {
-            // The host gets another MAC, and does not announce it.
+        expect(1, &expected, || {
+            // Change the host's MAC without announcing it.
             ping(&rig, 1, &address, true);
             number += 1;
             peer.set_mac(Mac([0x52, 0, 0, 0, 1, number])).unwrap();
@@ -83,7 +85,7 @@ fn only_what_ovn_accepts_from_one_host_counts_as_a_reply() {
 }
 
 #[test]
-fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unknown() {
+fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     let mut rig = node();
     let with_capabilities = |capabilities: &[String]| {
         let granted: String = capabilities
@@ -170,11 +172,11 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
     );
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
 
-    // A UDN's packets leave by the uplink, although the localnet pod is on this node.
+    // UDN traffic is sent to the uplink even though the localnet pod is on this node.
     rig.lab.add_secondary_localnet("phys").unwrap();
     let pod = rig.lab.pod_netns(Network(u16::MAX));
-    succeed(pod.command("ip"), "addr add 172.18.0.129/16 dev eth0");
-    succeed(pod.command("ip"), "link set eth0 up");
+    run_checked(pod.command("ip"), "addr add 172.18.0.129/16 dev eth0");
+    run_checked(pod.command("ip"), "link set eth0 up");
     why(
         &rig,
         "tenant-1 172.18.0.129",
@@ -194,7 +196,7 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
     ping(&rig, 1, "172.18.0.9", false);
 
     rig.lab
-        .insert_mac_binding(Network(1), "172.18.0.9", &OTHER.to_string(), now_ms())
+        .insert_mac_binding(Network(1), "172.18.0.9", &MAC_B.to_string(), now_ms())
         .unwrap();
     why(
         &rig,
@@ -202,12 +204,12 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
         1,
         &["to do: run the agent with --heal"],
     );
-    succeed(rig.lab.external_netns().command("ip"), "link set ext0 down");
+    run_checked(rig.lab.external_netns().command("ip"), "link set ext0 down");
     why(&rig, "tenant-1 172.18.0.1", 1, &["has no carrier"]);
 }
 
 #[test]
-fn on_a_gateway_vlan_the_probe_leaves_as_the_hosts_own_requests_do() {
+fn probe_on_gateway_vlan_is_tagged_like_host_requests() {
     let rig = node();
     for network in rig.lab.networks() {
         nbctl(
@@ -219,9 +221,9 @@ fn on_a_gateway_vlan_the_probe_leaves_as_the_hosts_own_requests_do() {
         );
     }
 
-    let reply = tagged(arp_reply(ONE, HOST, BRIDGE_MAC, NODE_IPV4), 100);
+    let reply = tagged(arp_reply(MAC_A, HOST, BRIDGE_MAC, NODE_IPV4), 100);
     with_host(&rig, (HOST, 100), &[reply], || {
-        // The bridge's own port as a trunk, and as an access port.
+        // Try the bridge's internal port both as a trunk and as an access port.
         for tag in ["tag=[]", "tag=100"] {
             rig.lab.vsctl(["set", "port", "br-ex", tag]).unwrap();
             why(
@@ -232,7 +234,7 @@ fn on_a_gateway_vlan_the_probe_leaves_as_the_hosts_own_requests_do() {
             );
         }
     });
-    let untagged = arp_reply(ONE, HOST, BRIDGE_MAC, NODE_IPV4);
+    let untagged = arp_reply(MAC_A, HOST, BRIDGE_MAC, NODE_IPV4);
     with_host(&rig, (HOST, 100), &[untagged], || {
         why(
             &rig,
@@ -244,12 +246,12 @@ fn on_a_gateway_vlan_the_probe_leaves_as_the_hosts_own_requests_do() {
 }
 
 #[test]
-fn a_reply_that_is_dropped_inside_br_int_does_not_lead_to_steering() {
+fn reply_dropped_in_br_int_does_not_suggest_steering() {
     let rig = node();
     let peer = rig.lab.add_peer_node(1).unwrap();
     let address = peer.ipv4();
     let flow = "priority=60000,arp,arp_op=2,actions=drop";
     rig.lab.ofctl_on("br-int", &["add-flow"], &[flow]).unwrap();
-    let texts = ["do not reach", "lost behind the patch port"];
-    why(&rig, &format!("tenant-1 {address}"), 1, &texts);
+    let expected = ["do not reach", "lost behind the patch port"];
+    why(&rig, &format!("tenant-1 {address}"), 1, &expected);
 }
