@@ -1,4 +1,4 @@
-//! Shared code of the integration tests, the demo and the benchmarks.
+//! Support code shared by the integration tests, the demo and the benchmarks.
 //!
 //! Start with [`lab`], which runs real Open vSwitch and OVN daemons in network namespaces. The tests themselves are in
 //! `tests/tests`, and docs/contributing/testing.md explains how to run them.

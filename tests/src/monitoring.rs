@@ -1,4 +1,5 @@
-//! The chart's monitoring queries, an HTTP client, and a real Prometheus.
+//! Helpers for testing the Helm chart's dashboard and alert rules against a real Prometheus server,
+//! including a minimal HTTP client.
 
 use std::{
     fs,
@@ -13,16 +14,16 @@ use serde_json::{Value, json};
 
 use crate::lab::{Lab, Namespace};
 
-/// Returns the folder with the chart's dashboard and alert rules.
+/// Returns the directory containing the chart's dashboard and alert rules.
 #[must_use]
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/helm/neighsteer/monitoring")
 }
 
-/// The queries of the dashboard and of the alert rules.
+/// Extracts all PromQL queries from the dashboard and the alert rules.
 ///
 /// # Errors
-/// If a file is missing or has another shape.
+/// If a file is missing or malformed.
 pub fn queries() -> anyhow::Result<Vec<String>> {
     let rules = fs::read_to_string(folder().join("rules.yaml"))?;
     let rules = rules
@@ -32,7 +33,7 @@ pub fn queries() -> anyhow::Result<Vec<String>> {
     let dashboard: Value = serde_json::from_str(&dashboard)?;
     let panels = dashboard["panels"]
         .as_array()
-        .context("a dashboard without panels")?;
+        .context("dashboard is missing `panels`")?;
     let targets = panels
         .iter()
         .filter_map(|panel| panel["targets"].as_array())
@@ -41,10 +42,10 @@ pub fn queries() -> anyhow::Result<Vec<String>> {
     Ok(rules.chain(queries).map(ToOwned::to_owned).collect())
 }
 
-/// Sends a GET request in a network namespace, and returns the response with its headers.
+/// Sends a GET request from inside `namespace` and returns the raw response, including headers.
 ///
 /// # Errors
-/// If it does not answer.
+/// If the server does not respond.
 pub fn http_get(namespace: &Namespace, address: &str, path: &str) -> io::Result<String> {
     let response = namespace.enter(|| {
         let mut stream = TcpStream::connect(address)?;
@@ -56,7 +57,8 @@ pub fn http_get(namespace: &Namespace, address: &str, path: &str) -> io::Result<
     response.map_err(io::Error::other)?
 }
 
-/// A real Prometheus in a lab's node, which scrapes the agent each second and evaluates the chart's alert rules.
+/// A Prometheus server running in the node's namespace. It scrapes the agent once per second and
+/// evaluates the chart's alert rules.
 #[derive(Debug)]
 pub struct Prometheus {
     child: Child,
@@ -69,7 +71,7 @@ impl Prometheus {
     /// Starts Prometheus, scraping the agent's `--http` address.
     ///
     /// # Errors
-    /// If it does not start.
+    /// If Prometheus fails to start.
     pub fn start(lab: &Lab, agent: &str) -> anyhow::Result<Self> {
         let data = lab.directory().join("prometheus");
         fs::create_dir(&data)?;
@@ -91,18 +93,18 @@ impl Prometheus {
         })
     }
 
-    /// The series of an instant query.
+    /// Runs an instant query and returns the resulting series.
     ///
     /// # Errors
-    /// If Prometheus does not answer, or refuses the query.
-    pub fn query(&self, text: &str) -> anyhow::Result<Vec<Value>> {
-        let encoded: String = text.bytes().map(|byte| format!("%{byte:02x}")).collect();
+    /// If Prometheus does not respond, or rejects the query.
+    pub fn query(&self, expr: &str) -> anyhow::Result<Vec<Value>> {
+        let encoded: String = expr.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/api/v1/query?query={encoded}");
         let response = http_get(&self.namespace, Self::ADDRESS, &path)?;
         let (_, body) = response.split_once("\r\n\r\n").unwrap_or_default();
         let mut body: Value = serde_json::from_str(body).with_context(|| response.clone())?;
         serde_json::from_value(body["data"]["result"].take())
-            .with_context(|| format!("{text}: {response}"))
+            .with_context(|| format!("{expr}: {response}"))
     }
 }
 

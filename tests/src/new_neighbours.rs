@@ -1,4 +1,5 @@
-//! A pod that connects to one new neighbour after another, as during an upgrade of the agent.
+//! Generates a steady stream of connections from a pod, each to a previously unseen neighbour. Used
+//! to detect stalls, for example while the agent is being upgraded.
 
 use std::{
     net::Ipv4Addr,
@@ -11,25 +12,27 @@ use std::{
 
 use crate::lab::{EXTERNAL_INTERFACE, GATEWAY_IPV4, Lab, Namespace, Network, Result, TCP_RETRY};
 
-/// The pause between two connections. OVN's meter passes 25 packet-ins a second, and a new neighbour takes three.
+/// The delay between connections. OVN's meter allows 25 packet-ins per second, and each new
+/// neighbour uses three.
 const PAUSE: Duration = Duration::from_millis(150);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connecting pod, and the number of its connections so far.
+/// Opens connections from a pod to new neighbours and counts them.
 #[derive(Debug)]
 pub struct NewNeighbours<'a> {
     lab: &'a Lab,
     network: Network,
-    /// The namespace and the interface of the host that gets the neighbours' addresses.
+    /// The namespace and interface to add the neighbour addresses to.
     host: (&'a Namespace, &'a str),
     connections: AtomicU16,
 }
 
 impl<'a> NewNeighbours<'a> {
-    /// Lets the network's pod resolve its own router, which is not what is tested.
+    /// Makes a warm-up connection so that the pod has resolved its own router before the test
+    /// starts.
     ///
     /// # Errors
-    /// If the lab fails.
+    /// If a lab operation fails.
     pub fn prepare(lab: &'a Lab, network: Network) -> Result<Self> {
         lab.connect_together(&[network], 1, GATEWAY_IPV4.into(), TIMEOUT)?;
         Ok(Self {
@@ -40,26 +43,28 @@ impl<'a> NewNeighbours<'a> {
         })
     }
 
-    /// Gives the neighbours' addresses to another host than the lab's external one.
+    /// Adds the neighbour addresses to `interface` instead of the lab's external host.
     pub(crate) fn on_host(self, namespace: &'a Namespace, interface: &'a str) -> Self {
         let host = (namespace, interface);
         Self { host, ..self }
     }
 
-    /// How many connections have ended.
+    /// Returns the number of completed connection attempts.
     #[must_use]
     pub fn connections(&self) -> u16 {
         self.connections.load(Ordering::Relaxed)
     }
 
-    /// Connects until the sender of `stop` is dropped. Returns the neighbours whose connection has waited for a retry,
-    /// each with its time, or `None` if it got no answer.
+    /// Keeps opening connections until the sending half of `stop` is dropped.
+    ///
+    /// Returns the address and latency of each connection that needed a retry. The latency is
+    /// `None` if there was no response.
     ///
     /// # Errors
-    /// If the lab fails.
+    /// If a lab operation fails.
     pub fn connect_until(&self, stop: &Receiver<()>) -> Result<Vec<(Ipv4Addr, Option<Duration>)>> {
         let (namespace, interface) = self.host;
-        let mut late = Vec::new();
+        let mut slow_connections = Vec::new();
         while stop.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
             let [high, low] = self.connections().to_be_bytes();
             let host = Ipv4Addr::new(172, 18, 128 | high, low);
@@ -69,10 +74,10 @@ impl<'a> NewNeighbours<'a> {
                 .connect_together(&[self.network], 1, host.into(), TIMEOUT)?;
             let time = times.first().copied().flatten();
             if time.is_none_or(|time| time >= TCP_RETRY) {
-                late.push((host, time));
+                slow_connections.push((host, time));
             }
             self.connections.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(late)
+        Ok(slow_connections)
     }
 }

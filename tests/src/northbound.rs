@@ -1,4 +1,5 @@
-//! A northbound database without OVN: gateway routers with their ports, and static bindings.
+//! Helpers for populating a standalone northbound database with gateway routers, router ports and
+//! static bindings, without running OVN.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,12 +13,12 @@ use neighsteer::{
 
 use crate::{mirroring::follower_port, southbound::synced};
 
-/// A gateway router of a user-defined network.
+/// The gateway router for a user-defined network.
 #[derive(Clone, Debug)]
 pub struct Gateway {
     /// The row in `Logical_Router`. Deleting it also deletes the port.
     pub router: Uuid,
-    /// Its external port's row in `Logical_Router_Port`.
+    /// The external port's row in `Logical_Router_Port`.
     pub port_row: Uuid,
     /// The external port's name.
     pub port: Arc<str>,
@@ -33,13 +34,13 @@ pub fn options(remotes: Vec<Remote>, condition: MonitorCondition) -> Options {
     }
 }
 
-/// Connects a client that only writes.
+/// Connects a write-only client.
 ///
 /// # Errors
-/// If the server does not answer.
+/// If the server does not respond.
 pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
-    let none = MonitorCondition::AnyOf(Vec::new());
-    let (client, mut monitor, driver) = Client::connect(options(vec![remote], none));
+    let no_rows = MonitorCondition::AnyOf(Vec::new());
+    let (client, mut monitor, driver) = Client::connect(options(vec![remote], no_rows));
     tokio::spawn(driver.run());
     synced(&mut monitor).await?;
     Ok(client)
@@ -48,7 +49,7 @@ pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
 /// Inserts `count` gateway routers, numbered from 1.
 ///
 /// # Errors
-/// If the server refuses them.
+/// If the transaction fails.
 pub async fn gateways(client: &Client, count: usize) -> anyhow::Result<Vec<Gateway>> {
     let gateways: Vec<Gateway> = (1..=count)
         .map(|number| Gateway {
@@ -62,7 +63,7 @@ pub async fn gateways(client: &Client, count: usize) -> anyhow::Result<Vec<Gatew
     Ok(gateways)
 }
 
-/// Adds a gateway router.
+/// Builds the operations that insert a gateway router and its port.
 #[must_use]
 pub fn add(gateway: &Gateway) -> [Operation; 2] {
     let port = Operation::insert("Logical_Router_Port")
@@ -77,7 +78,7 @@ pub fn add(gateway: &Gateway) -> [Operation; 2] {
     [port.into(), router.into()]
 }
 
-/// Removes a gateway router, and its port with it.
+/// Builds an operation that deletes a gateway router along with its port.
 #[must_use]
 pub fn remove(gateway: &Gateway) -> Operation {
     Operation::delete("Logical_Router")
@@ -85,7 +86,7 @@ pub fn remove(gateway: &Gateway) -> Operation {
         .into()
 }
 
-/// Builds the insert of a static binding.
+/// Builds an operation that inserts a static binding.
 #[must_use]
 pub fn insert(port: &str, ip: &str, mac: &str, override_dynamic_mac: bool) -> Operation {
     Operation::insert(STATIC_MAC_BINDING)

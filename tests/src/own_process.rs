@@ -1,30 +1,35 @@
-//! For tests that measure their process's memory, to which other tests of the binary would add.
+//! Re-runs a test in a dedicated process. Tests that measure process memory need this, because
+//! other tests in the same binary would skew the result.
 
 use std::{env, process::Command};
 
-/// Set in a process that runs only one test.
-const VARIABLE: &str = "NEIGHSTEER_TEST_OWN_PROCESS";
+/// The environment variable that marks the child process.
+const CHILD_ENV_VAR: &str = "NEIGHSTEER_TEST_OWN_PROCESS";
 
-/// A command that runs only this test of the running binary. `test` is its name with its modules.
+/// Builds a command that runs a single test from the current binary. `test` must include the module
+/// path.
 pub fn command(test: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
     command.args(["--exact", test, "--nocapture"]);
-    command.env(VARIABLE, "1");
+    command.env(CHILD_ENV_VAR, "1");
     command
 }
 
-/// Runs the calling test, whose name with its modules is `test`, in a process of its own, and panics if it fails there.
-/// Returns `true` once it has passed there, and `false` in that process, where the caller goes on with the test.
+/// Re-runs the calling test in a child process, panicking if it fails. `test` must include the
+/// module path.
+///
+/// Returns `true` in the parent once the child has passed. Returns `false` in the child, where the
+/// caller should run the test body.
 #[must_use]
 pub fn run(test: &str) -> bool {
-    if env::var_os(VARIABLE).is_some() {
+    if env::var_os(CHILD_ENV_VAR).is_some() {
         return false;
     }
     let output = command(test).output().unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout);
-    // A name that no test has would pass as well.
+    // Check the count too, since a filter that matches no tests also exits successfully.
     let has_passed = output.status.success() && stdout.contains(" 1 passed");
-    // `cargo xtask test` would count a second summary.
+    // Omit the child's summary line, or `cargo xtask test` would count the test twice.
     let lines = stdout.lines();
     for line in lines.filter(|line| !line.starts_with("test result: ")) {
         println!("{line}");

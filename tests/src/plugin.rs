@@ -1,4 +1,4 @@
-//! Runs the plugin against a cluster of the test's own.
+//! A harness for running the kubectl plugin against a per-test API server.
 
 use std::{
     path::PathBuf,
@@ -11,11 +11,11 @@ use tokio::runtime::Runtime;
 
 use crate::apiserver::{ApiServer, Cluster};
 
-/// An API server, and a home for the plugin that knows only that server.
+/// A test API server and an isolated environment that points the plugin at it.
 pub struct Plugin {
     /// The API server.
     pub server: ApiServer,
-    /// The plugin's current folder and home.
+    /// The plugin's working directory and `HOME`.
     pub folder: TempDir,
     stop: Option<(
         tokio::sync::oneshot::Sender<()>,
@@ -26,18 +26,21 @@ pub struct Plugin {
 /// The exit code and output of the plugin.
 #[derive(Debug)]
 pub struct PluginOutput {
-    /// The exit code; `None` after a signal.
+    /// The exit code, or `None` if the plugin was killed by a signal.
     pub code: Option<i32>,
-    /// The standard output.
+    /// Captured stdout.
     pub stdout: String,
-    /// The standard error.
+    /// Captured stderr.
     pub stderr: String,
 }
 
-/// The plugin's executable.
+/// Returns the path to the plugin binary.
 pub fn binary() -> PathBuf {
-    let deps = std::env::current_exe().unwrap();
-    let binary = deps.parent().unwrap().with_file_name("kubectl-neighsteer");
+    let test_exe = std::env::current_exe().unwrap();
+    let binary = test_exe
+        .parent()
+        .unwrap()
+        .with_file_name("kubectl-neighsteer");
     assert!(binary.is_file(), "run `cargo build --workspace` first");
     binary
 }
@@ -49,8 +52,8 @@ impl Plugin {
         let runtime: Runtime = runtime.enable_all().build().unwrap();
         let server = runtime.block_on(ApiServer::start()).unwrap();
         server.serve_cluster(cluster);
-        let (stop, stopped) = tokio::sync::oneshot::channel();
-        let thread = std::thread::spawn(move || drop(runtime.block_on(stopped)));
+        let (stop, stop_rx) = tokio::sync::oneshot::channel();
+        let thread = std::thread::spawn(move || drop(runtime.block_on(stop_rx)));
         Self {
             server,
             folder: tempfile::tempdir().unwrap(),
@@ -58,7 +61,8 @@ impl Plugin {
         }
     }
 
-    /// Builds a command whose environment has only this cluster, and no proxy.
+    /// Builds a command with a clean environment, so that it only sees the test cluster and does
+    /// not inherit proxy settings.
     pub fn command(&self, program: impl Into<PathBuf>) -> Command {
         let mut command = Command::new(program.into());
         command.env_clear().current_dir(&self.folder);
@@ -67,7 +71,7 @@ impl Plugin {
         command
     }
 
-    /// Runs the plugin with arguments that are separated by spaces.
+    /// Runs the plugin with space-separated `arguments`.
     pub fn run(&self, arguments: &str) -> PluginOutput {
         let mut command = self.command(binary());
         command.args(arguments.split(' ')).output().unwrap().into()
@@ -94,18 +98,22 @@ impl From<Output> for PluginOutput {
 }
 
 impl PluginOutput {
-    /// Checks the exit code, and that the output contains these texts. Runs of spaces count as one.
-    pub fn check(&self, code: i32, texts: &[&str]) -> Result<(), String> {
-        let all = format!("{}{}", self.stdout, self.stderr);
-        let words = all
+    /// Checks the exit code and that the output contains every string in `fragments`. Repeated
+    /// spaces in the output are collapsed first.
+    pub fn check(&self, code: i32, fragments: &[&str]) -> Result<(), String> {
+        let raw_output = format!("{}{}", self.stdout, self.stderr);
+        let normalised_output = raw_output
             .split(' ')
             .filter(|word| !word.is_empty())
             .collect::<Vec<_>>()
             .join(" ");
-        match texts.iter().find(|text| !words.contains(**text)) {
+        match fragments
+            .iter()
+            .find(|fragment| !normalised_output.contains(**fragment))
+        {
             None if self.code == Some(code) => Ok(()),
             missing => Err(format!(
-                "exit code {:?}, missing {missing:?}:\n{all}",
+                "exit code {:?}, missing {missing:?}:\n{raw_output}",
                 self.code
             )),
         }
@@ -113,15 +121,15 @@ impl PluginOutput {
 
     /// Panics if [`PluginOutput::check`] fails.
     #[track_caller]
-    pub fn expect(self, code: i32, texts: &[&str]) -> Self {
-        if let Err(error) = self.check(code, texts) {
+    pub fn expect(self, code: i32, fragments: &[&str]) -> Self {
+        if let Err(error) = self.check(code, fragments) {
             panic!("{error}");
         }
         println!("{}{}", self.stdout, self.stderr);
         self
     }
 
-    /// The standard output, parsed.
+    /// Parses stdout as JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))

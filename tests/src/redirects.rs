@@ -1,4 +1,5 @@
-//! Failovers on a lab whose ovn-controller is stopped, so that only a redirect can change where packets go.
+//! Helpers for testing redirects. They simulate MAC failovers while ovn-controller is suspended, so
+//! any change in a packet's destination must be caused by a redirect.
 
 use std::{
     cell::Cell,
@@ -19,15 +20,16 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// For how long one datagram is awaited before the next is sent.
-const RESEND: Duration = Duration::from_millis(500);
+/// How long to wait for a datagram before sending another.
+const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 /// Addresses behind the lab's gateway.
 pub const REMOTE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 7)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 7)),
 ];
 
-/// A lab's external network, on which neighbours announce MACs and datagrams arrive.
+/// Announces MAC changes on a lab's external network and captures the datagrams that the node sends
+/// there.
 pub struct Failovers<'a> {
     lab: &'a Lab,
     vlan: Option<u8>,
@@ -37,10 +39,11 @@ pub struct Failovers<'a> {
 }
 
 impl<'a> Failovers<'a> {
-    /// Gives every router these bindings. Call it before an agent starts, which would insert some of them.
+    /// Inserts `bindings` for every router and starts capturing. Call this before starting an
+    /// agent, which would otherwise insert some of the same rows.
     ///
     /// # Errors
-    /// If the lab fails.
+    /// If a lab operation fails.
     pub fn start(lab: &'a Lab, vlan: Option<u8>, bindings: &[(IpAddr, Mac)]) -> Result<Self> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
         for network in lab.networks() {
@@ -60,8 +63,11 @@ impl<'a> Failovers<'a> {
         })
     }
 
-    /// Stops ovn-controller until this value is dropped, and takes the mirror's lock so that the rows keep their MACs too.
-    /// A pod must have resolved its router before, and the agent needs [`crate::rig::LONG_GRACE`].
+    /// Suspends ovn-controller until `self` is dropped, and steals the mirror's lock so that the
+    /// rows are not updated either.
+    ///
+    /// Pods must already have resolved their routers, and the agent must be running with
+    /// [`crate::rig::LONG_GRACE`].
     ///
     /// # Errors
     /// If ovn-controller is not running.
@@ -69,7 +75,7 @@ impl<'a> Failovers<'a> {
         let mut client = self.lab.tool("ovsdb-client");
         client.args(["steal", &self.lab.southbound_remote()]);
         client.arg(lock_name("mirror", &self.lab.chassis()));
-        // The client holds the lock until it ends.
+        // `ovsdb-client` holds the lock until it exits.
         let mut holder = client
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -78,9 +84,9 @@ impl<'a> Failovers<'a> {
             .stdout
             .as_mut()
             .context("ovsdb-client has no output")?;
-        let granted = output.read_exact(&mut [0]);
+        let lock_result = output.read_exact(&mut [0]);
         self.lock_holder.set(Some(holder));
-        granted?;
+        lock_result?;
         Ok(self
             .lab
             .signal_daemon(Daemon::Controller, Signal::SIGSTOP)?)
@@ -100,11 +106,13 @@ impl<'a> Failovers<'a> {
             .signal_daemon(Daemon::Controller, Signal::SIGCONT)?)
     }
 
-    /// Sends an unsolicited NA, or a gratuitous ARP request and reply, for each address. The eBPF program reports only the
-    /// first request with a MAC; the reply's packet-in keeps a redirect from timing out.
+    /// Announces each address with an unsolicited NA, or with a gratuitous ARP request and reply.
+    ///
+    /// The reply is needed because the eBPF program only reports the first request for a given MAC.
+    /// The reply's packet-in keeps the redirect from expiring.
     ///
     /// # Errors
-    /// If the lab fails.
+    /// If a lab operation fails.
     pub fn announce(&self, owners: &[(IpAddr, Mac)]) -> Result<()> {
         let frames = owners.iter().flat_map(|&(ip, mac)| match ip {
             IpAddr::V4(ip) => {
@@ -123,27 +131,30 @@ impl<'a> Failovers<'a> {
         Ok(self.lab.send_from_outside(&frames, Duration::ZERO)?)
     }
 
-    /// Sends one datagram, and returns the frame in which it leaves the node.
+    /// Sends a datagram and returns the frame captured as it leaves the node.
     ///
     /// # Errors
-    /// If none arrives soon.
+    /// If the frame is not captured in time.
     pub fn frame(&self, from: &Namespace, to: IpAddr) -> Result<Vec<u8>> {
         let number = self.datagrams.fetch_add(1, Ordering::Relaxed);
         let payload = format!("datagram {number:020}");
-        let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-        from.enter(|| UdpSocket::bind(any)?.send_to(payload.as_bytes(), (to, 9)))??;
-        Ok(wait_until(RESEND, "the datagram", || {
+        let bind_address = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+        from.enter(|| UdpSocket::bind(bind_address)?.send_to(payload.as_bytes(), (to, 9)))??;
+        Ok(wait_until(RESEND_INTERVAL, "the datagram", || {
             let mut frames = self.capture.frames().into_iter();
             let frame = frames.find(|frame| frame.ends_with(payload.as_bytes()));
-            frame.context("it has not left the node")
+            frame.context("datagram not captured yet")
         })?)
     }
 
-    /// Waits until a datagram from a network's pod to each address of `expected` leaves for its MAC, all in one round.
-    /// Each datagram follows the announcements of `owners`, so that no stall lets a redirect time out.
+    /// Sends a datagram from the pod to each address in `expected`, retrying until they all have
+    /// the expected destination MAC in a single pass.
+    ///
+    /// Re-announces `owners` before each datagram, so that redirects do not expire if the machine
+    /// stalls.
     ///
     /// # Errors
-    /// If there is no such round.
+    /// If no pass succeeds before the timeout.
     pub fn expect(
         &self,
         owners: &[(IpAddr, Mac)],
@@ -153,15 +164,15 @@ impl<'a> Failovers<'a> {
         let pod = self.lab.pod_netns(from);
         Ok(wait_until(
             TIMEOUT,
-            format_args!("datagrams of {from:?} for {expected:?}"),
+            format_args!("datagrams from {from:?} to {expected:?}"),
             || {
                 for (ip, mac) in expected {
                     self.announce(owners)?;
                     let frame = self.frame(&pod, *ip)?;
-                    let found = Mac(*frame.first_chunk().context("the frame is empty")?);
+                    let actual_mac = Mac(*frame.first_chunk().context("the frame is empty")?);
                     ensure!(
-                        found == *mac,
-                        "the datagram for {ip} went to {found}: {:#?}",
+                        actual_mac == *mac,
+                        "the datagram for {ip} went to {actual_mac}: {:#?}",
                         flows(self.lab)
                     );
                 }
@@ -170,12 +181,12 @@ impl<'a> Failovers<'a> {
         )?)
     }
 
-    /// Waits until the bridge has no flow of a redirect.
+    /// Waits for all redirect flows to be removed from the bridge.
     ///
     /// # Errors
     /// If a flow remains after the timeout.
     pub fn expect_no_flows(&self) -> Result<()> {
-        Ok(wait_until(TIMEOUT, "the end of all redirects", || {
+        Ok(wait_until(TIMEOUT, "all redirects to be removed", || {
             let flows = flows(self.lab)?;
             ensure!(flows.is_empty(), "{flows:#?}");
             Ok(())
@@ -189,10 +200,10 @@ impl Drop for Failovers<'_> {
     }
 }
 
-/// The flows of redirects on the lab's bridge.
+/// Returns the redirect flows on the lab's bridge.
 ///
 /// # Errors
-/// If the bridge does not answer.
+/// If the bridge does not respond.
 pub fn flows(lab: &Lab) -> Result<Vec<String>> {
     let mut flows = lab.flows(BRIDGE)?;
     flows.retain(|flow| flow.contains(&COOKIE.to_string()));

@@ -1,4 +1,4 @@
-//! What the demo and the benchmark suite have in common.
+//! The output format option shared by the demo and the benchmark suite.
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

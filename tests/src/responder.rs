@@ -1,4 +1,5 @@
-//! Hosts on the external network that only reply to the node's ARP requests and NS.
+//! Simulates passive hosts on the external network. They answer the node's ARP requests and
+//! neighbour solicitations, but send nothing else.
 
 use std::{
     net::IpAddr,
@@ -21,7 +22,7 @@ use crate::{
     stream::with_background_task,
 };
 
-/// A host's unicast ARP reply or NA to the node.
+/// Builds a unicast ARP reply or NA from a host to the node.
 #[must_use]
 pub fn reply(mac: Mac, ip: IpAddr) -> Vec<u8> {
     match ip {
@@ -30,10 +31,11 @@ pub fn reply(mac: Mac, ip: IpAddr) -> Vec<u8> {
     }
 }
 
-/// Runs `work` while these hosts reply to each request, after `delay`.
+/// Runs `work` while a background thread answers requests for `hosts`, delaying each reply by
+/// `delay`.
 ///
 /// # Errors
-/// If the external interface fails.
+/// If sending or receiving on the external interface fails.
 pub fn with_responders<T>(
     lab: &Lab,
     hosts: &[(Mac, IpAddr)],
@@ -48,18 +50,19 @@ pub fn with_responders<T>(
             let mut frame = [0; 128];
             match recv(socket.as_raw_fd(), &mut frame, MsgFlags::empty()) {
                 Err(Errno::EAGAIN | Errno::EINTR) => continue,
-                result => result.context("a host cannot receive")?,
+                result => result.context("responder failed to receive")?,
             };
             for &(mac, ip) in hosts {
-                if (frame[0] & 1 == 1 || frame.starts_with(&mac.0)) && is_request(&frame, ip) {
+                let is_multicast = frame[0] & 1 == 1;
+                if (is_multicast || frame.starts_with(&mac.0)) && is_request(&frame, ip) {
                     thread::sleep(delay);
                     send(socket.as_raw_fd(), &reply(mac, ip), MsgFlags::empty())
-                        .context("a host cannot send")?;
+                        .context("responder failed to send")?;
                 }
             }
         }
         anyhow::Ok(())
     };
-    let (served, result) = with_background_task(serve, work);
-    served.map(|()| result)
+    let (responder_result, result) = with_background_task(serve, work);
+    responder_result.map(|()| result)
 }

@@ -1,4 +1,5 @@
-//! The rig of all tests that run an agent on a lab. It panics on any error, which fails the test.
+//! The shared fixture for tests that run an agent in a lab. Its helpers start agents, run CLI
+//! commands and wait for state changes, and they fail the test by panicking on any error.
 
 use std::{
     fmt::Display,
@@ -24,52 +25,57 @@ use crate::{
     tools::stdout,
 };
 
-/// How long anything may take on a busy machine.
+/// The default timeout, generous enough for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-/// OVN's buffer holds a packet for up to 10 s.
+/// The ping timeout. OVN buffers a packet for up to 10 s.
 pub const PING: Duration = Duration::from_secs(10);
-/// The two flags with which an agent steers.
+/// The flags that enable steering.
 pub const STEER: [&str; 2] = [
     "--enable-network-segmentation",
     "--disable-udn-arp-ndp-flood",
 ];
 
-/// The cookie of our flows.
+/// The cookie on the agent's flows.
 pub const COOKIE: &str = "0x6e65696768737472";
 
-/// The flags for a steering agent whose flows have no lease, and so outlast the agent.
+/// Flags that enable steering without a lease, so the flows outlive the agent.
 pub const STEER_WITHOUT_LEASE: [&str; 2] = ["--steer", "--no-lasting-flows"];
 
-/// The flag for an agent that keeps steering while a test holds its lock, so that rows keep their MACs.
+/// Keeps the agent steering while a test holds the mirror's lock to prevent row updates.
 pub const LONG_GRACE: &str = "--mirror-grace=3600";
 
-/// Whether a line of a flow dump has [`COOKIE`] as its own cookie. The steering lease names it in its actions.
+/// Returns whether a dumped flow's cookie is [`COOKIE`]. A substring match is not enough, because
+/// the steering lease mentions the cookie in its actions.
 pub fn is_planned(flow: &str) -> bool {
     flow.starts_with(&format!("cookie={COOKIE}"))
 }
 
-/// How many flows of ours steer a bridge with one ingress port and both families, whatever the number of followers.
+/// The number of steering flows on a dual-stack bridge with one ingress port, regardless of the
+/// number of followers.
 pub const FLOWS: usize = 23;
 
-/// Whether a bridge of an agent's status has all its steering flows. An agent of 0.1.0, which `NEIGHSTEER_BIN` can
-/// select to show that a test fails there, has fewer than [`FLOWS`].
+/// Returns whether the status shows that all steering flows are installed on `bridge`.
+///
+/// Version 0.1.0 installs fewer than [`FLOWS`]. It is accepted so that `NEIGHSTEER_BIN` can be used
+/// to confirm that a test fails on that version.
 pub fn is_steered(status: &Value, bridge: &Value) -> bool {
-    let is_earlier = status["version"] == "0.1.0" && bridge["flows"] != 0;
-    bridge["converged"] == true && (bridge["flows"] == FLOWS || is_earlier)
+    let is_old_version = status["version"] == "0.1.0" && bridge["flows"] != 0;
+    bridge["converged"] == true && (bridge["flows"] == FLOWS || is_old_version)
 }
 
-/// A lab, and a folder for its agents' pins. Except with [`Rig::on`], the lab has no fan-out flows.
+/// A lab with a private directory for BPF pins. Every constructor except [`Rig::on`] starts the lab
+/// without fan-out flows.
 pub struct Rig {
-    /// The node.
+    /// The underlying lab.
     pub lab: Lab,
     bpffs: PathBuf,
-    /// `--mirror` of its agents, if their flags name none.
+    /// The `--mirror` mode to use when an agent's flags do not specify one.
     mirror: Option<&'static str>,
 }
 
 impl Drop for Rig {
     fn drop(&mut self) {
-        // Each test has pins of its own: `cleanup` takes off all that it finds.
+        // Each test needs its own pin directory, because `cleanup` detaches every program it finds.
         drop(fs::remove_dir_all(&self.bpffs));
     }
 }
@@ -85,13 +91,13 @@ impl Rig {
         Self::build(Lab::builder().manager(false), udns, pods)
     }
 
-    /// Starts a lab from `builder`, with `udns` UDNs and a pod in each network of `pods`.
+    /// Starts a lab from `builder`, with `udns` UDNs and a pod on each network listed in `pods`.
     pub fn build(builder: Builder, udns: u16, pods: &[u16]) -> Self {
         let builder = builder.udns(udns).pods(pods.iter().copied());
         Self::on(builder.flows(FlowSet::Base).start().unwrap())
     }
 
-    /// Wraps a running lab, and leaves its flows as they are.
+    /// Wraps a running lab without changing its flows.
     pub fn on(lab: Lab) -> Self {
         let bpffs = Path::new(DEFAULT_BPFFS);
         bpffs::ensure(bpffs).unwrap();
@@ -104,13 +110,13 @@ impl Rig {
         }
     }
 
-    /// Gives its agents `--mirror all`: for tests of rows that no pod uses.
+    /// Makes agents default to `--mirror all`, for tests that check rows no pod is using.
     pub fn mirroring_to_all(mut self) -> Self {
         self.mirror = Some("all");
         self
     }
 
-    /// The folder that agents get as `--bpffs`.
+    /// Returns the directory passed to agents as `--bpffs`.
     pub fn bpffs(&self) -> &Path {
         &self.bpffs
     }
@@ -125,7 +131,8 @@ impl Rig {
         command.args(self.bpffs_flags()).output().unwrap()
     }
 
-    /// The interfaces that `neighsteer stats` lists; `None` if it prints no list.
+    /// Returns the per-interface entries from `neighsteer stats`, or `None` if its output is not a
+    /// JSON array.
     pub fn stats(&self) -> Option<Vec<Value>> {
         serde_json::from_slice(&self.datapath(&["stats", "--output", "json"]).stdout).ok()
     }
@@ -135,7 +142,7 @@ impl Rig {
         self.steering_agent_with(&STEER)
     }
 
-    /// Starts an agent with these flags, and waits until it steers and mirrors.
+    /// Starts an agent with `flags` and waits for steering and mirroring to converge.
     pub fn steering_agent_with(&self, flags: &[&str]) -> AgentProcess {
         let agent = self.agent(flags);
         self.wait_for_status("steering and mirroring", |status| {
@@ -152,7 +159,7 @@ impl Rig {
         agent
     }
 
-    /// Starts an agent with these flags, without waiting for it.
+    /// Starts an agent with `flags`, without waiting for it to become ready.
     pub fn agent(&self, flags: &[&str]) -> AgentProcess {
         let has_mirror_flag = flags
             .iter()
@@ -165,12 +172,12 @@ impl Rig {
         self.lab.agent(flags).unwrap()
     }
 
-    /// The agent's status; `Null` while none answers.
+    /// Returns the agent's status, or `Null` if it does not respond.
     pub fn status(&self) -> Value {
         self.lab.status().unwrap_or_default()
     }
 
-    /// `neighsteer status`, as JSON.
+    /// Builds a `neighsteer status --output json` command.
     pub fn status_command(&self) -> Command {
         self.query(&["status", "--output", "json"])
     }
@@ -182,7 +189,8 @@ impl Rig {
         command
     }
 
-    /// The JSON that [`Rig::query`] prints, or `Null` if no agent answers, and the exit code.
+    /// Runs [`Rig::query`] and returns its JSON output and exit code. The output is `Null` if the
+    /// agent does not respond.
     pub fn query_json(&self, arguments: &[&str]) -> (Value, Option<i32>) {
         let mut command = self.query(arguments);
         let output = command.args(["--output", "json"]).output().unwrap();
@@ -190,50 +198,55 @@ impl Rig {
         (json, output.status.code())
     }
 
-    /// Waits until `wanted` finds something in the status, and returns that.
-    pub fn wait_for_status<T>(&self, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
+    /// Polls the status until `extract` returns `Some`, and returns the value.
+    pub fn wait_for_status<T>(&self, what: &str, extract: impl Fn(&Value) -> Option<T>) -> T {
         eventually(what, || {
             let status = self.status();
-            wanted(&status).ok_or_else(|| status.to_string())
+            extract(&status).ok_or_else(|| status.to_string())
         })
     }
 
-    /// Waits until the status meets a condition.
-    pub fn wait_until_status(&self, what: &str, holds: impl Fn(&Value) -> bool) {
-        self.wait_for_status(what, |status| if holds(status) { Some(()) } else { None });
+    /// Waits until the status satisfies `predicate`.
+    pub fn wait_until_status(&self, what: &str, predicate: impl Fn(&Value) -> bool) {
+        self.wait_for_status(
+            what,
+            |status| if predicate(status) { Some(()) } else { None },
+        );
     }
 
-    /// Waits until br-ex's part of the status meets a condition.
-    pub fn wait_for_bridge(&self, what: &str, holds: impl Fn(&Value) -> bool) {
-        self.wait_until_status(what, |status| bridge(status, BRIDGE).is_some_and(&holds));
+    /// Waits until the steering status for br-ex satisfies `predicate`.
+    pub fn wait_for_bridge(&self, what: &str, predicate: impl Fn(&Value) -> bool) {
+        self.wait_until_status(what, |status| {
+            bridge(status, BRIDGE).is_some_and(&predicate)
+        });
     }
 
-    /// Asserts that a ping of a network's pod is answered.
+    /// Asserts that the network's pod can ping `address`.
     #[track_caller]
     pub fn ping(&self, network: Network, address: IpAddr) {
         let answer = self.lab.ping(network, address, PING).unwrap();
         assert!(
             answer.is_some(),
-            "no answer of {address}: {}",
+            "no reply from {address}: {}",
             self.status()
         );
     }
 
-    /// Runs `ovn-nbctl`, which must succeed.
+    /// Runs `ovn-nbctl` and asserts that it succeeds.
     #[track_caller]
     pub fn nbctl(&self, arguments: &[&str]) {
         stdout(self.lab.tool("ovn-nbctl").args(arguments));
     }
 
-    /// Inserts a binding of this address for the source, with the present time.
+    /// Inserts a binding for `ip` on the source, with the current timestamp.
     pub fn source_learns(&self, ip: &str) {
         self.lab
             .insert_mac_binding(Network::DEFAULT, ip, "02:aa:00:00:00:09", now_ms())
             .unwrap();
     }
 
-    /// Calls [`Rig::source_learns`], and adds a route through the address. Every mode copies a next hop's
-    /// row to all followers.
+    /// Like [`Rig::source_learns`], but also adds a route via `ip`. Next hops are mirrored to all
+    /// followers in every mode.
     pub fn source_learns_next_hop(&self, ip: &str) {
         let prefix = if ip.contains(':') {
             "2001:db8:7::/48"
@@ -246,7 +259,7 @@ impl Rig {
         self.source_learns(ip);
     }
 
-    /// Waits until a bridge's shared lookup has this state, and returns its part of the status.
+    /// Waits for a bridge's shared lookup to reach `state`, and returns its status.
     pub fn wait_for_lookup(&self, bridge: &str, state: &str) -> Value {
         eventually(
             format_args!("the shared lookup of {bridge} to be {state}"),
@@ -261,31 +274,35 @@ impl Rig {
         )
     }
 
-    /// Waits until these networks' routers, and only they, have a binding; returns its MACs.
+    /// Waits until exactly the given networks have a binding for `address`, and returns the bound
+    /// MACs.
     pub fn wait_for_bindings(&self, address: IpAddr, networks: &[u16]) -> Vec<String> {
-        let mut wanted: Vec<String> = networks
+        let mut expected: Vec<String> = networks
             .iter()
             .map(|id| Network(*id).external_port())
             .collect();
-        wanted.sort();
-        eventually(format_args!("bindings of {address} on {wanted:?}"), || {
-            let rows = self.lab.mac_bindings(address).unwrap();
-            let ports: Vec<String> = rows.iter().map(|row| row.logical_port.clone()).collect();
-            if ports == wanted {
-                Ok(rows.into_iter().map(|row| row.mac).collect())
-            } else {
-                Err(format!("{rows:?}"))
-            }
-        })
+        expected.sort();
+        eventually(
+            format_args!("bindings for {address} on {expected:?}"),
+            || {
+                let rows = self.lab.mac_bindings(address).unwrap();
+                let ports: Vec<String> = rows.iter().map(|row| row.logical_port.clone()).collect();
+                if ports == expected {
+                    Ok(rows.into_iter().map(|row| row.mac).collect())
+                } else {
+                    Err(format!("{rows:?}"))
+                }
+            },
+        )
     }
 
-    /// Waits until the agent counts every router as able to send to a neighbour, by a row or the
-    /// shared lookup.
+    /// Waits until the agent reports that every router can reach `address`, through either its own
+    /// row or the shared lookup.
     pub fn wait_until_known_to_all(&self, address: IpAddr) {
         eventually(format_args!("all routers to know {address}"), || {
-            let (listed, _) = self.query_json(&["neighbors", &address.to_string()]);
-            let is_known = listed[0]["routers"] == self.lab.networks().count();
-            if is_known { Ok(()) } else { Err(listed) }
+            let (neighbours, _) = self.query_json(&["neighbors", &address.to_string()]);
+            let is_known = neighbours[0]["routers"] == self.lab.networks().count();
+            if is_known { Ok(()) } else { Err(neighbours) }
         });
     }
 
@@ -293,7 +310,7 @@ impl Rig {
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.lab.neighsteer(arguments).unwrap();
         let flags = self.lab.agent_flags();
-        let wanted = match arguments[0] {
+        let supported_flags = match arguments[0] {
             "cleanup" => &["--ovs-db", "--ovn-nb", "--ovs-rundir", "--state-dir"][..],
             "agent" | "bundle" | "doctor" | "why" => &[
                 "--ovs-db",
@@ -306,7 +323,7 @@ impl Rig {
         };
         for pair in flags
             .chunks(2)
-            .filter(|pair| wanted.contains(&pair[0].as_str()))
+            .filter(|pair| supported_flags.contains(&pair[0].as_str()))
         {
             command.args(pair);
         }
@@ -316,12 +333,12 @@ impl Rig {
         command
     }
 
-    /// Runs [`Rig::command`] to its end.
+    /// Runs [`Rig::command`] to completion.
     pub fn run(&self, arguments: &[&str]) -> Output {
         self.command(arguments).output().unwrap()
     }
 
-    /// The JSON that [`Rig::command`] must print.
+    /// Runs [`Rig::command`] and parses its output, panicking if it is not JSON.
     #[track_caller]
     pub fn json(&self, arguments: &[&str]) -> Value {
         self.json_and_code(arguments).0
@@ -337,24 +354,28 @@ impl Rig {
         }
     }
 
-    /// Deletes OVN-Kubernetes' flows from br-ex. A `NORMAL` flow is added first: without any flow of
-    /// another program, the agent would wait for OVN-Kubernetes.
+    /// Deletes the OVN-Kubernetes flows from br-ex. Adds a `NORMAL` flow first, because the agent
+    /// waits for OVN-Kubernetes if it finds only its own flows on the bridge.
     pub fn remove_manager(&self) {
-        let other = ["priority=1,actions=NORMAL"];
-        self.lab.ofctl_on("br-ex", &["add-flow"], &other).unwrap();
+        let normal_flow = ["priority=1,actions=NORMAL"];
+        self.lab
+            .ofctl_on("br-ex", &["add-flow"], &normal_flow)
+            .unwrap();
         let ovnkube_flows = ["cookie=0xdeff105/-1"];
         self.lab
             .ofctl_on("br-ex", &["del-flows"], &ovnkube_flows)
             .unwrap();
     }
 
-    /// Whether the followers' requests go to an agent.
+    /// Returns whether the resolver's lease is installed, meaning that followers' requests are sent
+    /// to an agent.
     pub fn has_lease(&self) -> bool {
         let flows = self.lab.flows("br-ex").unwrap();
         flows.iter().any(|flow| flow.contains(" table=54,"))
     }
 
-    /// Waits until the resolver's lease is there or gone, also in the datapath. Returns how long the bridge took.
+    /// Waits for the resolver's lease to be installed or removed, then syncs the datapath. Returns
+    /// the time spent waiting, excluding the sync.
     pub fn wait_for_lease(&self, is_held: bool) -> Duration {
         let start = Instant::now();
         let check_lease = || {
@@ -370,8 +391,9 @@ impl Rig {
         waited
     }
 
-    /// Asserts that none of `count` first connections in each family needs a retry, and that no flow of ours is lost,
-    /// while the manager replaces the flows up to ten times a second.
+    /// Makes `count` first connections per address family while the manager replaces the flows up
+    /// to ten times per second. Asserts that no connection needs a retry and that the agent loses
+    /// no flows.
     pub fn connect_under_churn(&self, networks: &[Network], count: usize) {
         self.wait_for_lease(true);
         let churn = self.lab.churn(10).unwrap();
@@ -385,42 +407,43 @@ impl Rig {
         });
         eventually("several replacements", || match churn.replacements() {
             3.. => Ok(()),
-            few => Err(few),
+            so_far => Err(so_far),
         });
         println!("{} replacements", churn.stop().unwrap());
-        self.wait_until_status("flows that have lasted", |status| {
+        self.wait_until_status("lasting flows to survive the churn", |status| {
             let Some(bridge) = bridge(status, BRIDGE) else {
                 return false;
             };
-            let has_lost_none = bridge["flows_lost"] == 0;
-            has_lost_none && status["lasting_flows"][BRIDGE] == "yes"
+            let no_flows_lost = bridge["flows_lost"] == 0;
+            no_flows_lost && status["lasting_flows"][BRIDGE] == "yes"
         });
     }
 
-    /// Our planned flows on br-ex.
+    /// Returns the agent's planned flows on br-ex.
     pub fn our_flows(&self) -> Vec<String> {
         let flows = self.lab.whole_flows("br-ex").unwrap();
         flows.into_iter().filter(|flow| is_planned(flow)).collect()
     }
 }
 
-/// Another client that holds the mirror's lock.
+/// A competing database client that holds the mirror's lock until dropped.
 #[derive(Debug)]
 pub struct LockHolder(Child);
 
 impl LockHolder {
-    /// Takes the lock. `method` is `lock`, which waits for it, or `steal`.
+    /// Requests the lock. `method` is either `lock` to queue for it or `steal` to take it
+    /// immediately.
     pub fn start(rig: &Rig, method: &str) -> Self {
         Self::on(&rig.lab, method)
     }
 
-    /// [`LockHolder::start`] without a rig.
+    /// Like [`LockHolder::start`], but takes a bare lab.
     pub fn on(lab: &Lab, method: &str) -> Self {
         let child = lab
             .tool("ovsdb-client")
             .args([method, &lab.southbound_remote()])
             .arg(lock_name("mirror", &lab.chassis()))
-            // It holds the lock until its input ends.
+            // `ovsdb-client` holds the lock until stdin is closed.
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .spawn()
@@ -436,13 +459,13 @@ impl Drop for LockHolder {
     }
 }
 
-/// The frames of a kind that the uplink's program has counted with this decision.
+/// Returns the uplink's packet counter for the given kind and decision.
 pub fn packets(rig: &Rig, kind: &str, decision: &str) -> u64 {
     let stats = rig.stats().unwrap_or_default();
     packets_on(&stats, &rig.lab.uplink(), kind, decision)
 }
 
-/// The frames of a kind that [`Rig::stats`] has for an interface and a decision.
+/// Sums the packet counters from [`Rig::stats`] that match the given interface, kind and decision.
 pub fn packets_on(stats: &[Value], interface: &str, kind: &str, decision: &str) -> u64 {
     stats
         .iter()
@@ -460,31 +483,34 @@ pub fn eventually<T, E: Display>(what: impl Display, probe: impl FnMut() -> Resu
     wait_until(TIMEOUT, what, probe).unwrap()
 }
 
-/// A bridge's part of the agent's status.
+/// Looks up a bridge's steering entry in the agent's status.
 pub fn bridge<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
     let bridges = status["steering"].as_array()?;
     bridges.iter().find(|bridge| bridge["bridge"] == name)
 }
 
-/// The gateway's unicast ARP reply to the node.
+/// Builds a unicast ARP reply from the gateway to the node.
 pub fn gateway_reply() -> Vec<u8> {
     arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4)
 }
 
-/// Whether a frame is an ARP request or NS of the node for an address, with or without a VLAN tag.
+/// Returns whether `frame` is an ARP request or NS for `ip` sent by the node. The frame may be
+/// VLAN-tagged.
 pub fn is_request(frame: &[u8], ip: IpAddr) -> bool {
     frame[6..12] == BRIDGE_MAC.0 && is_request_of_any_mac(frame, ip)
 }
 
-/// [`is_request`], whichever host has sent the frame.
+/// Like [`is_request`], but accepts any source MAC.
 pub fn is_request_of_any_mac(frame: &[u8], ip: IpAddr) -> bool {
     let tag = if frame[12..14] == [0x81, 0] { 4 } else { 0 };
     let (kind, body) = frame[12 + tag..].split_at(2);
     match ip {
         IpAddr::V4(ip) => {
+            // Check the EtherType, the opcode (1 = request) and the target address.
             kind == [8, 6] && body.get(7) == Some(&1) && body.get(24..28) == Some(&ip.octets())
         }
         IpAddr::V6(ip) => {
+            // Check the EtherType, the ICMPv6 type (135 = NS) and the target address.
             kind == [0x86, 0xdd]
                 && body.get(40) == Some(&135)
                 && body.get(48..64) == Some(&ip.octets())

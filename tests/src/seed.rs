@@ -1,9 +1,10 @@
-//! The seed of tests that draw their input at random.
+//! Provides a reproducible seed for randomised tests.
 
 use std::env;
 
-/// The seed that proptest uses too: that of `.cargo/config.toml`, or of `cargo xtask test --seed`. It is printed, so that
-/// the output of a failed test has it.
+/// Returns the same seed that proptest uses, as set in `.cargo/config.toml` or by
+/// `cargo xtask test --seed`. The seed is printed so that it appears in the output of a failing
+/// test.
 #[must_use]
 pub fn seed() -> u64 {
     let seed = given().unwrap_or_else(|| fastrand::u64(..));
@@ -11,7 +12,7 @@ pub fn seed() -> u64 {
     seed
 }
 
-/// The seed in the environment.
+/// Reads the seed from the environment, if set.
 pub(crate) fn given() -> Option<u64> {
     env::var("PROPTEST_RNG_SEED").ok()?.parse().ok()
 }

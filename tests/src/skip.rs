@@ -1,13 +1,13 @@
-//! Tests that cannot run on this machine.
+//! Lets a test skip itself at runtime when the machine cannot run it.
 
 use std::{env, fmt::Display};
 
 /// Reports the running test as skipped to `cargo xtask test`.
 ///
 /// # Panics
-/// Under any other runner, which would count the test as passed.
+/// Panics under any other test runner, since the test would otherwise be reported as passing.
 pub fn skip(reason: impl Display) {
-    let is_counted = env::var_os("XTASK_COUNTS_SKIPS").is_some();
-    assert!(is_counted, "this test cannot run here: {reason}");
+    let runner_supports_skips = env::var_os("XTASK_COUNTS_SKIPS").is_some();
+    assert!(runner_supports_skips, "this test cannot run here: {reason}");
     println!("SKIPPED: {reason}");
 }

@@ -1,4 +1,5 @@
-//! The real `neighsteer` binary, run against a lab.
+//! Runs the real `neighsteer` binary against a lab. [`AgentProcess`] lets tests signal the agent,
+//! read its log and measure its resource usage.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -18,7 +19,7 @@ use super::directory::pins;
 use super::error::{LabError, Result, wait_until};
 use super::members::MEMBER;
 
-/// Flags of an agent that steers and mirrors, and attaches to nothing.
+/// Flags that enable steering and mirroring without attaching any eBPF programs.
 pub const STEERING: [&str; 3] = [
     "--enable-network-segmentation",
     "--disable-udn-arp-ndp-flood",
@@ -36,7 +37,7 @@ impl Lab {
         Ok(command)
     }
 
-    /// Returns the flags that direct the agent to this lab's databases and run directory.
+    /// Returns the flags that point the agent at this lab's databases and run directory.
     #[must_use]
     pub fn agent_flags(&self) -> Vec<String> {
         let directory = self.directory().display().to_string();
@@ -75,22 +76,22 @@ impl Lab {
             (MEMBER, self.directory().display().to_string()),
         ]);
         let binary = binary().ok();
-        let folders = [
+        let bin_dirs = [
             Some(self.programs.folder()),
             binary.as_deref().and_then(Path::parent).map(Path::to_owned),
         ];
         let mut path = std::env::var("PATH").unwrap_or_default();
-        for folder in folders.into_iter().flatten() {
-            path = format!("{}:{path}", folder.display());
+        for dir in bin_dirs.into_iter().flatten() {
+            path = format!("{}:{path}", dir.display());
         }
         variables.push(("PATH", path));
         variables
     }
 
-    /// Gives control sockets the names by which `ovs-appctl` and `ovn-appctl` look for them.
+    /// Symlinks the control sockets to the paths where `ovs-appctl` and `ovn-appctl` expect them.
     ///
     /// # Errors
-    /// If a daemon has ended, or a link cannot be made.
+    /// If a daemon is not running or a symlink cannot be created.
     pub fn link_control_sockets(&self) -> Result<()> {
         for daemon in [Daemon::Vswitchd, Daemon::Northd] {
             let pid = self.pid(daemon)?;
@@ -105,16 +106,17 @@ impl Lab {
         Ok(())
     }
 
-    /// Returns a folder for the agent's `--bpffs`, which is removed with the lab. It mounts the machine's bpffs if that is missing:
-    /// no folder can be made in sysfs.
+    /// Returns a directory to pass as `--bpffs`. It is removed along with the lab.
+    ///
+    /// Mounts bpffs first if necessary, since directories cannot be created in sysfs.
     #[must_use]
     pub fn pins(&self) -> PathBuf {
-        // The agent reports a folder that it cannot use.
+        // Ignore mount errors here. The agent will report the directory as unusable.
         let _not_mounted = bpffs::ensure(Path::new(DEFAULT_BPFFS));
         pins(&self.state.id)
     }
 
-    /// Returns the directory that is given to the agent as `--state-dir`.
+    /// Returns the agent's `--state-dir`.
     #[must_use]
     pub fn state_directory(&self) -> PathBuf {
         self.directory().join("state")
@@ -124,7 +126,7 @@ impl Lab {
     /// directly, because starting the program for each poll would be slow.
     ///
     /// # Errors
-    /// If no agent answers.
+    /// If the agent does not respond.
     pub fn status(&self) -> Result<Value> {
         let directory = self.state_directory();
         // `enter` uses a new thread, which matters if the caller's thread already has a runtime.
@@ -136,8 +138,8 @@ impl Lab {
         })?
     }
 
-    /// Starts `neighsteer agent` in the node's network namespace, with [`Lab::agent_flags`] and
-    /// further arguments. Does not wait until the agent is ready.
+    /// Starts `neighsteer agent` in the node's network namespace, passing [`Lab::agent_flags`]
+    /// followed by `arguments`. Does not wait for it to become ready.
     ///
     /// # Errors
     /// If the binary is not built, or cannot be run.
@@ -150,10 +152,10 @@ impl Lab {
         self.start_agent(command)
     }
 
-    /// Starts an agent as root, with only these capabilities, such as `net_admin`.
+    /// Starts an agent as root, restricted to the given capabilities (e.g. `net_admin`).
     ///
     /// # Errors
-    /// As [`Lab::agent`].
+    /// Same as [`Lab::agent`].
     pub fn agent_with_capabilities<S: AsRef<std::ffi::OsStr>>(
         &self,
         capabilities: &[String],
@@ -174,10 +176,10 @@ impl Lab {
         self.start_agent(command)
     }
 
-    /// Starts a command that executes an agent, and logs its output to a new file.
+    /// Spawns a custom agent command, redirecting its output to a new log file.
     ///
     /// # Errors
-    /// If it cannot be run.
+    /// If the command cannot be spawned.
     pub fn start_agent(&self, command: Command) -> Result<AgentProcess> {
         let log = (0..)
             .map(|nth| self.directory().join(format!("agent-{nth}.log")))
@@ -188,7 +190,7 @@ impl Lab {
     }
 }
 
-/// A running agent; dropping it kills it.
+/// A handle to a running agent. The process is killed on drop.
 #[derive(Debug)]
 pub struct AgentProcess {
     process: Process,
@@ -219,7 +221,7 @@ impl AgentProcess {
     /// Waits for the agent to exit.
     ///
     /// # Errors
-    /// If the agent still runs at the deadline.
+    /// If the agent has not exited by the deadline.
     pub fn wait(&mut self, deadline: Duration) -> Result<ExitStatus> {
         let status = self.process.wait(deadline, "the agent");
         status?.ok_or_else(|| LabError::Other("the agent is another process's child".to_owned()))
@@ -234,16 +236,16 @@ impl AgentProcess {
         kill(pid, signal).map_err(LabError::errno("signal", "the agent"))
     }
 
-    /// Sends SIGTERM and waits for its exit.
+    /// Sends SIGTERM and waits for the agent to exit.
     ///
     /// # Errors
-    /// If the agent still runs at the deadline.
+    /// If the agent has not exited by the deadline.
     pub fn terminate(&mut self, deadline: Duration) -> Result<ExitStatus> {
         self.process.signal(Signal::SIGTERM);
         self.wait(deadline)
     }
 
-    /// Kills the agent, as a crash would.
+    /// Kills the agent to simulate a crash.
     ///
     /// # Errors
     /// If the process does not exit.
@@ -254,7 +256,7 @@ impl AgentProcess {
     /// Waits until the agent's log contains `text`.
     ///
     /// # Errors
-    /// If the agent exits first, or on timeout. The error has the end of the log.
+    /// If the agent exits first or the wait times out. The error includes the tail of the log.
     pub fn wait_for_log(&mut self, text: &str, deadline: Duration) -> Result<()> {
         let process = &mut self.process;
         let log = &self.log;
@@ -264,11 +266,11 @@ impl AgentProcess {
             format_args!("`{text}` in the agent's log"),
             || {
                 // Check for an exit before reading, so that the last log lines are not missed.
-                let ended = process.try_wait().map_err(|error| error.to_string())?;
+                let exit_status = process.try_wait().map_err(|error| error.to_string())?;
                 if read().contains(text) {
                     return Ok(Ok(()));
                 }
-                match ended {
+                match exit_status {
                     Some(status) => Ok(Err(LabError::Command {
                         command: "neighsteer agent".to_owned(),
                         status,
@@ -280,7 +282,7 @@ impl AgentProcess {
         )?
     }
 
-    /// Returns the agent's CPU time so far, to 10 ms.
+    /// Returns the CPU time the agent has used so far, with 10 ms resolution.
     ///
     /// # Errors
     /// If the agent has exited.
@@ -305,23 +307,24 @@ impl Drop for AgentProcess {
     }
 }
 
-/// Returns the agent's binary: named in `NEIGHSTEER_BIN`, or in the target directory of this executable.
+/// Locates the agent binary. Uses `NEIGHSTEER_BIN` if set, and otherwise looks in the target
+/// directory containing the current executable.
 ///
 /// # Errors
-/// If it is not built.
+/// If the binary has not been built.
 pub fn binary() -> Result<PathBuf> {
     let path = match std::env::var_os("NEIGHSTEER_BIN") {
         Some(path) => PathBuf::from(path),
         None => {
             let executable =
                 std::env::current_exe().map_err(LabError::io("find", "this executable"))?;
-            let folder = executable.parent().unwrap_or(Path::new("/"));
-            // Test executables are one level down.
-            let folder = match folder.file_name() {
-                Some(name) if name == "deps" => folder.parent().unwrap_or(folder),
-                _ => folder,
+            let dir = executable.parent().unwrap_or(Path::new("/"));
+            // Cargo puts test executables in the `deps` subdirectory.
+            let dir = match dir.file_name() {
+                Some(name) if name == "deps" => dir.parent().unwrap_or(dir),
+                _ => dir,
             };
-            folder.join("neighsteer")
+            dir.join("neighsteer")
         }
     };
     if path.is_file() {

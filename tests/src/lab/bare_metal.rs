@@ -1,4 +1,5 @@
-//! The usual bare-metal node: the uplink is a Linux bond with VLANs of the host, and the host has a second card.
+//! Turns the lab into a typical bare-metal node, with a second NIC and a Linux bond as the uplink.
+//! The bond also carries host VLANs.
 
 use std::net::Ipv4Addr;
 
@@ -15,11 +16,11 @@ use super::{
 
 /// The host's own VLANs on the bond.
 pub const HOST_VLANS: [u8; 2] = [30, 31];
-/// The second card, which is in the node's subnet.
+/// The name of the second NIC, which is on the node's subnet.
 pub const SECOND_CARD: &str = "card1";
-/// The second card's address.
+/// The second NIC's IPv4 address.
 pub const SECOND_CARD_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 4);
-/// The second card's MAC.
+/// The second NIC's MAC.
 pub const SECOND_CARD_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x04]);
 
 /// Returns the address of a host on one of [`HOST_VLANS`]. The node is host 1, and its peer is host 2.
@@ -29,11 +30,13 @@ pub const fn vlan_host(vlan: u8, host: u8) -> Ipv4Addr {
 }
 
 impl Lab {
-    /// Replaces the uplink by an active-backup bond of that name, and sets these flows. The bond has a link-local
-    /// address, and takes the MAC of its active member. The second card answers ARP only for its own address.
+    /// Replaces the uplink with an active-backup bond of the same name and installs `flows`.
+    ///
+    /// The bond has a link-local address and inherits its MAC from the active member. The second
+    /// NIC only answers ARP requests for its own address.
     ///
     /// # Errors
-    /// If called twice, or the kernel has no bonds or VLANs.
+    /// If called twice, or if the kernel lacks bonding or VLAN support.
     pub fn make_bare_metal(&self, flows: FlowSet) -> Result<()> {
         let bond = self.uplink();
         let switch = self.switch();
@@ -87,7 +90,7 @@ impl Lab {
         self.set_flows(flows)
     }
 
-    /// Pulls the cable of one of the Linux bond's [`MEMBERS`], or plugs it in.
+    /// Simulates plugging or unplugging one of the Linux bond's [`MEMBERS`].
     ///
     /// # Errors
     /// If there is no such member.

@@ -15,33 +15,35 @@ use super::release::Release;
 use super::trace::Trace;
 
 impl Lab {
-    /// Replaces all flows of the external bridge, as `ovnkube-node` does every 15 seconds: flows
-    /// that others installed are removed too. The lab's manager repeats it.
+    /// Replaces all flows on the external bridge, including any installed by other programs. The
+    /// lab's manager then reapplies them every 15 seconds, like `ovnkube-node`.
     ///
-    /// [`FlowSet::Base`] leaves the UDNs' patch ports and the static FDB entry as they are. The other sets come
-    /// with this entry. Master and [`FlowSet::Steering`] also set no-flood, and nothing clears it.
+    /// [`FlowSet::Base`] does not touch the UDN patch ports or the static FDB entry, while the
+    /// other sets add the entry. [`FlowSet::Steering`] and the legacy flows on master also set
+    /// no-flood. This method never clears that flag.
     ///
     /// # Errors
-    /// If a port is missing, or Open vSwitch refuses the flows.
+    /// If a port is missing, or Open vSwitch rejects the flows.
     pub fn set_flows(&self, set: FlowSet) -> Result<()> {
         self.set_flows_and(set, "")
     }
 
-    /// Works like [`Lab::set_flows`], and appends the flows in `more`.
-    pub(super) fn set_flows_and(&self, set: FlowSet, more: &str) -> Result<()> {
+    /// Like [`Lab::set_flows`], but also installs `extra_flows`.
+    pub(super) fn set_flows_and(&self, set: FlowSet, extra_flows: &str) -> Result<()> {
         let ports = self.bridge_ports()?;
         let uses_no_flood = match set {
             FlowSet::Legacy => ports.release == Release::Master,
             FlowSet::Base => false,
             FlowSet::Steering => true,
         };
-        let mut flagged = ports.patches.clone();
-        flagged.retain(|(network, _)| uses_no_flood && !network.is_default());
-        self.manage_no_flood(flagged.iter().map(|(_, number)| *number))?;
+        let mut no_flood_patches = ports.patches.clone();
+        no_flood_patches.retain(|(network, _)| uses_no_flood && !network.is_default());
+        self.manage_no_flood(no_flood_patches.iter().map(|(_, number)| *number))?;
         if uses_no_flood {
-            // One process for each port would take many seconds on a large node.
+            // Skip ports that already have the flag. Spawning a process per port would take many
+            // seconds on a large node.
             let no_flood = self.no_flood_ports()?;
-            for (network, number) in flagged {
+            for (network, number) in no_flood_patches {
                 if !no_flood.contains(&network.patch_port()) {
                     self.modify_port(number, true)?;
                 }
@@ -50,14 +52,14 @@ impl Lab {
         if set != FlowSet::Base {
             self.add_static_fdb_entry()?;
         }
-        self.manage_flows(&(render(set, &ports) + more))
+        self.manage_flows(&(render(set, &ports) + extra_flows))
     }
 
-    /// Upgrades ovnkube or rolls it back, and sets [`FlowSet::Legacy`]. As on a real node, a rollback leaves the
-    /// no-flood flags and the VLAN tag of the host's port.
+    /// Simulates an ovnkube upgrade or rollback and installs [`FlowSet::Legacy`]. As on a real
+    /// node, a rollback leaves the no-flood flags and the host port's VLAN tag in place.
     ///
     /// # Errors
-    /// As [`Lab::set_flows`].
+    /// Same as [`Lab::set_flows`].
     pub fn set_release(&mut self, release: Release) -> Result<()> {
         self.state.release = release;
         self.directory.write_state(&self.state)?;
@@ -65,7 +67,8 @@ impl Lab {
         self.set_flows(FlowSet::Legacy)
     }
 
-    /// Returns the networks in the order in which the fan-out names their ports. `FLOOD` and `NORMAL` have another order.
+    /// Returns the networks in the order the fan-out flow outputs to them. `FLOOD` and `NORMAL` use
+    /// a different order.
     ///
     /// # Errors
     /// If a port is missing.
@@ -77,7 +80,7 @@ impl Lab {
     /// Clears no-flood on all patch ports, and keeps the manager from setting it until the next [`Lab::set_flows`].
     ///
     /// # Errors
-    /// If the bridge does not answer.
+    /// If the bridge does not respond.
     pub fn clear_no_flood(&self) -> Result<()> {
         self.manage_no_flood([])?;
         for port in self.no_flood_ports()? {
@@ -86,7 +89,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Makes the external bridge drop whatever comes in.
+    /// Makes the external bridge drop all traffic.
     pub(super) fn drop_everything(&self) -> Result<()> {
         self.replace_flows("priority=0,actions=drop\n")
     }
@@ -106,13 +109,13 @@ impl Lab {
                 .copied()
                 .ok_or_else(|| LabError::Other(format!("no port {name} on the lab's bridges")))
         };
-        let mut bonded = [UPLINK_PATCH, MEMBERS[1]].into_iter();
-        let bonded = bonded.find(|name| ports.contains_key(*name));
+        let mut bond_port = [UPLINK_PATCH, MEMBERS[1]].into_iter();
+        let bond_port = bond_port.find(|name| ports.contains_key(*name));
         Ok(BridgePorts {
             release: self.state.release,
             vlan: self.state.vlan,
             shuffle: self.state.shuffle,
-            uplink: number(bonded.map_or_else(|| self.uplink(), str::to_owned))?,
+            uplink: number(bond_port.map_or_else(|| self.uplink(), str::to_owned))?,
             patches: self
                 .networks()
                 .map(|network| Ok((network, number(network.patch_port())?)))
@@ -120,7 +123,7 @@ impl Lab {
         })
     }
 
-    /// Returns a bridge's management socket as `ovs-ofctl` takes it.
+    /// Returns a bridge's management socket in the form `ovs-ofctl` expects.
     #[must_use]
     pub fn management_remote(&self, bridge: &str) -> String {
         format!("unix:{}", self.management_socket(bridge).display())
@@ -130,10 +133,10 @@ impl Lab {
         self.tool("ovs-ofctl")
     }
 
-    /// Returns the flows of a bridge, one a line, without statistics and names.
+    /// Dumps a bridge's flows, one per element, without statistics or port names.
     ///
     /// # Errors
-    /// If the bridge does not answer.
+    /// If the bridge does not respond.
     pub fn flows(&self, bridge: &str) -> Result<Vec<String>> {
         let mut command = self.ofctl();
         command.args(["--no-stats", "--no-names", "dump-flows"]);
@@ -141,20 +144,21 @@ impl Lab {
         Ok(text.lines().map(|line| line.trim().to_owned()).collect())
     }
 
-    /// Like [`Lab::flows`], with each lasting flow once, and with the match of its ordinary form.
+    /// Like [`Lab::flows`], but merges the two halves of each lasting flow into the equivalent
+    /// ordinary flow.
     ///
     /// # Errors
-    /// If the bridge does not answer.
+    /// If the bridge does not respond.
     pub fn whole_flows(&self, bridge: &str) -> Result<Vec<String>> {
         let flows = self.flows(bridge)?;
         Ok(flows.iter().filter_map(|flow| whole_flow(flow)).collect())
     }
 
-    /// Returns the packet count and the number of the external bridge's flows whose text contains
-    /// all `parts`. The two halves of a lasting flow count as one flow.
+    /// Returns `(total packets, number of flows)` for the flows on the external bridge that contain
+    /// every string in `parts`. The two halves of a lasting flow are counted once.
     ///
     /// # Errors
-    /// If the bridge does not answer.
+    /// If the bridge does not respond.
     pub fn flow_counters(&self, parts: &[&str]) -> Result<(u64, usize)> {
         let text = self.ofctl_on(BRIDGE, &["dump-flows", "--no-names"], &[])?;
         let flows = text.lines();
@@ -167,11 +171,11 @@ impl Lab {
         Ok((packets.sum(), count))
     }
 
-    /// Returns the state of the external bridge that steering changes: the flows, the no-flood
-    /// ports, and the port of the static FDB entry.
+    /// Snapshots everything that steering modifies on the external bridge: the flows, the no-flood
+    /// ports and the static FDB entry's port.
     ///
     /// # Errors
-    /// If the bridge does not answer.
+    /// If the bridge does not respond.
     pub fn bridge_state(&self) -> Result<(Vec<String>, Vec<String>, Option<String>)> {
         let mut flows = self.flows(BRIDGE)?;
         flows.sort();
@@ -192,17 +196,17 @@ impl Lab {
     }
 
     fn modify_port(&self, number: u32, no_flood: bool) -> Result<()> {
-        // By number: OpenFlow cuts names at 15 characters.
+        // Use the port number, because OpenFlow truncates names to 15 characters.
         let mut command = self.ofctl();
         command.arg("mod-port").arg(self.management_remote(BRIDGE));
         command.arg(number.to_string());
         run(command.arg(if no_flood { "no-flood" } else { "flood" })).map(drop)
     }
 
-    /// Returns the names of the external bridge's ports that are no-flood.
+    /// Returns the names of the no-flood ports on the external bridge.
     ///
     /// # Errors
-    /// If the bridge does not answer.
+    /// If the bridge does not respond.
     pub fn no_flood_ports(&self) -> Result<Vec<String>> {
         let mut command = self.ofctl();
         command.arg("dump-ports-desc");
@@ -217,30 +221,30 @@ impl Lab {
             {
                 current = Some(number);
             } else if line.starts_with("config:") && line.contains("NO_FLOOD") {
-                let named = names.iter().find(|(name, number)| {
+                let patch = names.iter().find(|(name, number)| {
                     Some(**number) == current
                         && name.starts_with("patch-")
                         && name.ends_with("-to-br-int")
                 });
-                found.extend(named.map(|(name, _)| name.clone()));
+                found.extend(patch.map(|(name, _)| name.clone()));
             }
         }
         Ok(found)
     }
 
-    /// Adds the static FDB entry that keeps the bridge's address on its own port.
+    /// Adds a static FDB entry that pins the bridge MAC to the local port.
     ///
     /// # Errors
-    /// If ovs-vswitchd refuses it.
+    /// If ovs-vswitchd rejects it.
     pub fn add_static_fdb_entry(&self) -> Result<()> {
-        // The port is the bridge's name: `LOCAL` is refused.
+        // `fdb/add` rejects `LOCAL`, so refer to the port by the bridge's name.
         self.add_static_fdb_entry_to(BRIDGE)
     }
 
-    /// Adds a static FDB entry of the bridge's address that leads to this port.
+    /// Adds a static FDB entry that pins the bridge MAC to `port`.
     ///
     /// # Errors
-    /// If ovs-vswitchd refuses it.
+    /// If ovs-vswitchd rejects it.
     pub fn add_static_fdb_entry_to(&self, port: &str) -> Result<()> {
         let arguments = [
             "fdb/add",
@@ -252,7 +256,7 @@ impl Lab {
         self.appctl(Daemon::Vswitchd, &arguments).map(drop)
     }
 
-    /// Removes the static FDB entry of the bridge's MAC.
+    /// Removes the static FDB entry for the bridge MAC.
     ///
     /// # Errors
     /// If the entry does not exist.
@@ -264,15 +268,15 @@ impl Lab {
     /// Checks whether the bridge's MAC has a static FDB entry.
     ///
     /// # Errors
-    /// If ovs-vswitchd does not answer.
+    /// If ovs-vswitchd does not respond.
     pub fn has_static_fdb_entry(&self) -> Result<bool> {
         Ok(self.static_fdb_entry()?.is_some())
     }
 
-    /// Returns the port, a number or `LOCAL`, that a static entry of the bridge's address leads to.
+    /// Returns the port (a number or `LOCAL`) that the bridge MAC is statically pinned to, if any.
     ///
     /// # Errors
-    /// If ovs-vswitchd does not answer.
+    /// If ovs-vswitchd does not respond.
     pub fn static_fdb_entry(&self) -> Result<Option<String>> {
         let mac = BRIDGE_MAC.to_string();
         let text = self.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE])?;
@@ -282,10 +286,10 @@ impl Lab {
         Ok(port.map(ToOwned::to_owned))
     }
 
-    /// Forgets learned addresses; static entries stay.
+    /// Flushes learned addresses from the FDB, keeping static entries.
     ///
     /// # Errors
-    /// If ovs-vswitchd does not answer.
+    /// If ovs-vswitchd does not respond.
     pub fn flush_fdb(&self) -> Result<()> {
         self.appctl(Daemon::Vswitchd, &["fdb/flush", BRIDGE])
             .map(drop)
@@ -294,7 +298,7 @@ impl Lab {
     /// Runs `ofproto/trace` for a frame that enters the external bridge on `port`.
     ///
     /// # Errors
-    /// If there is no such port, or ovs-vswitchd refuses the frame.
+    /// If there is no such port, or ovs-vswitchd rejects the frame.
     pub fn trace(&self, port: &str, frame: &[u8]) -> Result<Trace> {
         let ports = self.openflow_ports()?;
         let Some(number) = ports.get(port) else {
@@ -320,8 +324,10 @@ impl Lab {
     }
 }
 
-/// Converts a `dump-flows` line to its ordinary form. A lasting flow is split in two by bit 0x2000
-/// of `vlan_tci`: the first half loses that match, and the second half gives `None`.
+/// Converts a `dump-flows` line to the equivalent ordinary flow.
+///
+/// A lasting flow is installed as two halves that differ in bit 0x2000 of `vlan_tci`. This strips
+/// that match from the first half and returns `None` for the second.
 fn whole_flow(line: &str) -> Option<String> {
     let field = line
         .split([',', ' '])

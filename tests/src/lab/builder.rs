@@ -52,72 +52,76 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// Sets the number of primary UDNs besides the default network (default 3).
+    /// Sets the number of primary UDNs, not counting the default network. Defaults to 3.
     #[must_use]
     pub fn udns(mut self, udns: u16) -> Self {
         self.udns = udns;
         self
     }
 
-    /// Sets the networks that get a pod; 0 is the default network (default: none).
+    /// Creates a pod on each of the given networks, where 0 is the default network. By default
+    /// there are no pods.
     #[must_use]
     pub fn pods(mut self, networks: impl IntoIterator<Item = u16>) -> Self {
         self.pods = networks.into_iter().map(Network).collect();
         self
     }
 
-    /// Sets `mac_binding_age_threshold` of the routers in seconds (default 300, as upstream).
+    /// Sets `mac_binding_age_threshold` on the routers, in seconds. Defaults to 300, matching
+    /// upstream.
     #[must_use]
     pub fn age_threshold(mut self, seconds: u32) -> Self {
         self.age_threshold = seconds;
         self
     }
 
-    /// Sets whether routers and pods have IPv6 addresses (default yes).
+    /// Sets whether routers and pods have IPv6 addresses. Enabled by default.
     #[must_use]
     pub fn ipv6(mut self, ipv6: bool) -> Self {
         self.ipv6 = ipv6;
         self
     }
 
-    /// Sets the flows on the external bridge to begin with (default [`FlowSet::Legacy`]).
+    /// Sets the initial flows on the external bridge. Defaults to [`FlowSet::Legacy`].
     #[must_use]
     pub fn flows(mut self, flows: FlowSet) -> Self {
         self.flows = flows;
         self
     }
 
-    /// Sets the versions of Open vSwitch and OVN (default: what `NEIGHSTEER_LAB_OVN` names, or else
-    /// 25.03).
+    /// Selects the Open vSwitch and OVN versions. Defaults to `NEIGHSTEER_LAB_OVN`, or 25.03 if
+    /// that is unset.
     #[must_use]
     pub fn version(mut self, version: OvnVersion) -> Self {
         self.version = Some(version);
         self
     }
 
-    /// Sets whether routers have the masquerade route with its static bindings, and the host its masquerade addresses and
-    /// permanent entries (default yes).
+    /// Sets whether to configure the masquerade subnets: a route and static bindings on each
+    /// router, and addresses and permanent neighbour entries on the host. Enabled by default.
     #[must_use]
     pub fn masquerade(mut self, masquerade: bool) -> Self {
         self.masquerade = masquerade;
         self
     }
 
-    /// Sets whether the routers share OVN-Kubernetes' control-plane policy: 25 ARP packet-ins a second (default yes).
+    /// Sets whether to apply the OVN-Kubernetes control-plane policy, a limit of 25 ARP packet-ins
+    /// per second shared by all routers. Enabled by default.
     #[must_use]
     pub fn meter(mut self, meter: bool) -> Self {
         self.meter = meter;
         self
     }
 
-    /// Sets whether the bridge's flows are replaced every 15 s by those of the last [`Lab::set_flows`] (default yes).
+    /// Sets whether to run the manager, which reinstalls the flows from the last [`Lab::set_flows`]
+    /// call every 15 s. Enabled by default.
     #[must_use]
     pub fn manager(mut self, manager: bool) -> Self {
         self.manager = manager;
         self
     }
 
-    /// Sets the release of OVN-Kubernetes whose external bridge the lab has (default v1.4).
+    /// Selects which OVN-Kubernetes release the external bridge is modelled on. Defaults to v1.4.
     #[must_use]
     pub fn release(mut self, release: Release) -> Self {
         self.release = release;
@@ -131,7 +135,8 @@ impl Builder {
         self
     }
 
-    /// Sets whether the fan-out has its ports in a random order, and not by the networks' IDs (default yes).
+    /// Sets whether the fan-out's ports are shuffled rather than sorted by network ID. Enabled by
+    /// default.
     #[must_use]
     pub fn shuffle(mut self, shuffle: bool) -> Self {
         self.shuffle = shuffle;
@@ -152,10 +157,11 @@ impl Builder {
         self
     }
 
-    /// Brings the lab up; returns once OVN has installed everything.
+    /// Starts the lab and waits for OVN to install its configuration.
     ///
     /// # Errors
-    /// If not root, or a program is missing, or a daemon does not come up. Nothing stays behind.
+    /// If the caller is not root, a program is missing or a daemon fails to start. The partially
+    /// started lab is cleaned up.
     pub fn start(self) -> Result<Lab> {
         if !nix::unistd::geteuid().is_root() {
             return Err(LabError::NotRoot);
@@ -179,7 +185,7 @@ impl Builder {
             switch_user: self.switch_user,
             release: self.release,
             vlan: self.vlan,
-            // One seed for all labs, so that twin labs have the same order.
+            // All labs share one seed, so that identically configured labs use the same order.
             shuffle: self
                 .shuffle
                 .then(|| crate::seed::given().unwrap_or_default()),

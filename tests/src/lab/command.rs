@@ -1,4 +1,4 @@
-//! Runs the tools of Open vSwitch, OVN and iproute2, and collects their output.
+//! Helpers for running Open vSwitch, OVN and iproute2 commands and capturing their output.
 
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
@@ -13,7 +13,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String> {
     run_with_input(command, "")
 }
 
-/// As [`run`], with a text on the command's standard input.
+/// Like [`run`], but writes `input` to the command's stdin.
 pub(crate) fn run_with_input(command: &mut Command, input: &str) -> Result<String> {
     let output = output(command, input)?;
     if !output.status.success() {
@@ -26,7 +26,7 @@ pub(crate) fn run_with_input(command: &mut Command, input: &str) -> Result<Strin
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Runs a command to completion, whatever its exit code.
+/// Runs a command to completion without checking its exit status.
 pub(crate) fn output(command: &mut Command, input: &str) -> Result<Output> {
     let program = command.get_program().to_string_lossy().into_owned();
     let mut child = command
@@ -43,7 +43,8 @@ pub(crate) fn output(command: &mut Command, input: &str) -> Result<Output> {
             source,
         })?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A command that fails early closes its input; its exit code and message explain why.
+        // Ignore write errors. A command that fails early closes stdin, and its exit status and
+        // stderr will explain why.
         let _ = stdin.write_all(input.as_bytes());
     }
     child
@@ -51,7 +52,7 @@ pub(crate) fn output(command: &mut Command, input: &str) -> Result<Output> {
         .map_err(LabError::io("wait for", program))
 }
 
-/// Returns the command line for an error message, shortened.
+/// Formats a command line for error messages, truncating it if necessary.
 fn command_line(command: &Command) -> String {
     let mut text = command.get_program().to_string_lossy().into_owned();
     for argument in command.get_args() {

@@ -1,4 +1,4 @@
-//! The lab's daemons: starting and stopping them, querying them, waiting for OVN.
+//! Starts, stops and queries the lab's daemons, and waits for OVN to apply configuration changes.
 
 use std::os::unix::net::UnixStream;
 use std::process::Command;
@@ -14,7 +14,7 @@ use super::error::{LabError, Result, wait_until};
 use super::network::BRIDGE;
 use super::{Database, Lab};
 
-/// How long OVN may take for a change.
+/// How long to wait for OVN to apply a change.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Lab {
@@ -34,7 +34,7 @@ impl Lab {
     /// Runs `ovs-appctl` on a daemon.
     ///
     /// # Errors
-    /// If the daemon does not run, or refuses the command.
+    /// If the daemon is not running or rejects the command.
     pub fn appctl(&self, daemon: Daemon, arguments: &[&str]) -> Result<String> {
         let socket = daemon.control_socket(self.directory(), self.pid(daemon)?);
         let mut command = self.tool("ovs-appctl");
@@ -48,16 +48,16 @@ impl Lab {
     /// Waits until ovn-controller has installed the current northbound configuration.
     ///
     /// # Errors
-    /// If that takes more than five minutes, or a daemon has ended meanwhile.
+    /// If this takes more than five minutes or a daemon exits while waiting.
     pub fn sync(&self) -> Result<()> {
         self.wait_for_configuration("hv_cfg", "ovn-controller to install everything")
     }
 
-    /// Calls [`Lab::sync`], and purges the datapath's cached flows. Until their revalidation, they
-    /// would still send packets to a meter that a scan has used up.
+    /// Calls [`Lab::sync`] and then purges the datapath flow cache. Otherwise, stale flows would
+    /// keep sending packets to a meter exhausted by a scan until they were revalidated.
     ///
     /// # Errors
-    /// As [`Lab::sync`].
+    /// Same as [`Lab::sync`].
     pub fn sync_datapath(&self) -> Result<()> {
         self.sync()?;
         self.appctl(Daemon::Vswitchd, &["revalidator/purge"])
@@ -67,19 +67,19 @@ impl Lab {
     /// Waits until ovn-northd has translated the current northbound configuration.
     ///
     /// # Errors
-    /// As [`Lab::sync`].
+    /// Same as [`Lab::sync`].
     pub fn sync_northd(&self) -> Result<()> {
         self.wait_for_configuration("sb_cfg", "ovn-northd to translate everything")
     }
 
-    /// Raises `nb_cfg` and waits until a column of `NB_Global` follows (ovn-nb(5)).
+    /// Increments `nb_cfg` and waits for `column` in `NB_Global` to catch up. See ovn-nb(5).
     fn wait_for_configuration(&self, column: &str, what: &str) -> Result<()> {
         let number = |rows: &[serde_json::Value], column: &str| {
             rows.first()
                 .and_then(|row| row[column].as_i64())
                 .unwrap_or_default()
         };
-        let wanted = self.with_database(Daemon::Northbound, |northbound| {
+        let target = self.with_database(Daemon::Northbound, |northbound| {
             let results = northbound
                 .transact(vec![json!({"op": "mutate", "table": "NB_Global",
                 "where": [], "mutations": [["nb_cfg", "+=", 1]]})])?;
@@ -94,18 +94,19 @@ impl Lab {
             let rows = self.with_database(Daemon::Northbound, |northbound| {
                 northbound.select("NB_Global", json!([]), &[column])
             });
-            let reached = number(&rows.map_err(|error| error.to_string())?, column);
-            if reached >= wanted {
+            let current = number(&rows.map_err(|error| error.to_string())?, column);
+            if current >= target {
                 return Ok(Ok(()));
             }
-            self.check_daemons(Err(format!("{column} {reached} instead of {wanted}")))
+            self.check_daemons(Err(format!("{column} {current} instead of {target}")))
         })?
     }
 
-    /// Returns `not_yet` to a [`wait_until`] probe, or aborts the wait if a daemon has exited.
+    /// Helper for [`wait_until`] probes. Aborts the wait if a daemon has exited, and otherwise
+    /// passes `not_yet` through.
     pub(super) fn check_daemons<E>(&self, not_yet: Result<(), E>) -> Result<Result<()>, E> {
-        let ended = self.daemons.iter().find(|(_, process)| process.has_ended());
-        match ended {
+        let dead_daemon = self.daemons.iter().find(|(_, process)| process.has_ended());
+        match dead_daemon {
             Some((daemon, _)) => Ok(Err(LabError::DaemonExited {
                 daemon: daemon.name(),
                 log: self
@@ -128,7 +129,7 @@ impl Lab {
             .ok_or_else(|| LabError::Other(format!("{} does not run", daemon.name())))
     }
 
-    /// Returns the CPU time that a daemon has used since it started, to 10 ms.
+    /// Returns the CPU time a daemon has used since it started, with 10 ms resolution.
     ///
     /// # Errors
     /// If the daemon is not running.
@@ -136,10 +137,10 @@ impl Lab {
         cpu_time(self.pid(daemon)?)
     }
 
-    /// Returns a coverage counter of ovs-vswitchd, such as `rev_flow_table`.
+    /// Reads an ovs-vswitchd coverage counter, such as `rev_flow_table`.
     ///
     /// # Errors
-    /// If ovs-vswitchd does not answer, or has no such counter.
+    /// If ovs-vswitchd does not respond or the counter does not exist.
     pub fn coverage(&self, counter: &str) -> Result<u64> {
         let text = self.appctl(Daemon::Vswitchd, &["coverage/read-counter", counter])?;
         let count = text.trim().parse();
@@ -149,11 +150,11 @@ impl Lab {
         })
     }
 
-    /// Opens or closes a second socket of a database server, and returns its remote. Closing the socket ends the
-    /// connections of its clients, and of no others.
+    /// Adds or removes a second listening socket on a database server and returns its address.
+    /// Removing it only disconnects the clients that use that socket.
     ///
     /// # Errors
-    /// If the server does not answer.
+    /// If the server does not respond.
     pub fn set_second_socket(&self, server: Daemon, is_open: bool) -> Result<String> {
         let socket = self.directory().join(format!("{}-2.sock", server.name()));
         let listener = format!("punix:{}", socket.display());
@@ -166,7 +167,7 @@ impl Lab {
         Ok(format!("unix:{}", socket.display()))
     }
 
-    /// Starts a daemon that does not run, and waits until it is ready.
+    /// Starts a daemon and waits for it to become ready. Does nothing if it is already running.
     ///
     /// # Errors
     /// If the daemon fails to start.
@@ -194,7 +195,8 @@ impl Lab {
             Command::new(executable)
         };
         if let Some(user) = user {
-            // Avoid `--user`, which drops DAC_OVERRIDE: the lab's directory and /dev/net/tun are root's alone.
+            // Avoid `--user` because it drops DAC_OVERRIDE, and only root can access the lab
+            // directory and /dev/net/tun.
             let capabilities = "+net_admin,+net_raw,+dac_override";
             command
                 .args([format!("--reuid={user}"), format!("--regid={user}")])
@@ -217,7 +219,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Waits until a switch that was started again has made the bridges that the database names.
+    /// Waits for a restarted ovs-vswitchd to recreate the bridges in its database.
     fn wait_for_bridges(&self) -> Result<()> {
         let bridges = self.vsctl(["list-br"])?;
         for bridge in bridges.lines() {
@@ -234,7 +236,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Stops a daemon by SIGTERM.
+    /// Stops a daemon with SIGTERM.
     ///
     /// # Errors
     /// If the process does not exit.
@@ -258,7 +260,7 @@ impl Lab {
         }
     }
 
-    /// Stops a daemon and starts it again; ovn-controller keeps its chassis and flows, as in an
+    /// Restarts a daemon. ovn-controller keeps its chassis and flows, as it would during an
     /// upgrade.
     ///
     /// # Errors
@@ -285,7 +287,7 @@ impl Lab {
         }
     }
 
-    /// Takes the connection to a database server out of the pool.
+    /// Removes and returns the pooled connection to a database server.
     pub(super) fn disconnect(&self, daemon: Daemon) -> Option<Database> {
         let mut databases = self
             .databases

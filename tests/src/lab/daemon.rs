@@ -17,12 +17,12 @@ use super::{
     members::{MEMBER, pids_of_members},
 };
 
-/// How long a daemon may take to start or to end.
+/// How long to wait for a daemon to start or exit.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Clock ticks a second in /proc/PID/stat: fixed in the kernel's interface to user space.
+/// Clock ticks per second in /proc/PID/stat. This value is fixed by the kernel ABI.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// A daemon of the lab.
+/// One of the daemons that make up a lab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Daemon {
     /// ovsdb-server with the Open_vSwitch database.
@@ -40,7 +40,7 @@ pub enum Daemon {
 }
 
 impl Daemon {
-    /// All daemons, in the order in which they start.
+    /// All daemons, in startup order.
     pub const ALL: [Self; 6] = [
         Self::OvsDatabase,
         Self::Northbound,
@@ -50,7 +50,7 @@ impl Daemon {
         Self::Controller,
     ];
 
-    /// Returns a name for messages and files.
+    /// Returns the name used in messages and file names.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -73,14 +73,14 @@ impl Daemon {
         }
     }
 
-    /// Returns the arguments, for the lab in `directory`.
+    /// Returns the daemon's command-line arguments for the lab in `directory`.
     pub(crate) fn arguments(self, directory: &Path) -> Vec<String> {
         let path = |name: &str| directory.join(name).display().to_string();
         let mut arguments = vec![
             "--no-chdir".to_owned(),
             format!("--pidfile={}", path(&format!("{}.pid", self.name()))),
             format!("--log-file={}", path(&format!("{}.log", self.name()))),
-            // The log file has everything. Without a terminal, standard error is not read.
+            // Everything is already in the log file, and there is no terminal to show stderr.
             "-vconsole:off".to_owned(),
         ];
         let control = format!("--unixctl={}", path(&format!("{}.ctl", self.name())));
@@ -97,7 +97,7 @@ impl Daemon {
                 format!("--ovnnb-db=unix:{}", path("nb.sock")),
                 format!("--ovnsb-db=unix:{}", path("sb.sock")),
             ]),
-            // ovn-controller 23.03 knows no --unixctl.
+            // ovn-controller 23.03 does not support --unixctl.
             _ => arguments.push(format!("unix:{}", path("db.sock"))),
         }
         arguments
@@ -121,7 +121,7 @@ impl Daemon {
         }
     }
 
-    /// Returns the socket that answers once the daemon is ready.
+    /// Returns the socket that accepts connections once the daemon is ready.
     fn ready_socket(self, directory: &Path, pid: u32) -> PathBuf {
         match self.serves() {
             Some((socket, ..)) => directory.join(socket),
@@ -130,16 +130,17 @@ impl Daemon {
     }
 }
 
-/// A process that the lab started, or found again.
+/// A lab process, either spawned by us or adopted from a detached lab.
 #[derive(Debug)]
 pub(crate) struct Process {
     pid: u32,
-    /// Absent when another process started it.
+    /// `None` if the process is not our child.
     child: Option<Child>,
 }
 
 impl Process {
-    /// Starts a command as a member of the lab: detached from the terminal, output to a file.
+    /// Spawns a command as a member of the lab, detached from the terminal and with its output
+    /// redirected to a file.
     pub(crate) fn spawn(mut command: Command, directory: &Path, output: &Path) -> Result<Self> {
         let file = File::options()
             .create(true)
@@ -155,7 +156,8 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(file)
             .stderr(errors)
-            // Only the lab's owner gets Ctrl-C. It then stops the lab's processes in order.
+            // Use a separate process group so that Ctrl-C only reaches the lab's owner, which then
+            // shuts the processes down in order.
             .process_group(0)
             .spawn()
             .map_err(|source| LabError::Spawn { program, source })?;
@@ -165,7 +167,7 @@ impl Process {
         })
     }
 
-    /// Wraps a process of the lab that is not our child.
+    /// Adopts a lab process that is not our child.
     pub(crate) fn existing(pid: u32) -> Self {
         Self { pid, child: None }
     }
@@ -189,7 +191,7 @@ impl Process {
 
     /// Checks whether the process has exited, even if it is not reaped yet.
     pub(crate) fn has_ended(&self) -> bool {
-        // A zombie has ended, but its parent has not waited for it.
+        // State `Z` means the process has exited but has not been reaped.
         fs::read_to_string(format!("/proc/{}/stat", self.pid))
             .ok()
             .and_then(|text| Some(text.rsplit_once(')')?.1.trim_start().starts_with('Z')))
@@ -214,7 +216,7 @@ impl Process {
         )
     }
 
-    /// Sends SIGTERM, and SIGKILL after a timeout.
+    /// Sends SIGTERM, falling back to SIGKILL after a timeout.
     pub(crate) fn terminate(&mut self, name: &str) -> Result<()> {
         self.signal(Signal::SIGTERM);
         if self.wait(TIMEOUT, name).is_err() {
@@ -229,7 +231,7 @@ impl Process {
         self.wait(TIMEOUT, name).map(drop)
     }
 
-    /// Waits until the daemon answers on its socket, or has ended.
+    /// Waits for the daemon to accept connections. Fails if it exits first.
     pub(crate) fn wait_ready(&mut self, daemon: Daemon, directory: &Path) -> Result<()> {
         let socket = daemon.ready_socket(directory, self.pid);
         let what = format!("{} to open {}", daemon.name(), socket.display());
@@ -260,22 +262,22 @@ fn log_tail(directory: &Path, daemon: Daemon) -> String {
         .join("\n")
 }
 
-/// Returns the end of a log.
+/// Returns the last few lines of a log.
 pub(crate) fn last_lines(text: &str) -> String {
     let lines: Vec<_> = text.lines().collect();
     lines.split_at(lines.len().saturating_sub(8)).1.join("\n")
 }
 
-/// Kills every member of the lab in `directory`, and waits until none is left.
+/// Kills all member processes of the lab in `directory` and waits for them to exit.
 ///
-/// Members are identified by their environment. This finds all of them, and never an unrelated
-/// process that has reused a PID.
+/// Members are identified by an environment variable, so none are missed and a reused PID cannot
+/// cause an unrelated process to be killed.
 pub(crate) fn kill_members(directory: &Path) -> Result<()> {
-    let spared = this_process_and_ancestors();
+    let own_pids = this_process_and_ancestors();
     wait_uninterruptibly(TIMEOUT, "the lab's processes to end", || {
         let mut members = pids_of_members(directory);
-        // A process that ends the lab from a shell inside it is a member too.
-        members.retain(|member| !spared.contains(member));
+        // We are a member ourselves when run from a shell inside the lab.
+        members.retain(|member| !own_pids.contains(member));
         if members.is_empty() {
             return Ok(());
         }
@@ -289,21 +291,22 @@ pub(crate) fn kill_members(directory: &Path) -> Result<()> {
 fn this_process_and_ancestors() -> Vec<u32> {
     let parent = |process: &u32| {
         let text = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-        // After the name, in parentheses: state, parent (proc(5)).
+        // The parenthesised name is followed by the state and then the parent PID. See proc(5).
         let (_, fields) = text.rsplit_once(')')?;
         fields.split_whitespace().nth(1)?.parse().ok()
     };
     std::iter::successors(Some(std::process::id()), parent).collect()
 }
 
-/// Returns the user and system CPU time of all threads of a process.
+/// Returns a process's user and system CPU time, summed over all threads.
 ///
 /// # Errors
 /// If there is no such process.
 pub fn cpu_time(process: u32) -> Result<Duration> {
     let file = format!("/proc/{process}/stat");
     let text = fs::read_to_string(&file).map_err(LabError::io("read", file))?;
-    // The name, in parentheses, may hold anything; utime and stime are 14 and 15 (proc(5)).
+    // Skip the parenthesised name, which can contain any character. `utime` and `stime` are fields
+    // 14 and 15 in proc(5).
     let fields = text.rsplit_once(')').map(|(_, rest)| rest);
     let ticks: Option<u64> = fields.map(|fields| {
         fields
@@ -322,7 +325,8 @@ pub fn cpu_time(process: u32) -> Result<Duration> {
     }
 }
 
-/// Returns a process's memory in bytes, by a field of /proc/PID/status (proc(5)): `VmRSS`, `VmHWM`, `RssAnon`.
+/// Reads a memory field such as `VmRSS`, `VmHWM` or `RssAnon` from /proc/PID/status and converts it
+/// to bytes. See proc(5).
 ///
 /// # Errors
 /// If there is no such process.

@@ -1,7 +1,7 @@
-//! A small blocking OVSDB client (RFC 7047), enough to fill a database and to look at rows.
+//! A minimal blocking OVSDB client (RFC 7047) for populating databases and inspecting their rows.
 //!
-//! This client is separate from the agent's on purpose, so that independent code checks the agent's
-//! writes.
+//! It deliberately shares no code with the agent's client, so that the agent's writes are verified
+//! independently.
 
 use std::cell::{Cell, RefCell};
 use std::io::{BufReader, Write as _};
@@ -14,7 +14,7 @@ use serde_json::{StreamDeserializer, Value, json};
 
 use super::error::{LabError, Result};
 
-/// The longest time that the server may take for one answer.
+/// How long to wait for a reply from the server.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Messages = StreamDeserializer<'static, IoRead<BufReader<UnixStream>>, Value>;
@@ -28,7 +28,7 @@ pub struct Database {
 }
 
 impl Database {
-    /// Connects to the server's socket; `name` is the schema's (`OVN_Southbound`, …).
+    /// Connects to the server at `socket`. `name` is the schema name, e.g. `OVN_Southbound`.
     pub(crate) fn connect(socket: &Path, name: &'static str) -> Result<Self> {
         let path = &socket.display();
         let stream = UnixStream::connect(socket).map_err(LabError::io("connect to", path))?;
@@ -45,7 +45,7 @@ impl Database {
         })
     }
 
-    /// Runs operations in one transaction; returns each one's result.
+    /// Runs `operations` in a single transaction and returns their results.
     ///
     /// # Errors
     /// If the server rejects an operation. The whole transaction is then rolled back.
@@ -64,19 +64,20 @@ impl Database {
                 break message;
             }
         };
-        let refused = |error: &Value| LabError::Transaction {
+        let transaction_error = |error: &Value| LabError::Transaction {
             database: self.name,
             error: error.clone(),
         };
         if !reply["error"].is_null() {
-            return Err(refused(&reply["error"]));
+            return Err(transaction_error(&reply["error"]));
         }
         let Value::Array(results) = &reply["result"] else {
-            return Err(refused(&reply));
+            return Err(transaction_error(&reply));
         };
-        // A constraint that fails at commit is an extra last element (RFC 7047, 4.1.3).
+        // A constraint violation at commit time is reported as an extra trailing element (RFC 7047,
+        // section 4.1.3).
         match results.iter().find(|result| result.get("error").is_some()) {
-            Some(error) => Err(refused(error)),
+            Some(error) => Err(transaction_error(error)),
             None => Ok(results.clone()),
         }
     }
@@ -84,7 +85,7 @@ impl Database {
     /// Returns the rows of a table that meet all conditions (`[["column", "==", value], …]`).
     ///
     /// # Errors
-    /// If the server refuses the operation.
+    /// If the server rejects the operation.
     pub fn select(&self, table: &str, conditions: Value, columns: &[&str]) -> Result<Vec<Value>> {
         let operation =
             json!({"op": "select", "table": table, "where": conditions, "columns": columns});
@@ -138,7 +139,7 @@ pub(crate) fn set(values: &[Value]) -> Value {
     json!(["set", values])
 }
 
-/// Returns a reference to a row that the same transaction inserts.
+/// Returns a reference to a row inserted in the same transaction.
 pub(crate) fn named(uuid_name: &str) -> Value {
     json!(["named-uuid", uuid_name])
 }

@@ -1,4 +1,5 @@
-//! A lab's directory, and finding labs whose owner is gone.
+//! Manages the temporary directory that holds a lab's sockets, databases and logs. The directory
+//! also records which process owns the lab, so that orphaned labs can be found and removed.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -20,12 +21,12 @@ const PINS: &str = "/sys/fs/bpf/neighsteer";
 /// A lab's settings and owner, as stored in its directory.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
 pub struct State {
-    /// Six characters that make names unique.
+    /// A random six-character ID, used to keep resource names unique.
     pub id: String,
-    /// The process that owns the lab, as (PID, start time in clock ticks since boot): the lab
-    /// ends with it. `None` when the lab is to stay until `neighsteer-lab down`.
+    /// The owning process, as `(PID, start time in clock ticks since boot)`. The lab lives only as
+    /// long as its owner. `None` for a detached lab, which runs until `neighsteer-lab down`.
     pub owner: Option<(u32, u64)>,
-    /// How many UDNs it was started with.
+    /// The number of UDNs the lab was started with.
     pub udns: u16,
     /// Networks that have a pod.
     pub pods: Vec<u16>,
@@ -40,10 +41,10 @@ pub struct State {
     /// The datapath of the lab's bridges.
     #[serde(default)]
     pub datapath: Datapath,
-    /// Whether routers and host have the routes and addresses of the masquerade subnets.
+    /// Whether the masquerade routes and addresses are configured on the routers and the host.
     #[serde(default)]
     pub masquerade: bool,
-    /// The user and group of ovs-vswitchd and its database server; `None` = root.
+    /// The UID and GID that ovs-vswitchd and its database server run as, or `None` for root.
     #[serde(default)]
     pub switch_user: Option<u32>,
     /// The release of OVN-Kubernetes that manages the external bridge.
@@ -52,7 +53,7 @@ pub struct State {
     /// The gateway VLAN.
     #[serde(default)]
     pub vlan: Option<u16>,
-    /// The seed for the order of the fan-out; `None` = by the networks' IDs.
+    /// The seed used to shuffle the fan-out, or `None` to sort it by network ID.
     #[serde(default)]
     pub shuffle: Option<u64>,
 }
@@ -61,7 +62,7 @@ pub struct State {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub enum Datapath {
-    /// ovs-vswitchd.
+    /// The userspace datapath in ovs-vswitchd.
     #[default]
     Userspace,
     /// The kernel's openvswitch module.
@@ -78,7 +79,7 @@ impl Datapath {
     }
 }
 
-/// A lab's directory: sockets, databases, logs, its [`State`].
+/// The directory holding a lab's sockets, databases, logs and [`State`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Directory {
     pub(crate) path: PathBuf,
@@ -94,18 +95,18 @@ impl Directory {
             .collect();
         let path = std::env::temp_dir().join(format!("{PREFIX}{id}"));
         // Use a hidden name until the state is written, since `sweep` removes labs without a state.
-        let unfinished = Self {
+        let staging = Self {
             path: std::env::temp_dir().join(format!(".{PREFIX}{id}")),
             id,
         };
-        let state = state(&unfinished.id);
+        let state = state(&staging.id);
         DirBuilder::new()
             .mode(0o700)
-            .create(&unfinished.path)
-            .map_err(LabError::io("create", unfinished.path.display()))?;
-        unfinished.write_state(&state)?;
-        fs::rename(&unfinished.path, &path).map_err(LabError::io("create", path.display()))?;
-        let id = unfinished.id;
+            .create(&staging.path)
+            .map_err(LabError::io("create", staging.path.display()))?;
+        staging.write_state(&state)?;
+        fs::rename(&staging.path, &path).map_err(LabError::io("create", path.display()))?;
+        let id = staging.id;
         Ok((Self { path, id }, state))
     }
 
@@ -131,7 +132,7 @@ impl Directory {
         let file = self.path.join(STATE);
         let text = serde_json::to_vec_pretty(state)
             .map_err(|error| LabError::io("write", file.display())(error.into()))?;
-        // A reader never sees half a file.
+        // Write and then rename, so that readers never see a partial file.
         let new = self.path.join("lab.json.new");
         fs::write(&new, text)
             .and_then(|()| fs::rename(&new, &file))
@@ -162,7 +163,7 @@ impl Directory {
 
     /// Kills the lab's processes, and removes its namespaces, pins and directory.
     ///
-    /// Continues after an error, and returns the first.
+    /// Keeps going if a step fails, and returns the first error.
     pub(crate) fn remove(&self) -> Result<()> {
         let mut result = kill_members(&self.path);
         for namespace in Namespace::with_prefix(&self.namespace_prefix()) {
@@ -178,14 +179,14 @@ impl Directory {
             }
         }
         result.and(match fs::remove_dir_all(&self.path) {
-            // The lab's owner has removed the directory meanwhile.
+            // The lab's owner removed the directory first.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(LabError::io("remove", self.path.display())),
         })
     }
 }
 
-/// Returns the folder of a lab's BPF pins.
+/// Returns the directory that holds a lab's BPF pins.
 pub(crate) fn pins(id: &str) -> PathBuf {
     PathBuf::from(format!("{PINS}-lab-{id}"))
 }
@@ -196,7 +197,7 @@ pub(crate) fn this_process() -> Option<(u32, u64)> {
     Some((pid, start_time(pid)?))
 }
 
-/// Returns whether a lab's owner still runs.
+/// Returns whether a lab's owner is still running.
 pub(crate) fn is_alive((pid, started): (u32, u64)) -> bool {
     start_time(pid) == Some(started)
 }

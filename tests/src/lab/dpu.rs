@@ -1,5 +1,5 @@
-//! The lab's node as a DPU: the host is a namespace of its own, and a veth simulates its
-//! representor.
+//! Turns the lab's node into a simulated DPU. The host lives in a separate network namespace, and a
+//! veth pair stands in for its representor.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,14 +11,16 @@ use super::network::{BRIDGE, BRIDGE_MAC, NODE_IPV4};
 
 /// The host's interface in its namespace.
 pub const HOST_INTERFACE: &str = "eth0";
-/// The address of the bridge's own port on a DPU. No other port has it.
-const OWN_MAC: &str = "02:42:ac:12:00:fe";
+/// The MAC of the bridge's local port on a DPU, which is not shared with any other port.
+const LOCAL_PORT_MAC: &str = "02:42:ac:12:00:fe";
 /// `phys_switch_id` of the lab's ports.
-const SWITCH: &str = "1c34da0003a1b2c0";
+const SWITCH_ID: &str = "1c34da0003a1b2c0";
 
 impl Lab {
-    /// Makes the node a DPU: the bridge's own port has neither the address of the host nor its
-    /// Ethernet address, no row says which port is the uplink, and `representor` leads to the host.
+    /// Converts the node to a DPU, with the host connected through `representor`.
+    ///
+    /// The bridge's local port loses the host's IP and MAC addresses, and the database no longer
+    /// records which port is the uplink.
     ///
     /// # Errors
     /// If called twice.
@@ -28,7 +30,7 @@ impl Lab {
             "set",
             "bridge",
             BRIDGE,
-            &format!("other_config:hwaddr=\"{OWN_MAC}\""),
+            &format!("other_config:hwaddr=\"{LOCAL_PORT_MAC}\""),
         ])?;
         self.vsctl(["remove", "bridge", BRIDGE, "external_ids", "bridge-uplink"])?;
         self.host_netns().create()?;
@@ -44,13 +46,13 @@ impl Lab {
         self.directory.namespace("host")
     }
 
-    /// Returns the directory that simulates sysfs: `--sysfs`.
+    /// Returns the fake sysfs directory to pass as `--sysfs`.
     #[must_use]
     pub fn sysfs(&self) -> PathBuf {
         self.directory().join("sys")
     }
 
-    /// Writes the sysfs attributes of a port of the embedded switch.
+    /// Writes the sysfs attributes for an embedded switch port.
     ///
     /// # Errors
     /// If a file cannot be written.
@@ -58,11 +60,12 @@ impl Lab {
         let directory = self.sysfs().join("class/net").join(interface);
         fs::create_dir_all(&directory)
             .and_then(|()| fs::write(directory.join("phys_port_name"), format!("{port_name}\n")))
-            .and_then(|()| fs::write(directory.join("phys_switch_id"), format!("{SWITCH}\n")))
+            .and_then(|()| fs::write(directory.join("phys_switch_id"), format!("{SWITCH_ID}\n")))
             .map_err(LabError::io("describe", directory.display()))
     }
 
-    /// Makes the representor's interface, and the host's behind it with the node's addresses.
+    /// Creates the veth pair between the representor and the host, and assigns the node's addresses
+    /// to the host end.
     ///
     /// # Errors
     /// If the interface already exists.
@@ -77,8 +80,7 @@ impl Lab {
         host.disable_checksum_offload(HOST_INTERFACE)
     }
 
-    /// Removes the representor's interface, and with it the host's. The bridge's port stays, without a
-    /// device.
+    /// Deletes the representor's veth pair, leaving the bridge port in place without a device.
     ///
     /// # Errors
     /// If the interface does not exist.
@@ -86,7 +88,7 @@ impl Lab {
         self.node.ip(&format!("link del {name}\n"))
     }
 
-    /// Gives the representor another name, in the kernel and then on the bridge.
+    /// Renames the representor, first in the kernel and then on the bridge.
     ///
     /// # Errors
     /// If the interface does not exist.

@@ -1,4 +1,5 @@
-//! The lab's error type, and polling with a timeout.
+//! Defines the lab's error type, along with helpers that poll for a condition until it holds, times
+//! out or is interrupted.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -10,14 +11,14 @@ use std::time::{Duration, Instant};
 
 use crate::vm;
 
-/// Why an operation of the lab failed.
+/// An error returned by a lab operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LabError {
     /// Network namespaces and veth pairs need root.
     #[error("the lab makes network namespaces and bridges: run it as root")]
     NotRoot,
-    /// A program is missing or may not be executed.
+    /// A program is missing or not executable.
     #[error("cannot run {program}: {source}; `cargo xtask setup` fetches what the lab runs")]
     Spawn {
         /// The program's name.
@@ -25,7 +26,7 @@ pub enum LabError {
         /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A command ended with an exit code other than 0.
+    /// A command exited with a non-zero status.
     #[error("`{command}` ended with {status}: {stderr}")]
     Command {
         /// The command line.
@@ -38,14 +39,14 @@ pub enum LabError {
     /// A file, socket or system call failed.
     #[error("cannot {action} {object}: {source}")]
     Io {
-        /// What was tried (`read`, `connect to`, …).
+        /// The attempted operation, such as `read` or `connect to`.
         action: &'static str,
-        /// On which file, socket or interface.
+        /// The file, socket or interface involved.
         object: String,
         /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A condition did not come true in time.
+    /// Timed out waiting for a condition.
     #[error("waited {} s for {what}; last seen: {last}", waited.as_secs_f32())]
     Deadline {
         /// The condition.
@@ -55,7 +56,7 @@ pub enum LabError {
         /// The state that the last poll observed.
         last: String,
     },
-    /// A daemon exited during its startup.
+    /// A daemon exited during startup.
     #[error("{daemon} ended with {status} while it started; its output ends with:\n{output}")]
     DaemonFailedToStart {
         /// The daemon's name.
@@ -70,10 +71,10 @@ pub enum LabError {
     DaemonExited {
         /// The daemon's name.
         daemon: &'static str,
-        /// The end of its log.
+        /// The last lines of the daemon's log.
         log: String,
     },
-    /// The database server refused a transaction.
+    /// The database server rejected a transaction.
     #[error("{database} refused a transaction: {error}")]
     Transaction {
         /// The database.
@@ -84,12 +85,12 @@ pub enum LabError {
     /// A reply or a program's output cannot be parsed.
     #[error("cannot make sense of {what}: {text}")]
     Unexpected {
-        /// What was read.
+        /// A description of what was being parsed.
         what: &'static str,
-        /// The part that is not understood.
+        /// The input that failed to parse.
         text: String,
     },
-    /// The agent does not answer.
+    /// The agent does not respond.
     #[error(transparent)]
     Agent(#[from] neighsteer::agent::control::ControlError),
     /// The agent's binary is not built.
@@ -101,7 +102,7 @@ pub enum LabError {
         /// The expected path.
         path: PathBuf,
     },
-    /// The tree with these versions is not there.
+    /// The tree containing the requested Open vSwitch and OVN versions is not installed.
     #[error("no tree {name} with its Open vSwitch and OVN: run `cargo xtask setup`")]
     NoTree {
         /// The tree's name.
@@ -110,7 +111,7 @@ pub enum LabError {
     /// Any other failure, such as an unknown lab, port or network.
     #[error("{0}")]
     Other(String),
-    /// The user pressed ^C or the process got SIGTERM.
+    /// The process received Ctrl-C or SIGTERM.
     #[error("interrupted")]
     Interrupted,
     /// The run took longer than [`limit`] allows.
@@ -135,7 +136,7 @@ impl LabError {
         }
     }
 
-    /// Works like [`Self::io`], for errors from `nix`.
+    /// Like [`Self::io`], for errors from `nix`.
     pub(crate) fn errno(
         action: &'static str,
         object: impl Display,
@@ -147,20 +148,21 @@ impl LabError {
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Makes every wait in this process end with [`LabError::Interrupted`], so that labs are dropped.
+/// Makes every wait in this process fail with [`LabError::Interrupted`], so that labs are dropped
+/// and cleaned up.
 pub fn interrupt() {
     INTERRUPTED.store(true, Ordering::Relaxed);
 }
 
 static LIMIT: Mutex<Option<Instant>> = Mutex::new(None);
 
-/// Makes every wait in this process end with [`LabError::TooLong`] from a moment on, until there is another
-/// limit or none.
+/// Sets a process-wide deadline, after which every wait fails with [`LabError::TooLong`]. Replaces
+/// any previous deadline. Pass `None` to clear it.
 pub fn limit(end: Option<Instant>) {
     *LIMIT.lock().unwrap_or_else(PoisonError::into_inner) = end;
 }
 
-/// Fails if [`interrupt`] was called, or the time of [`limit`] is over.
+/// Fails if [`interrupt`] was called or the deadline set by [`limit`] has passed.
 pub(crate) fn check_interrupted() -> Result<()> {
     if INTERRUPTED.load(Ordering::Relaxed) {
         return Err(LabError::Interrupted);
@@ -178,7 +180,7 @@ pub(crate) fn check_interrupted() -> Result<()> {
 /// timeout error includes that state.
 ///
 /// # Errors
-/// [`LabError::Deadline`] when time is over, [`LabError::Interrupted`] after [`interrupt`].
+/// Returns [`LabError::Deadline`] on timeout, or [`LabError::Interrupted`] after [`interrupt`].
 pub fn wait_until<T, E: Display>(
     deadline: Duration,
     what: impl Display,
@@ -190,7 +192,7 @@ pub fn wait_until<T, E: Display>(
     })
 }
 
-/// Works like [`wait_until`], but ignores interruptions so that cleanup can finish.
+/// Like [`wait_until`], but ignores interruptions so that cleanup can finish.
 pub(crate) fn wait_uninterruptibly<T, E: Display>(
     deadline: Duration,
     what: impl Display,
@@ -209,15 +211,15 @@ fn poll<T, E: Display>(
     let mut pause = Duration::from_millis(2);
     loop {
         let probe_start = Instant::now();
-        let seen = match probe()? {
+        let last_state = match probe()? {
             Ok(found) => return Ok(found),
-            Err(seen) => seen,
+            Err(last_state) => last_state,
         };
         if start.elapsed() >= deadline {
             return Err(LabError::Deadline {
                 what: what.to_string(),
                 waited: start.elapsed(),
-                last: seen.to_string(),
+                last: last_state.to_string(),
             });
         }
         // Sleep longer after a slow probe, such as one that starts a program, so that polling does

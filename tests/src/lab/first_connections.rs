@@ -1,4 +1,5 @@
-//! First packets from pods to neighbours that no router knows.
+//! Measures loss and latency for the first packet that a pod sends to a neighbour no router has
+//! resolved yet.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,15 +13,16 @@ use super::Lab;
 use super::error::{Result, check_interrupted};
 use super::network::Network;
 
-/// The pause between two packets, in ms. OVN's meter passes five packet-ins in this time. The pause varies, so that
-/// the packets meet every phase of a churn.
+/// The delay between packets, in ms. OVN's meter allows five packet-ins in this time. The delay is
+/// randomised so that packets arrive at every phase of the flow churn cycle.
 const PAUSE: Range<u64> = 170..230;
-/// The max number of pings in flight, so that the backlog of a stalled machine fits into the meter's bucket.
-const MAX_WAITING: usize = 4;
-/// Longer than the 10 s for which OVN buffers a packet.
+/// The maximum number of pings in flight. If the machine stalls, the resulting burst must still fit
+/// in the meter's bucket.
+const MAX_IN_FLIGHT: usize = 4;
+/// The ping timeout, chosen to exceed OVN's 10 s packet buffering limit.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How many neighbours this process has made.
+/// A process-wide counter used to allocate fresh neighbour addresses.
 static NEIGHBOURS: AtomicU16 = AtomicU16::new(0);
 
 /// An IP family.
@@ -33,7 +35,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// IPv4 first.
+    /// Both families, with IPv4 first.
     pub const ALL: [Self; 2] = [Self::Ipv4, Self::Ipv6];
 
     fn new_neighbour(self) -> IpAddr {
@@ -49,9 +51,9 @@ impl Family {
 /// The result of [`Lab::first_connections`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FirstConnections {
-    /// The pod and the neighbour of each packet that was lost, so that a connection would have needed a retry.
+    /// The pod and destination of each lost packet. A real connection would have had to retry.
     pub retried: Vec<(Network, IpAddr)>,
-    /// The round-trip times of the other packets.
+    /// The round-trip times of the successful pings.
     pub times: Vec<Duration>,
 }
 
@@ -68,8 +70,8 @@ impl FirstConnections {
 }
 
 impl Lab {
-    /// Pings `count` new neighbours from these networks' pods in turn, about five a second. Each echo request is sent
-    /// once, so a slow machine delays a reply but causes no retry.
+    /// Pings `count` new neighbours at about five per second, cycling through `pods`. Each echo
+    /// request is sent only once, so a slow machine shows up as latency rather than as a retry.
     ///
     /// # Errors
     /// If a network has no pod.
@@ -85,19 +87,19 @@ impl Lab {
         }
         thread::scope(|scope| {
             let mut result = FirstConnections::default();
-            let mut waiting = VecDeque::new();
+            let mut in_flight = VecDeque::new();
             for (&pod, host) in pods.iter().cycle().zip(hosts) {
                 check_interrupted()?;
-                if waiting.len() == MAX_WAITING
-                    && let Some(oldest) = waiting.pop_front()
+                if in_flight.len() == MAX_IN_FLIGHT
+                    && let Some(oldest) = in_flight.pop_front()
                 {
                     result.wait_for(oldest)?;
                 }
                 thread::sleep(Duration::from_millis(fastrand::u64(PAUSE)));
                 let ping = scope.spawn(move || self.ping(pod, host, TIMEOUT));
-                waiting.push_back((pod, host, ping));
+                in_flight.push_back((pod, host, ping));
             }
-            for ping in waiting {
+            for ping in in_flight {
                 result.wait_for(ping)?;
             }
             Ok(result)

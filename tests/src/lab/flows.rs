@@ -1,4 +1,5 @@
-//! The flows that `ovnkube-node` keeps on the external bridge, rendered for the lab's ports.
+//! Generates the flows that `ovnkube-node` maintains on the external bridge, using the lab's port
+//! numbers.
 //!
 //! These flows cover only ARP, NDP and pod egress. Services, egress IPs and the like are left out.
 
@@ -10,14 +11,15 @@ use super::release::Release;
 /// Which flows the bridge's manager has installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlowSet {
-    /// The flows of the lab's [`Release`]: [`FlowSet::Base`], the fan-out, and a static FDB entry for the bridge's address.
-    /// Master also sets no-flood on the UDNs' patch ports.
+    /// The flows installed by the lab's [`Release`]: [`FlowSet::Base`] plus the fan-out and a
+    /// static FDB entry for the bridge MAC. Master also sets no-flood on the UDN patch ports.
     Legacy,
-    /// Egress, conntrack, validation of what comes from OVN, and the catch-all. No fan-out: the program that
-    /// steers has to add flows, no-flood and the FDB entry.
+    /// Only the egress, conntrack and catch-all flows, plus validation of traffic from OVN. There
+    /// is no fan-out, so whichever program does the steering must add its own flows, no-flood flags
+    /// and FDB entry.
     Base,
-    /// The flows of newer releases with `disable-udn-arp-ndp-flood`: [`FlowSet::Base`], four steering flows for the
-    /// uplink, no-flood and the FDB entry.
+    /// What newer releases install with `disable-udn-arp-ndp-flood`: [`FlowSet::Base`] plus four
+    /// steering flows for the uplink, the no-flood flags and the FDB entry.
     Steering,
 }
 
@@ -29,13 +31,15 @@ pub(crate) struct BridgePorts {
     pub(crate) patches: Vec<(Network, u32)>,
     pub(crate) release: Release,
     pub(crate) vlan: Option<u16>,
-    /// The seed for the order of the fan-out.
+    /// The seed used to shuffle the fan-out.
     pub(crate) shuffle: Option<u64>,
 }
 
 impl BridgePorts {
-    /// Returns the patch ports in the order of the fan-out. ovnkube iterates over a Go map when it starts and when a network
-    /// is added or removed, and keeps that order for its syncs.
+    /// Returns the patch ports in fan-out order.
+    ///
+    /// In ovnkube the order is random, because it comes from iterating over a Go map. It is chosen
+    /// at startup and whenever a network is added or removed, and stays the same across syncs.
     pub(crate) fn fan_out(&self) -> Vec<(Network, u32)> {
         let mut patches = self.patches.clone();
         if let Some(seed) = self.shuffle {
@@ -62,7 +66,7 @@ const HOST_MARK: u32 = 2;
 /// The protocol match and the source address field of each IP family.
 const FAMILIES: [(&str, &str); 2] = [("ip", "nw_src"), ("ipv6", "ipv6_src")];
 
-/// Renders flows in `ovs-ofctl` syntax, one a line.
+/// Renders flows in `ovs-ofctl` syntax, one per line.
 pub(crate) fn render(set: FlowSet, ports: &BridgePorts) -> String {
     let mut flows = String::new();
     match set {
@@ -70,7 +74,8 @@ pub(crate) fn render(set: FlowSet, ports: &BridgePorts) -> String {
         FlowSet::Base => {}
         FlowSet::Steering => steering(&mut flows, ports),
     }
-    // After the fan-out, as in ovnkube: flows of priority 10 overlap, and Open vSwitch takes the kind that came first.
+    // Add the base flows after the fan-out, as ovnkube does. The priority 10 flows overlap, and
+    // Open vSwitch prefers whichever kind of match was installed first.
     base(&mut flows, ports);
     flows
 }
@@ -79,7 +84,7 @@ fn steering(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
     let default = outputs(ports, |network| network.is_default());
-    let [tagged, ..] = ports.vlan_parts();
+    let [vlan_match, ..] = ports.vlan_parts();
     for kind in [
         "arp",
         "icmp6,icmpv6_type=134",
@@ -88,7 +93,7 @@ fn steering(flows: &mut String, ports: &BridgePorts) {
     ] {
         let _ = writeln!(
             flows,
-            "{COOKIE},table=0,priority=52,in_port={uplink},{tagged}dl_dst={mac},{kind},\
+            "{COOKIE},table=0,priority=52,in_port={uplink},{vlan_match}dl_dst={mac},{kind},\
              actions={default},NORMAL"
         );
     }
@@ -97,7 +102,7 @@ fn steering(flows: &mut String, ports: &BridgePorts) {
 fn base(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
-    let [tagged, strip, tag] = ports.vlan_parts();
+    let [vlan_match, strip, tag] = ports.vlan_parts();
     let mut add = |table: u8, priority: u16, rest: String| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
     };
@@ -125,10 +130,10 @@ fn base(flows: &mut String, ports: &BridgePorts) {
                      {nat}exec(set_field:{mark:#x}->ct_mark)),output:{uplink}"
                 ),
             );
-            connections(&mut add, family, mark, &format!("output:{port}"));
+            add_return_flows(&mut add, family, mark, &format!("output:{port}"));
         }
         if network.is_default() {
-            on_link(&mut add, &format!("{port},dl_src={mac}"), mark);
+            add_on_link_flows(&mut add, &format!("{port},dl_src={mac}"), mark);
         }
     }
 
@@ -141,9 +146,9 @@ fn base(flows: &mut String, ports: &BridgePorts) {
                  exec(set_field:{HOST_MARK:#x}->ct_mark)),{tag}output:{uplink}"
             ),
         );
-        connections(
+        add_return_flows(
             &mut add,
-            &format!("{tagged}{family}"),
+            &format!("{vlan_match}{family}"),
             HOST_MARK,
             &format!("{strip}LOCAL"),
         );
@@ -158,26 +163,36 @@ fn base(flows: &mut String, ports: &BridgePorts) {
             format!("{family},{inbound}actions=ct(zone=64000,nat,table=1)"),
         );
     }
-    on_link(&mut add, &format!("LOCAL,dl_src={mac}"), HOST_MARK);
-    add(1, 10, format!("{tagged}dl_dst={mac},actions={strip}LOCAL"));
+    add_on_link_flows(&mut add, &format!("LOCAL,dl_src={mac}"), HOST_MARK);
+    add(
+        1,
+        10,
+        format!("{vlan_match}dl_dst={mac},actions={strip}LOCAL"),
+    );
     add(1, 0, "actions=NORMAL".to_owned());
-    // The catch-all carries no cookie, as upstream's.
+    // As upstream, the catch-all flow does not carry a cookie.
     flows.push_str("table=0,priority=0,actions=NORMAL\n");
 }
 
-/// Sends packets of a port's own connections back to it.
-fn connections(add: &mut impl FnMut(u8, u16, String), matched: &str, mark: u32, actions: &str) {
+/// Adds flows that return established and related traffic to the port that opened the connection.
+fn add_return_flows(
+    add: &mut impl FnMut(u8, u16, String),
+    match_fields: &str,
+    mark: u32,
+    actions: &str,
+) {
     for state in ["est", "rel"] {
         add(
             1,
             100,
-            format!("{matched},ct_state=+trk+{state},ct_mark={mark:#x},actions={actions}"),
+            format!("{match_fields},ct_state=+trk+{state},ct_mark={mark:#x},actions={actions}"),
         );
     }
 }
 
-/// NDP and packets for the node's subnet go by `NORMAL`, because the neighbour may be a localnet port.
-fn on_link(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u32) {
+/// Adds flows that forward NDP and traffic for the node's subnet with `NORMAL`, since the neighbour
+/// may be a localnet port.
+fn add_on_link_flows(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u32) {
     for kind in [
         "icmp6,icmpv6_type=135",
         "icmp6,icmpv6_type=136",
@@ -195,13 +210,13 @@ fn on_link(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u32) {
     }
 }
 
-/// Adds the flows that hand inbound ARP and NDP to every gateway router.
+/// Adds the flows that copy inbound ARP and NDP to every gateway router.
 fn fan_out(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
     let default: String = outputs(ports, |network| network.is_default());
     let udns: String = outputs(ports, |network| !network.is_default());
-    let mut add = |table: u8, priority: u16, matched: String, actions: &[&str]| {
+    let mut add = |table: u8, priority: u16, match_fields: String, actions: &[&str]| {
         let actions = actions
             .iter()
             .filter(|action| !action.is_empty())
@@ -210,17 +225,22 @@ fn fan_out(flows: &mut String, ports: &BridgePorts) {
             .join(",");
         let _ = writeln!(
             flows,
-            "{COOKIE},table={table},priority={priority},{matched},actions={actions}"
+            "{COOKIE},table={table},priority={priority},{match_fields},actions={actions}"
         );
     };
 
     let all = outputs(ports, |_| true);
-    let [tagged, strip, _] = ports.vlan_parts();
+    let [vlan_match, strip, _] = ports.vlan_parts();
     let to_host = match ports.release {
         Release::V1_1 => format!("{strip}NORMAL"),
         Release::V1_3 | Release::Master => "NORMAL".to_owned(),
     };
-    add(0, 10, format!("{tagged}dl_dst={mac}"), &[&all, &to_host]);
+    add(
+        0,
+        10,
+        format!("{vlan_match}dl_dst={mac}"),
+        &[&all, &to_host],
+    );
 
     let is_master = ports.release == Release::Master;
     let no_flood = if is_master { udns.as_str() } else { "" };
@@ -239,22 +259,22 @@ fn fan_out(flows: &mut String, ports: &BridgePorts) {
         "ff:ff:ff:ff:ff:ff,arp",
         "33:33:00:00:00:01,icmp6,icmpv6_type=136",
     ] {
-        let matched = format!("in_port={uplink},{tagged}dl_dst={to_all}");
+        let match_fields = format!("in_port={uplink},{vlan_match}dl_dst={to_all}");
         if !udns.is_empty() {
-            add(0, 11, matched, &[&all, "NORMAL"]);
+            add(0, 11, match_fields, &[&all, "NORMAL"]);
         }
     }
-    let request = format!("{tagged}arp,arp_op=1,arp_tpa={NODE_IPV4}");
+    let request = format!("{vlan_match}arp,arp_op=1,arp_tpa={NODE_IPV4}");
     add(0, 12, request, &[&default, "NORMAL"]);
-    let solicitation = format!("{tagged}icmp6,icmpv6_type=135,nd_target={NODE_IPV6}");
+    let solicitation = format!("{vlan_match}icmp6,icmpv6_type=135,nd_target={NODE_IPV6}");
     add(0, 12, solicitation, &[&default, "NORMAL"]);
 }
 
-fn outputs(ports: &BridgePorts, wanted: impl Fn(&Network) -> bool) -> String {
+fn outputs(ports: &BridgePorts, include: impl Fn(&Network) -> bool) -> String {
     ports
         .fan_out()
         .iter()
-        .filter(|(network, _)| wanted(network))
+        .filter(|(network, _)| include(network))
         .map(|(_, port)| format!("output:{port}"))
         .collect::<Vec<_>>()
         .join(",")
@@ -273,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unshuffled_fan_out_has_the_default_network_first() {
+    fn unshuffled_fan_out_starts_with_default_network() {
         let flows = render(FlowSet::Legacy, &ports());
         assert!(flows.contains(
             "priority=10,dl_dst=02:42:ac:12:00:03,actions=output:2,output:3,output:4,NORMAL\n"
@@ -282,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shuffled_fan_out_has_every_port_once_in_the_order_of_its_seed() {
+    fn shuffled_fan_out_is_a_deterministic_permutation() {
         let patches: Vec<_> = (0..20).map(|id| (Network(id), u32::from(id) + 2)).collect();
         let fan_out_with = |seed| {
             let ports = BridgePorts {
@@ -302,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn base_has_no_flow_that_names_two_patch_ports() {
+    fn base_flows_output_to_at_most_one_port() {
         let flows = render(FlowSet::Base, &ports());
         assert!(
             flows
@@ -312,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_udns_has_no_empty_output() {
+    fn empty_outputs_are_omitted_without_udns() {
         let mut ports = ports();
         ports.patches.truncate(1);
         let flows = render(FlowSet::Legacy, &ports);

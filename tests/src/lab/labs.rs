@@ -12,7 +12,8 @@ use super::network::Network;
 use super::programs::OvnVersion;
 
 impl Lab {
-    /// Detaches the lab: it keeps running until [`Lab::attach`] and a drop, or `neighsteer-lab down`.
+    /// Leaves the lab running in the background. To stop it, run `neighsteer-lab down`, or call
+    /// [`Lab::attach`] and drop the result.
     ///
     /// # Errors
     /// If its directory cannot be written.
@@ -25,7 +26,7 @@ impl Lab {
         Ok(state)
     }
 
-    /// Takes over the lab with an ID that [`Lab::detach`] left.
+    /// Takes ownership of a lab left running by [`Lab::detach`].
     ///
     /// # Errors
     /// If the lab does not exist, or a running process owns it.
@@ -68,24 +69,24 @@ impl Lab {
     }
 }
 
-/// Returns the labs on this machine: state, directory, and whether their owner (if any) runs.
+/// Lists all labs on this machine as `(state, directory, owner is running)`.
 #[must_use]
 pub fn labs() -> Vec<(State, PathBuf, bool)> {
     Directory::all()
         .into_iter()
         .filter_map(|directory| {
             let state = directory.state().ok()?;
-            let owned = state.owner.is_some_and(is_alive);
-            Some((state, directory.path, owned))
+            let owner_alive = state.owner.is_some_and(is_alive);
+            Some((state, directory.path, owner_alive))
         })
         .collect()
 }
 
-/// Removes the labs that `wanted` selects, in whatever state they are.
+/// Removes every lab that matches `predicate`, regardless of its condition.
 ///
 /// # Errors
-/// The first failure; the other labs are removed all the same.
-pub fn remove_labs(mut wanted: impl FnMut(&State) -> bool) -> Result<Vec<String>> {
+/// Returns the first error, after trying to remove the remaining labs.
+pub fn remove_labs(mut predicate: impl FnMut(&State) -> bool) -> Result<Vec<String>> {
     let mut removed = Vec::new();
     let mut result = Ok(());
     for directory in Directory::all() {
@@ -105,7 +106,7 @@ pub fn remove_labs(mut wanted: impl FnMut(&State) -> bool) -> Result<Vec<String>
             vlan: None,
             shuffle: None,
         });
-        if wanted(&state) {
+        if predicate(&state) {
             result = result.and(directory.remove());
             removed.push(state.id);
         }
@@ -113,10 +114,10 @@ pub fn remove_labs(mut wanted: impl FnMut(&State) -> bool) -> Result<Vec<String>
     result.map(|()| removed)
 }
 
-/// Removes the remains of labs after their owner was killed.
+/// Cleans up labs whose owner has died.
 ///
 /// # Errors
-/// The first failure; the other labs are removed all the same.
+/// Returns the first error, after trying to remove the remaining labs.
 pub fn sweep() -> Result<Vec<String>> {
     remove_labs(|state| state.owner.is_some_and(|owner| !is_alive(owner)))
 }

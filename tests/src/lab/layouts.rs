@@ -1,4 +1,5 @@
-//! Other layouts of a node's bridges: an Open vSwitch bond, and the egress-gateway bridge.
+//! Sets up alternative bridge layouts on the node: an Open vSwitch bond as the uplink, or a
+//! separate egress gateway bridge.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -14,17 +15,17 @@ use super::manager::REPLACE_FLOWS;
 use super::namespace::veth;
 use super::network::{BRIDGE, BRIDGE_MAC, NODE, NODE_IPV4, NODE_IPV6, Network, PHYSICAL_NETWORK};
 
-/// The bond that [`Lab::bond_uplink`] makes.
+/// The bond created by [`Lab::bond_uplink`].
 pub const BOND: &str = "bond0";
-/// Its members. The first one is active at the start.
+/// The bond's members. The first is initially active.
 pub const MEMBERS: [&str; 2] = ["member0", "member1"];
-/// The external bridge's patch port to the bridge with the bond.
+/// The patch port from the external bridge to the bridge that holds the bond.
 pub const UPLINK_PATCH: &str = "patch-ex-to-phy";
-/// The bridge that [`Lab::add_egress_gateway_bridge`] makes.
+/// The bridge created by [`Lab::add_egress_gateway_bridge`].
 pub const EGRESS_BRIDGE: &str = "br-ex1";
-/// The external host on that bridge's network.
+/// The external host's IPv4 address on the egress gateway network.
 pub const EGRESS_GATEWAY_IPV4: Ipv4Addr = Ipv4Addr::new(172, 19, 0, 1);
-/// The IPv6 address of that host.
+/// The external host's IPv6 address on the egress gateway network.
 pub const EGRESS_GATEWAY_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x19, 0, 0, 0, 0, 0, 1);
 
 const EGRESS_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x13, 0x00, 0x03]);
@@ -32,21 +33,24 @@ const EGRESS_IPV4: Ipv4Addr = Ipv4Addr::new(172, 19, 0, 3);
 const EGRESS_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x19, 0, 0, 0, 0, 0, 3);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Which bridge has the bond.
+/// The bridge that the bond is attached to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BondOn {
-    /// `br-phy`, behind [`UPLINK_PATCH`], as on OpenShift. With a VLAN, its end of the patch is an access port.
+    /// `br-phy`, reached through [`UPLINK_PATCH`], as on OpenShift. If a VLAN is given, the patch
+    /// port on `br-phy` is an access port.
     PhysicalBridge(Option<u16>),
-    /// The external bridge. The manager's flows send IP packets by the second member.
+    /// The external bridge. The manager's flows send IP packets out through the second member.
     ExternalBridge,
 }
 
 impl Lab {
-    /// Replaces the uplink by a balance-slb bond, and sets these flows. The former uplink and the members' cables go
-    /// to a bridge that stands in for a switch which knows nothing of the bond.
+    /// Replaces the uplink with a balance-slb bond and installs `flows`.
+    ///
+    /// The old uplink and the bond members are connected to an extra bridge, which simulates a
+    /// physical switch that is unaware of the bond.
     ///
     /// # Errors
-    /// If called twice, or Open vSwitch refuses.
+    /// If called twice, or if Open vSwitch rejects the configuration.
     pub fn bond_uplink(&self, place: BondOn, flows: FlowSet) -> Result<()> {
         let old_uplink = self.uplink();
         let datapath = self.state.datapath.kind();
@@ -57,20 +61,20 @@ impl Lab {
             _ => String::new(),
         };
         self.vsctl(["del-port", &old_uplink])?;
-        let mut text = format!(
+        let mut vsctl_args = format!(
             "{} -- add-port br-switch {old_uplink} {tag}",
             bridge("br-switch")
         );
         for member in MEMBERS {
             let cable = veth(member, &format!("{member}-sw"), &self.node);
             self.node.ip(&format!("{cable}link set {member}-sw up\n"))?;
-            text += &format!(" -- add-port br-switch {member}-sw");
+            vsctl_args += &format!(" -- add-port br-switch {member}-sw");
         }
 
         let (bond_bridge, uplink) = match place {
             BondOn::ExternalBridge => (BRIDGE, BOND),
             BondOn::PhysicalBridge(_) => {
-                text += &format!(
+                vsctl_args += &format!(
                     " {} -- add-port br-phy patch-phy-to-ex {tag} \
                      -- set interface patch-phy-to-ex type=patch options:peer={UPLINK_PATCH} \
                      -- add-port {BRIDGE} {UPLINK_PATCH} \
@@ -80,12 +84,12 @@ impl Lab {
                 ("br-phy", UPLINK_PATCH)
             }
         };
-        text += &format!(
+        vsctl_args += &format!(
             " -- add-bond {bond_bridge} {BOND} {} bond_mode=balance-slb \
              -- set bridge {BRIDGE} external_ids:bridge-uplink={uplink}",
             MEMBERS.join(" ")
         );
-        self.vsctl(text.split_whitespace())?;
+        self.vsctl(vsctl_args.split_whitespace())?;
         wait_until(TIMEOUT, "the first member to be active", || {
             self.appctl(
                 Daemon::Vswitchd,
@@ -95,7 +99,7 @@ impl Lab {
         self.set_flows(flows)
     }
 
-    /// Pulls a member's cable, or plugs it in.
+    /// Simulates plugging or unplugging a bond member.
     ///
     /// # Errors
     /// If there is no such member.
@@ -104,7 +108,8 @@ impl Lab {
         self.node.ip(&format!("link set {member}-sw {state}\n"))
     }
 
-    /// Gives every router a second external port on [`EGRESS_BRIDGE`], which has the manager's fan-out.
+    /// Creates [`EGRESS_BRIDGE`] with the manager's fan-out flows, and connects every router to it
+    /// through a second external port.
     ///
     /// # Errors
     /// If called twice, or OVN does not apply the change in time.
@@ -118,13 +123,13 @@ impl Lab {
         ))?;
         self.external.disable_checksum_offload("ext1")?;
         let datapath = self.state.datapath.kind();
-        let text = format!(
+        let vsctl_args = format!(
             "-- add-br {EGRESS_BRIDGE} -- set bridge {EGRESS_BRIDGE} datapath_type={datapath} \
              other_config:hwaddr=\"{EGRESS_MAC}\" -- add-port {EGRESS_BRIDGE} {uplink} \
              -- set open . external_ids:ovn-bridge-mappings=\
              \"{PHYSICAL_NETWORK}:{BRIDGE},exgwphysnet:{EGRESS_BRIDGE}\""
         );
-        self.vsctl(text.split_whitespace())?;
+        self.vsctl(vsctl_args.split_whitespace())?;
         self.node.ip(&format!("link set {EGRESS_BRIDGE} up\n"))?;
 
         let localnet = |network: Network| format!("{EGRESS_BRIDGE}_{}{NODE}", network.prefix());
@@ -169,7 +174,8 @@ impl Lab {
             .args(REPLACE_FLOWS)
             .args([&self.management_remote(EGRESS_BRIDGE), "-"]);
         run_with_input(&mut replace, &flows)?;
-        // Sync again: ovn-controller installs the flows of a patch port once that has a number.
+        // Sync again, because ovn-controller only installs flows for a patch port once it has a
+        // port number.
         self.sync()
     }
 }

@@ -24,20 +24,21 @@ const SERVICES_IPV4: &str = "10.96.0.0/16";
 const SERVICES_IPV6: &str = "fd00:10:96::/112";
 /// The cluster's pod network.
 const PODS_IPV4: &str = "10.128.0.0/14";
-/// Flows that one service of type NodePort takes.
+/// The number of flows per NodePort service.
 const FLOWS_PER_SERVICE: usize = 2;
-/// The file in the lab's directory with the manager's flows. `LOCK` guards it.
+/// The file in the lab directory that holds the manager's flows. Guarded by `LOCK`.
 const FLOWS: &str = "manager.flows";
 const LOCK: &str = "manager.lock";
-/// The file in the lab's directory with the port numbers that the manager keeps no-flood.
+/// The file in the lab directory that lists the port numbers the manager sets no-flood on.
 const NO_FLOOD: &str = "manager.no-flood";
-/// The arguments of `ovs-ofctl` with which `ovnkube-node` replaces the flows.
+/// The `ovs-ofctl` arguments that `ovnkube-node` uses to replace flows.
 pub(super) const REPLACE_FLOWS: [&str; 4] = ["-O", "OpenFlow13", "--bundle", "replace-flows"];
-/// The minimum pause between two replacements of a churn, so that other threads get the lock.
+/// The minimum delay between replacements during churn, so that other threads can acquire the lock.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
-/// Seconds between two replacements by `ovnkube-node`.
+/// How often `ovnkube-node` replaces the flows, in seconds.
 const INTERVAL: &str = "15";
-/// The lab's manager. It is a process, so that a detached lab keeps it; a switch that is down does not end it.
+/// The shell script that implements the lab's manager. It runs as a separate process so that it
+/// survives detaching the lab, and it keeps running while the switch is down.
 const SCRIPT: &str = r#"interval=$1 lock=$2 flows=$3 flags=$4 ofctl=$5 bridge=$6
 shift 6
 restore_flags() {
@@ -68,7 +69,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Replaces all flows of the bridge, and has the lab's manager repeat that.
+    /// Replaces all flows on the bridge and saves them for the manager to reapply.
     pub(super) fn manage_flows(&self, flows: &str) -> Result<()> {
         let _lock = lock(self.directory())?;
         let file = self.directory().join(FLOWS);
@@ -76,7 +77,7 @@ impl Lab {
         self.replace_flows(flows)
     }
 
-    /// Keeps the lab's manager off the bridge until the next [`Lab::set_flows`].
+    /// Pauses the lab's manager until the next call to [`Lab::set_flows`].
     ///
     /// # Errors
     /// If the lab's directory cannot be written.
@@ -89,7 +90,7 @@ impl Lab {
         }
     }
 
-    /// Has the lab's manager set no-flood on these ports again whenever it replaces the flows.
+    /// Configures the manager to restore no-flood on `ports` after every flow replacement.
     pub(super) fn manage_no_flood(&self, ports: impl IntoIterator<Item = u32>) -> Result<()> {
         let _lock = lock(self.directory())?;
         let mut line = ports
@@ -104,9 +105,10 @@ impl Lab {
         fs::write(&file, line).map_err(LabError::io("write", file.display()))
     }
 
-    /// Renders a full set of ovnkube's flows: [`FlowSet::Legacy`], and services, egress addresses, hairpin
-    /// and encapsulation (priorities 9 to 700, tables 0 to 7), with as many services as it takes to
-    /// have `at_least` flows. One flow a line, as `ovs-ofctl` takes them.
+    /// Renders a full ovnkube flow table in `ovs-ofctl` syntax, one flow per line.
+    ///
+    /// This extends [`FlowSet::Legacy`] with service, egress IP, hairpin and encapsulation flows
+    /// (priorities 9 to 700, tables 0 to 7). Services are added until the total reaches `at_least`.
     ///
     /// # Errors
     /// If a port is missing.
@@ -116,22 +118,22 @@ impl Lab {
         add_feature_flows(&mut flows, &ports);
         let missing = at_least.saturating_sub(flows.lines().count());
         for service in 0..missing.div_ceil(FLOWS_PER_SERVICE) {
-            node_port(&mut flows, &ports, service);
+            add_node_port_flows(&mut flows, &ports, service);
         }
         Ok(flows)
     }
 
-    /// Starts a manager that replaces all flows of the bridge with these, now and then every
-    /// `interval`: each replacement removes all other flows. The lab's own manager is paused.
+    /// Pauses the lab's own manager and starts one that installs `flows` immediately and again
+    /// every `interval`. Each replacement removes all other flows from the bridge.
     ///
     /// # Errors
-    /// If Open vSwitch refuses the flows.
+    /// If Open vSwitch rejects the flows.
     pub fn manager(&self, flows: String, interval: Duration) -> Result<Manager> {
         self.pause_manager()?;
         self.replace_flows(&flows)?;
         let replace = self.replacer();
-        Manager::spawn(1, move |stopped, replacements| {
-            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+        Manager::spawn(1, move |stop_rx, replacements| {
+            while stop_rx.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 replace(&flows)?;
                 replacements.fetch_add(1, Ordering::Relaxed);
             }
@@ -139,9 +141,12 @@ impl Lab {
         })
     }
 
-    /// Replaces the flows up to `per_second` times a second, as `ovnkube-node` does while services or endpoints change: by
-    /// those of the latest [`Lab::set_flows`], and one flow that differs each time. That flow is removed when the churn ends.
-    /// [`Lab::pause_manager`] also pauses the churn.
+    /// Replaces the flows up to `per_second` times per second, as `ovnkube-node` does while
+    /// services or endpoints are changing.
+    ///
+    /// Each replacement installs the flows from the last [`Lab::set_flows`] call, plus one flow
+    /// that differs every time and is removed when the churn stops. [`Lab::pause_manager`] also
+    /// pauses the churn.
     ///
     /// # Errors
     /// If the rate is 0, or a port is missing.
@@ -152,15 +157,15 @@ impl Lab {
         let directory = self.directory().to_owned();
         let replace = self.replacer();
         let uplink = self.bridge_ports()?.uplink;
-        let sync = move |more: &str| -> Result<bool> {
+        let sync = move |extra_flows: &str| -> Result<bool> {
             let _lock = lock(&directory)?;
             match fs::read_to_string(directory.join(FLOWS)) {
-                Ok(flows) => replace(&(flows + more)).map(|()| true),
+                Ok(flows) => replace(&(flows + extra_flows)).map(|()| true),
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
                 Err(error) => Err(LabError::io("read", FLOWS)(error)),
             }
         };
-        Manager::spawn(0, move |stopped, replacements| {
+        Manager::spawn(0, move |stop_rx, replacements| {
             for port in (30_000..32_768).cycle() {
                 let start = Instant::now();
                 let service = format!(
@@ -168,7 +173,7 @@ impl Lab {
                 );
                 replacements.fetch_add(sync(&service)?.into(), Ordering::Relaxed);
                 let pause = interval.saturating_sub(start.elapsed()).max(MIN_PAUSE);
-                if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+                if stop_rx.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
                     break;
                 }
             }
@@ -176,7 +181,7 @@ impl Lab {
         })
     }
 
-    /// Returns a function that replaces all flows of the bridge, for another thread.
+    /// Returns a closure that replaces all flows on the bridge and can be moved to another thread.
     fn replacer(&self) -> impl Fn(&str) -> Result<()> + use<> {
         let remote = self.management_remote(BRIDGE);
         let environment = self.environment();
@@ -190,7 +195,8 @@ impl Lab {
     }
 }
 
-/// Waits for a replacement that is under way; none starts while the file is open.
+/// Acquires the manager lock, waiting for any replacement in progress. Further replacements are
+/// blocked until the file is dropped.
 fn lock(directory: &Path) -> Result<File> {
     let path = directory.join(LOCK);
     let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
@@ -210,12 +216,12 @@ impl Manager {
         replacements: u32,
         work: impl FnOnce(&Receiver<()>, &AtomicU32) -> Result<()> + Send + 'static,
     ) -> Result<Self> {
-        let (stop, stopped) = channel();
+        let (stop, stop_rx) = channel();
         let replacements = Arc::new(AtomicU32::new(replacements));
         let counter = Arc::clone(&replacements);
         let thread = thread::Builder::new()
             .name("manager".to_owned())
-            .spawn(move || work(&stopped, &counter))
+            .spawn(move || work(&stop_rx, &counter))
             .map_err(LabError::io("start", "the manager's thread"))?;
         Ok(Self {
             stop: Some(stop),
@@ -233,12 +239,12 @@ impl Manager {
     /// Stops the manager. Returns the number of replacements, including the initial one.
     ///
     /// # Errors
-    /// If Open vSwitch refused a replacement.
+    /// If Open vSwitch rejected a replacement.
     pub fn stop(mut self) -> Result<u32> {
-        self.end()
+        self.shut_down()
     }
 
-    fn end(&mut self) -> Result<u32> {
+    fn shut_down(&mut self) -> Result<u32> {
         drop(self.stop.take());
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(result)) => result.map(|()| self.replacements()),
@@ -250,7 +256,7 @@ impl Manager {
 impl Drop for Manager {
     fn drop(&mut self) {
         if self.thread.is_some() {
-            drop(self.end());
+            drop(self.shut_down());
         }
     }
 }
@@ -397,7 +403,7 @@ fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
 }
 
 /// Adds the inbound flow and the reply flow of one NodePort service.
-fn node_port(flows: &mut String, ports: &BridgePorts, service: usize) {
+fn add_node_port_flows(flows: &mut String, ports: &BridgePorts, service: usize) {
     let Some((_, default)) = ports.patches.first() else {
         return;
     };

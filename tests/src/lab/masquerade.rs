@@ -1,6 +1,8 @@
-//! The masquerade subnets, as OVN-Kubernetes sets them up on the gateway routers and on the host.
+//! Sets up the masquerade subnets on the gateway routers and the host, the same way OVN-Kubernetes
+//! does.
 //!
-//! Their addresses have made-up MACs in static bindings and permanent entries. None of them ever answers on the wire.
+//! Masquerade addresses never answer on the wire. Instead, static bindings and permanent neighbour
+//! entries map them to synthetic MACs.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -11,22 +13,22 @@ use super::Lab;
 use super::error::Result;
 use super::network::{BRIDGE, Network};
 
-/// An address and its made-up MAC.
+/// An IP address and its synthetic MAC.
 type Entry = (&'static str, &'static str);
 
-/// The masquerade subnet of one address family.
+/// The masquerade subnet for one address family.
 #[derive(Debug)]
 pub(super) struct Subnet {
     pub(super) prefix: &'static str,
     /// The next hop of the subnet's route.
     pub(super) next_hop: Entry,
-    /// The host, which has this address on the bridge.
+    /// The host's address on the bridge.
     host: Entry,
-    /// The default network's router, as the host knows it.
+    /// The address that the host uses to reach the default network's router.
     router: Entry,
 }
 
-/// IPv4 first.
+/// The IPv4 and IPv6 subnets, in that order.
 pub(super) const SUBNETS: [Subnet; 2] = [
     Subnet {
         prefix: "169.254.0.0/17",
@@ -42,13 +44,14 @@ pub(super) const SUBNETS: [Subnet; 2] = [
     },
 ];
 
-/// Returns the subnets of a lab with or without IPv6.
+/// Returns the IPv4 subnet, followed by the IPv6 subnet if `ipv6` is set.
 pub(super) fn subnets(ipv6: bool) -> impl Iterator<Item = &'static Subnet> {
     SUBNETS.iter().take(1 + usize::from(ipv6))
 }
 
 impl Subnet {
-    /// Returns the static bindings of a network's router: the next hop, and in a UDN the host.
+    /// Returns the static bindings for a network's router. Every router has one for the next hop,
+    /// and UDN routers also have one for the host.
     pub(super) fn rows(&self, network: Network) -> impl Iterator<Item = Entry> + use<> {
         let mut rows = vec![self.next_hop];
         if !network.is_default() {
@@ -59,15 +62,19 @@ impl Subnet {
 }
 
 impl Lab {
-    /// Gives the host its masquerade addresses, and permanent entries for those of these networks' routers.
+    /// Assigns the host's masquerade addresses and adds permanent neighbour entries for each
+    /// network's router.
     pub(super) fn masquerade_host(&self, networks: impl Iterator<Item = Network>) -> Result<()> {
         if !self.state.masquerade {
             return Ok(());
         }
-        let mut lines = format!("addr replace {}/17 dev {BRIDGE}\n", SUBNETS[0].host.0);
+        let [ipv4_subnet, ipv6_subnet] = &SUBNETS;
+        let (address, _mac) = ipv4_subnet.host;
+        let mut lines = format!("addr replace {address}/17 dev {BRIDGE}\n");
         if self.state.ipv6 {
-            // Deprecated, so that the host does not send from it.
-            let address = SUBNETS[1].host.0;
+            // Mark the address as deprecated so that the host does not select it as a source
+            // address.
+            let (address, _mac) = ipv6_subnet.host;
             let _ = writeln!(
                 lines,
                 "addr replace {address}/112 dev {BRIDGE} nodad preferred_lft 0"
@@ -87,7 +94,7 @@ impl Lab {
         self.node.ip(&lines)
     }
 
-    /// Returns the addresses that a network's router has for itself in the subnets.
+    /// Returns the masquerade addresses assigned to a network's router.
     fn masquerade_addresses(&self, network: Network) -> Vec<IpAddr> {
         if network.is_default() {
             return Vec::new();
@@ -100,7 +107,8 @@ impl Lab {
     }
 }
 
-/// Derives a MAC from the address's last four bytes. OVN-Kubernetes takes a hash for IPv6, which makes no difference here.
+/// Derives a MAC from the last four bytes of the address. OVN-Kubernetes hashes IPv6 addresses
+/// instead, but the difference does not matter here.
 fn derived_mac(address: IpAddr) -> Mac {
     let [.., a, b, c, d] = match address {
         IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),

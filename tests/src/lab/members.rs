@@ -1,4 +1,4 @@
-//! Finds the processes of a lab by a variable in their environment.
+//! Finds a lab's processes by scanning /proc for a marker environment variable.
 
 use std::{fs, path::Path};
 
@@ -8,7 +8,7 @@ pub(crate) const MEMBER: &str = "NEIGHSTEER_LAB_MEMBER";
 
 /// Returns the PIDs of the processes that belong to the lab in `directory`.
 pub(crate) fn pids_of_members(directory: &Path) -> Vec<u32> {
-    let wanted = format!("{MEMBER}={}", directory.display());
+    let marker = format!("{MEMBER}={}", directory.display());
     let Ok(entries) = fs::read_dir("/proc") else {
         return Vec::new();
     };
@@ -16,11 +16,11 @@ pub(crate) fn pids_of_members(directory: &Path) -> Vec<u32> {
         .filter_map(|entry| {
             let entry = entry.ok()?;
             let pid = entry.file_name().to_str()?.parse().ok()?;
-            // Zombies have no environment any more.
+            // Zombies never match, since their environment has been freed.
             let environment = fs::read(entry.path().join("environ")).ok()?;
             let is_member = environment
                 .split(|byte| *byte == 0)
-                .any(|variable| variable == wanted.as_bytes());
+                .any(|variable| variable == marker.as_bytes());
             if is_member { Some(pid) } else { None }
         })
         .collect()

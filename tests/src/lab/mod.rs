@@ -1,10 +1,13 @@
-//! A node with real OVN on one machine: ovsdb-server, ovs-vswitchd with the userspace datapath,
-//! ovn-northd and ovn-controller, network namespaces for the node, an external host and pods, and
-//! N primary UDNs whose gateway routers share one MAC address and the node's addresses.
+//! Simulates an OVN-Kubernetes node on the local machine, using real OVN and Open vSwitch daemons.
+//!
+//! A lab runs ovsdb-server, ovs-vswitchd (with the userspace datapath), ovn-northd and
+//! ovn-controller. The node, an external host and each pod have their own network namespace. The
+//! number of primary UDNs is configurable, and their gateway routers all share one MAC and the
+//! node's IP addresses.
 //!
 //! Each lab has its own directory and namespace names, so several can run at once. Dropping a
-//! [`Lab`] removes it, also during a panic. [`sweep`] removes labs whose owner was killed. Labs
-//! need root.
+//! [`Lab`] tears it down, even during a panic, and [`sweep`] cleans up labs whose owner was killed.
+//! Running a lab requires root.
 
 mod agent;
 mod bare_metal;
@@ -93,7 +96,7 @@ impl Lab {
         Builder::default()
     }
 
-    /// Returns the directory of sockets, databases and logs; also `OVS_RUNDIR`.
+    /// Returns the directory holding the sockets, databases and logs. It doubles as `OVS_RUNDIR`.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory.path
@@ -105,12 +108,12 @@ impl Lab {
         &self.state
     }
 
-    /// Returns the networks that exist, the default one first.
+    /// Returns all current networks, starting with the default network.
     pub fn networks(&self) -> impl DoubleEndedIterator<Item = Network> {
         self.networks.iter().copied()
     }
 
-    /// Returns the primary UDNs that exist.
+    /// Returns all current primary UDNs.
     pub fn udns(&self) -> impl DoubleEndedIterator<Item = Network> {
         self.networks().filter(|network| !network.is_default())
     }
@@ -139,13 +142,13 @@ impl Lab {
         format!("unix:{}", self.socket(Daemon::Southbound).display())
     }
 
-    /// Returns the socket for OpenFlow with a bridge.
+    /// Returns the path to a bridge's OpenFlow management socket.
     #[must_use]
     pub fn management_socket(&self, bridge: &str) -> PathBuf {
         self.directory().join(format!("{bridge}.mgmt"))
     }
 
-    /// Returns the node's network namespace: uplink, bridge and agent are in it.
+    /// Returns the node's network namespace, which contains the uplink, the bridge and the agent.
     #[must_use]
     pub fn node_netns(&self) -> &Namespace {
         &self.node
@@ -163,13 +166,14 @@ impl Lab {
         self.directory.namespace(&format!("pod{}", network.0))
     }
 
-    /// Returns the uplink's interface in the node's namespace; unique to the lab.
+    /// Returns the name of the uplink interface in the node's namespace. It is unique to this lab.
     #[must_use]
     pub fn uplink(&self) -> String {
         self.directory.uplink()
     }
 
-    /// Returns the chassis' name: `options:chassis` of the routers, `system-id` of Open vSwitch.
+    /// Returns the chassis name, used as `options:chassis` on the routers and as the Open vSwitch
+    /// `system-id`.
     #[must_use]
     pub fn chassis(&self) -> String {
         format!("chassis-{}", self.state.id)
@@ -183,7 +187,7 @@ impl Lab {
         command
     }
 
-    /// Returns variables that direct OVS's and OVN's tools to this lab.
+    /// Returns the environment variables that point the OVS and OVN tools at this lab.
     #[must_use]
     pub fn environment(&self) -> Vec<(&'static str, String)> {
         let directory = self.directory().display().to_string();

@@ -1,4 +1,5 @@
-//! Network namespaces of a lab: the node, the external host, one for each pod.
+//! Creates network namespaces and runs commands and closures inside them. A lab has one namespace
+//! for the node, one for the external host and one per pod.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -14,28 +15,29 @@ use super::error::{LabError, Result};
 /// Where iproute2 keeps named network namespaces.
 const DIRECTORY: &str = "/run/netns";
 
-/// A named network namespace. The lab removes it, not this handle.
+/// A handle to a named network namespace. The lab owns the namespace, so dropping the handle does
+/// not remove it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Namespace {
     name: String,
 }
 
 impl Namespace {
-    /// Returns a handle on a namespace that exists or will be created.
+    /// Returns a handle to a namespace, which does not need to exist yet.
     pub(crate) fn named(name: impl Into<String>) -> Self {
         Self { name: name.into() }
     }
 
-    /// Makes the namespace, with its loopback interface up and duplicate address detection off.
+    /// Creates the namespace, brings up loopback and disables duplicate address detection.
     pub(crate) fn create(&self) -> Result<()> {
         run(Command::new("ip").args(["netns", "add", &self.name]))?;
         self.ip("link set lo up")?;
-        // Addresses are used at once, and the lab's are unique by construction.
+        // Addresses must be usable immediately, and the lab never assigns duplicates.
         self.sysctl("net/ipv6/conf/all/accept_dad", "0")?;
         self.sysctl("net/ipv6/conf/default/accept_dad", "0")
     }
 
-    /// Removes the namespace if it is there.
+    /// Removes the namespace if it exists.
     pub(crate) fn remove(&self) -> Result<()> {
         if !self.path().exists() {
             return Ok(());
@@ -67,8 +69,10 @@ impl Namespace {
         PathBuf::from(DIRECTORY).join(&self.name)
     }
 
-    /// Builds a command that runs in the namespace. Only the network changes: `ip netns exec` would also mount
-    /// another /sys, and BPF pins would be out of sight.
+    /// Builds a command that runs in the namespace.
+    ///
+    /// This uses `nsenter` because `ip netns exec` also remounts /sys, which would hide the BPF
+    /// pins.
     #[must_use]
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("nsenter");
@@ -79,7 +83,7 @@ impl Namespace {
         command
     }
 
-    /// Runs `ip -batch` in the namespace, which stops at the first line that fails.
+    /// Runs `lines` through `ip -batch` in the namespace, stopping at the first failure.
     ///
     /// # Errors
     /// If a line fails.
@@ -89,10 +93,10 @@ impl Namespace {
         run_with_input(&mut command, lines).map(drop)
     }
 
-    /// Sets a kernel parameter of the namespace; `key` is its path below /proc/sys.
+    /// Sets a sysctl in the namespace. `key` is a path relative to /proc/sys.
     ///
     /// # Errors
-    /// If the kernel does not have it or refuses the value.
+    /// If the key does not exist or the kernel rejects the value.
     pub fn sysctl(&self, key: &str, value: &str) -> Result<()> {
         let file = format!("/proc/sys/{key}");
         let value = value.to_owned();
@@ -125,14 +129,15 @@ impl Namespace {
         })
     }
 
-    /// Moves the calling thread into the namespace, for good.
+    /// Permanently moves the calling thread into the namespace.
     pub(crate) fn move_this_thread(&self) -> Result<()> {
         let file = File::open(self.path()).map_err(LabError::io("open", self.path().display()))?;
         setns(file, CloneFlags::CLONE_NEWNET).map_err(LabError::errno("enter", &self.name))
     }
 }
 
-/// Returns `ip` commands that make a veth pair: `inside` here, `outside` in the namespace `peer`.
+/// Returns the `ip` commands to create a veth pair, with `inside` in the current namespace and
+/// `outside` in `peer`.
 pub(crate) fn veth(inside: &str, outside: &str, peer: &Namespace) -> String {
     let mut lines = String::new();
     let _ = writeln!(

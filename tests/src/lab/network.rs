@@ -1,8 +1,8 @@
-//! OVN-Kubernetes' object names, and the lab's addresses.
+//! Defines the lab's addresses and derives OVN object names the same way as OVN-Kubernetes.
 //!
-//! Names follow its `GetNetworkScopedName`: the network's name with `-` and `/` replaced by `.`, an
-//! underscore, and the object's name. The node's and the networks' names hold `-` and `.` on purpose: code
-//! that splits names must fail here.
+//! Names follow upstream's `GetNetworkScopedName`, which produces `{network}_{object}` after
+//! replacing `-` and `/` in the network name with `.`. The node and network names deliberately
+//! contain `-` and `.` to catch code that tries to split them.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -16,26 +16,28 @@ pub const BRIDGE: &str = "br-ex";
 pub const PHYSICAL_NETWORK: &str = "physnet";
 /// The MAC address that the bridge, the host and every gateway router share.
 pub const BRIDGE_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x03]);
-/// The node's IPv4 address, on the bridge and on every `rtoe-` port; the prefix has 16 bits.
+/// The node's IPv4 address (a /16), assigned to the bridge and every `rtoe-` port.
 pub const NODE_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 3);
-/// The node's IPv6 address, on the bridge and on every `rtoe-` port; the prefix has 64 bits.
+/// The node's IPv6 address (a /64), assigned to the bridge and every `rtoe-` port.
 pub const NODE_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 3);
 /// The external host's MAC address.
 pub const GATEWAY_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x01]);
-/// The external host's first IPv4 address: the default gateway of every gateway router.
+/// The external host's primary IPv4 address, which all gateway routers use as their default
+/// gateway.
 pub const GATEWAY_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 1);
-/// The external host's first IPv6 address: the default gateway of every gateway router.
+/// The external host's primary IPv6 address, which all gateway routers use as their default
+/// gateway.
 pub const GATEWAY_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 1);
 /// The external host's interface.
 pub const EXTERNAL_INTERFACE: &str = "ext0";
-/// A pod's IPv4 address: the same in every network, as UDN subnets may overlap.
+/// The IPv4 address used by every pod. This works because UDN subnets may overlap.
 pub const POD_IPV4: Ipv4Addr = Ipv4Addr::new(10, 100, 0, 2);
-/// A pod's IPv6 address: the same in every network.
+/// The IPv6 address used by every pod.
 pub const POD_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd10, 0, 0, 0, 0, 0, 0, 2);
-/// A pod's MAC address: the same in every network.
+/// The MAC address used by every pod.
 pub const POD_MAC: Mac = Mac([0x0a, 0x58, 0x0a, 0x64, 0x00, 0x02]);
 
-/// A network: 0 is the cluster's default one, the others are primary layer-3 UDNs.
+/// A network ID. Zero is the cluster's default network, and all others are primary layer-3 UDNs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Network(pub u16);
 
@@ -49,7 +51,8 @@ impl Network {
         self == Self::DEFAULT
     }
 
-    /// Returns the network's name (`k8s.ovn.org/network`) as for a ClusterUserDefinedNetwork.
+    /// Returns the network name (`k8s.ovn.org/network`), in the format used for a
+    /// ClusterUserDefinedNetwork.
     #[must_use]
     pub fn name(self) -> String {
         if self.is_default() {
@@ -58,7 +61,7 @@ impl Network {
         format!("cluster_udn_tenant-{}", self.0)
     }
 
-    /// Returns the prefix for the names of the network's objects; empty for the default network.
+    /// Returns the prefix for this network's object names. It is empty for the default network.
     #[must_use]
     pub fn prefix(self) -> String {
         if self.is_default() {
@@ -67,7 +70,7 @@ impl Network {
         self.name().replace(['-', '/'], ".") + "_"
     }
 
-    /// Returns the gateway router.
+    /// Returns the name of the gateway router.
     #[must_use]
     pub fn gateway_router(self) -> String {
         format!("GR_{}{NODE}", self.prefix())
@@ -79,13 +82,13 @@ impl Network {
         format!("rtoe-{}", self.gateway_router())
     }
 
-    /// Returns the gateway router's port towards the pods.
+    /// Returns the gateway router's pod-facing port.
     #[must_use]
     pub fn join_port(self) -> String {
         format!("rtoj-{}", self.gateway_router())
     }
 
-    /// Returns the external switch.
+    /// Returns the name of the external switch.
     #[must_use]
     pub fn external_switch(self) -> String {
         format!("ext_{}{NODE}", self.prefix())
@@ -103,7 +106,7 @@ impl Network {
         format!("patch-{}-to-br-int", self.localnet_port())
     }
 
-    /// Returns the switch of the pods.
+    /// Returns the name of the switch that pods connect to.
     #[must_use]
     pub fn pod_switch(self) -> String {
         format!("{}{NODE}", self.prefix())
@@ -115,8 +118,8 @@ impl Network {
         format!("{}lab_pod", self.prefix())
     }
 
-    /// Returns the gateway router's SNAT address: the node's address in the default
-    /// network, a masquerade address in a UDN (OVN-Kubernetes: base + 10 + 2 × ID − 1).
+    /// Returns the gateway router's SNAT address. The default network uses the node's address. A
+    /// UDN uses a masquerade address, which OVN-Kubernetes computes as `base + 10 + 2 * id - 1`.
     #[must_use]
     pub fn snat_ipv4(self) -> Ipv4Addr {
         if self.is_default() {
@@ -126,7 +129,7 @@ impl Network {
         Ipv4Addr::from(base + 9 + 2 * u32::from(self.0))
     }
 
-    /// As [`Self::snat_ipv4`], for IPv6.
+    /// The IPv6 equivalent of [`Self::snat_ipv4`].
     #[must_use]
     pub fn snat_ipv6(self) -> Ipv6Addr {
         if self.is_default() {
@@ -152,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_ovn_kubernetes() {
+    fn names_match_ovn_kubernetes() {
         let default = Network::DEFAULT;
         assert_eq!(default.external_port(), "rtoe-GR_ovn-worker.lab");
         assert_eq!(default.patch_port(), "patch-br-ex_ovn-worker.lab-to-br-int");
@@ -168,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn masquerade_addresses_start_after_the_ten_reserved_ones() {
+    fn masquerade_addresses_skip_reserved_range() {
         assert_eq!(Network(1).snat_ipv4(), Ipv4Addr::new(169, 254, 0, 11));
         assert_eq!(Network(200).snat_ipv4(), Ipv4Addr::new(169, 254, 1, 153));
         assert_eq!(Network(1).snat_ipv6().to_string(), "fd69::b");

@@ -20,10 +20,10 @@ use super::northbound;
 use super::secondary_localnet::SecondaryLocalnet;
 use super::{Database, Lab};
 
-/// How long ovn-controller may take to make patch ports after it has caught up.
+/// How long to wait for ovn-controller to create patch ports once it has caught up.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(60);
-/// The max ports of one localnet switch. OVN 25.03 continues the flood of a larger switch through
-/// ovn-controller, so a single switch never reaches the resubmit limit.
+/// The maximum number of ports per localnet switch. On larger switches, OVN 25.03 resumes flooding
+/// through ovn-controller, so a single switch can never hit the resubmit limit.
 const MAX_LOCALNET_PORTS: u16 = 100;
 
 impl Lab {
@@ -62,7 +62,7 @@ impl Lab {
             self.connect_pod(*network)?;
         }
 
-        // ovn-controller 23.03 crashes when it finds no row in SB_Global.
+        // Wait for northd first, because ovn-controller 23.03 crashes if SB_Global is empty.
         self.sync_northd()?;
         self.start_daemon(Daemon::Controller)?;
         self.wait_for_chassis()?;
@@ -140,7 +140,7 @@ impl Lab {
             "ovn-encap-ip=127.0.0.1".to_owned(),
             format!("ovn-bridge-mappings={PHYSICAL_NETWORK}:{BRIDGE}"),
             format!("ovn-bridge-datapath-type={}", self.state.datapath.kind()),
-            // As OVN-Kubernetes sets them.
+            // These values match OVN-Kubernetes.
             "ovn-monitor-all=true".to_owned(),
             "ovn-remote-probe-interval=100000".to_owned(),
             "ovn-openflow-probe-interval=180".to_owned(),
@@ -160,7 +160,7 @@ impl Lab {
         let uplink = self.uplink();
         let mac = BRIDGE_MAC;
         let datapath = self.state.datapath.kind();
-        let text = format!(
+        let vsctl_args = format!(
             "-- add-br br-int -- set bridge br-int datapath_type={datapath} fail_mode=secure \
              other_config:disable-in-band=true \
              -- add-br {BRIDGE} -- set bridge {BRIDGE} datapath_type={datapath} fail_mode=standalone \
@@ -168,7 +168,7 @@ impl Lab {
              external_ids:bridge-id={BRIDGE} external_ids:bridge-uplink={uplink} \
              -- add-port {BRIDGE} {uplink}"
         );
-        self.vsctl(text.split_whitespace())?;
+        self.vsctl(vsctl_args.split_whitespace())?;
         // Drop all frames until the bridge has its flows: routers announce themselves as they come up, and each
         // announcement would flood to all of them.
         self.drop_everything()?;
@@ -176,7 +176,7 @@ impl Lab {
         self.configure_bridge_interface()
     }
 
-    /// Gives the bridge's own interface the node's addresses, if it has not got them.
+    /// Assigns the node's addresses to the bridge's local interface. Idempotent.
     pub(super) fn configure_bridge_interface(&self) -> Result<()> {
         for (key, value) in [
             ("ipv4/conf/{}/arp_ignore", "0"),
@@ -215,14 +215,14 @@ impl Lab {
         )?
     }
 
-    fn wait_for_patch_ports(&self, wanted: impl Iterator<Item = String>) -> Result<()> {
-        let wanted: Vec<String> = wanted.collect();
+    fn wait_for_patch_ports(&self, expected: impl Iterator<Item = String>) -> Result<()> {
+        let expected: Vec<String> = expected.collect();
         wait_until(
             PORTS_TIMEOUT,
             "ovn-controller to make all patch ports",
             || {
                 let ports = self.openflow_ports().map_err(|error| error.to_string())?;
-                match wanted.iter().find(|port| !ports.contains_key(*port)) {
+                match expected.iter().find(|port| !ports.contains_key(*port)) {
                     None => Ok(Ok(())),
                     Some(missing) => self.check_daemons(Err(format!("no port {missing}"))),
                 }
@@ -230,7 +230,7 @@ impl Lab {
         )?
     }
 
-    /// Makes a pod: a namespace with one interface, and the port that binds it to its network.
+    /// Creates a pod namespace with a single interface and binds it to the network's logical port.
     fn connect_pod(&self, network: Network) -> Result<()> {
         let node_interface = format!("pod{}", network.0);
         self.plug(&node_interface, network, &network.pod_port())?;
@@ -268,7 +268,7 @@ impl Lab {
         .map(drop)
     }
 
-    /// Adds a pod to a network that has none, and waits until it is connected.
+    /// Adds a pod to a network and waits for it to be connected.
     ///
     /// # Errors
     /// If the network already has a pod, or OVN does not apply the change in time.
@@ -279,8 +279,8 @@ impl Lab {
         self.sync()
     }
 
-    /// Adds a primary UDN, and waits until its patch port is there. The bridge's flows are not
-    /// touched: see [`Lab::set_flows`].
+    /// Adds a primary UDN and waits for its patch port to appear. Call [`Lab::set_flows`]
+    /// afterwards to update the bridge's flows.
     ///
     /// # Errors
     /// If the network already exists, or OVN does not apply the change in time.
@@ -313,7 +313,8 @@ impl Lab {
         })?;
         let port = network.patch_port();
         wait_until(PORTS_TIMEOUT, format_args!("{port} to be removed"), || {
-            // ovn-controller keeps ports in its first 10 seconds and 20 updates; each call is one.
+            // ovn-controller does not delete ports during its first 10 seconds and 20 updates, so
+            // trigger an update on every poll.
             self.sync().map_err(|error| error.to_string())?;
             let ports = self.openflow_ports().map_err(|error| error.to_string())?;
             if ports.contains_key(&port) {
@@ -324,10 +325,10 @@ impl Lab {
         })
     }
 
-    /// Removes a primary UDN and makes it again under the same name. Does not wait for OVN.
+    /// Deletes a primary UDN and recreates it with the same name, without waiting for OVN.
     ///
     /// # Errors
-    /// If the northbound database refuses.
+    /// If the northbound transaction fails.
     pub fn recreate_udn(&self, id: u16) -> Result<()> {
         let network = Network(id);
         if network.is_default() || !self.networks.contains(&network) {
@@ -340,8 +341,8 @@ impl Lab {
         })
     }
 
-    /// Adds a secondary localnet network on the external bridge, with one pod so that
-    /// ovn-controller makes its patch port; waits for that.
+    /// Adds a secondary localnet network on the external bridge and waits for its patch port. Also
+    /// adds a pod, since ovn-controller would not create the patch port otherwise.
     ///
     /// # Errors
     /// If OVN does not apply the change in time.
@@ -349,8 +350,10 @@ impl Lab {
         self.add_localnet(name, 1, None)
     }
 
-    /// Adds `ports` localnet ports, on a VLAN or untagged, in secondary networks of up to 100. With 300 ports, a
-    /// broadcast on that VLAN exceeds Open vSwitch's limit of 4,096 resubmits. Returns the first network.
+    /// Adds `ports` localnet ports, optionally on a VLAN, split across secondary networks of up to
+    /// 100 ports each. Returns the first network.
+    ///
+    /// With 300 ports, a broadcast on that VLAN exceeds the Open vSwitch limit of 4,096 resubmits.
     ///
     /// # Errors
     /// If OVN does not apply the change in time.
@@ -363,7 +366,8 @@ impl Lab {
         for added in (MAX_LOCALNET_PORTS..ports).step_by(MAX_LOCALNET_PORTS.into()) {
             add(added)?;
         }
-        // Sync again: ovn-controller installs the flows of a patch port once that has a number.
+        // Sync again, because ovn-controller only installs flows for a patch port once it has a
+        // port number.
         self.sync()?;
         Ok(names)
     }
@@ -380,7 +384,7 @@ impl Lab {
         self.with_database(Daemon::Northbound, |northbound| {
             northbound::add_secondary_localnet(northbound, &names, ports, vlan)
         })?;
-        // Count down from the max ID, to avoid the namespaces of the primary networks' pods.
+        // Count down from the highest ID to avoid clashing with pod namespaces on primary networks.
         let pod_id = Network(u16::MAX - u16::try_from(self.secondaries.len()).unwrap_or_default());
         self.plug(
             &format!("sec{}", self.secondaries.len()),
@@ -393,7 +397,7 @@ impl Lab {
         Ok(names)
     }
 
-    /// Gives the external host one more address.
+    /// Adds an address to the external host.
     ///
     /// # Errors
     /// If the host already has the address.
@@ -404,7 +408,7 @@ impl Lab {
         })
     }
 
-    /// Takes an address away from the external host.
+    /// Removes an address from the external host.
     ///
     /// # Errors
     /// If the host does not have the address.
@@ -415,7 +419,7 @@ impl Lab {
         })
     }
 
-    /// Runs a closure with a connection to a database server, which is kept for the next time.
+    /// Runs a closure with a pooled connection to a database server.
     ///
     /// # Errors
     /// If the server is unreachable, or the closure fails.
@@ -429,13 +433,15 @@ impl Lab {
             Daemon::Southbound => "OVN_Southbound",
             _ => "Open_vSwitch",
         };
-        // The pool is not locked meanwhile: another thread opens a new connection.
+        // Take the connection out of the pool instead of holding the lock. Concurrent callers open
+        // their own connection.
         let connection = match self.disconnect(daemon) {
             Some(connection) => connection,
             None => Database::connect(&self.socket(daemon), name)?,
         };
         let result = closure(&connection);
-        // A connection that failed is not used again; a refused transaction is no such failure.
+        // Discard the connection after an I/O error. It is still usable after a rejected
+        // transaction.
         if !matches!(result, Err(LabError::Io { .. })) {
             let mut databases = self
                 .databases
@@ -446,7 +452,8 @@ impl Lab {
         result
     }
 
-    /// Returns ports by name with their OpenFlow numbers; ports that have none yet are left out.
+    /// Returns a map from port name to OpenFlow port number, omitting ports that have not been
+    /// assigned a number yet.
     ///
     /// # Errors
     /// If the Open_vSwitch database is unreachable.

@@ -1,4 +1,5 @@
-//! Routes to the pods of other nodes, as OVN-Kubernetes imports them from BGP in a cluster without an overlay.
+//! Adds and removes routes to pods on other nodes. These mimic the routes that OVN-Kubernetes
+//! imports from BGP in a cluster without an overlay.
 
 use std::net::IpAddr;
 
@@ -17,12 +18,12 @@ fn owner() -> Value {
 }
 
 impl Lab {
-    /// Gives each gateway router a route through another node's address.
+    /// Adds a route via `node` to every gateway router.
     ///
     /// # Errors
-    /// If the northbound database refuses it.
+    /// If the northbound transaction fails.
     pub fn import_node_route(&self, node: IpAddr) -> Result<()> {
-        // A node's pods have a part of the network's subnet.
+        // Each node is allocated a slice of the network's pod subnet.
         let prefix = if node.is_ipv4() {
             "10.100.7.0/24"
         } else {
@@ -44,10 +45,10 @@ impl Lab {
         self.sync()
     }
 
-    /// Removes all these routes.
+    /// Removes all routes added by [`Lab::import_node_route`].
     ///
     /// # Errors
-    /// If the northbound database refuses it.
+    /// If the northbound transaction fails.
     pub fn withdraw_node_routes(&self) -> Result<()> {
         self.with_database(Daemon::Northbound, |northbound| {
             let routes = northbound.select(

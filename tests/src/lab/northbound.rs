@@ -1,4 +1,5 @@
-//! The northbound rows of networks, as OVN-Kubernetes makes them on one node.
+//! Populates the northbound database with the rows that OVN-Kubernetes creates for each network on
+//! a node.
 //!
 //! The topology is simpler than in a cluster: the pods' switch connects directly to the gateway
 //! router, without a cluster router or join switch. From the gateway router outwards, names,
@@ -16,15 +17,16 @@ use super::network::{
 use super::secondary_localnet::SecondaryLocalnet;
 use super::static_rows;
 
-/// OVN-Kubernetes' rate limit for packet-ins that resolve or learn a neighbour, per second. All
-/// routers of a node share it.
+/// The per-second limit that OVN-Kubernetes puts on packet-ins for resolving or learning
+/// neighbours. It is shared by all routers on a node.
 pub const COPP_RATE: u32 = 25;
-/// Networks in one transaction: few enough for the server to stay responsive.
+/// The batch size for adding networks, kept small enough for the server to stay responsive.
 const NETWORKS_PER_TRANSACTION: usize = 100;
 /// The name of the control-plane policy that all routers share.
 const POLICY: &str = "ovnkube-default";
-/// The protocols that the policy limits, each with its own meter. `nd-na`, `nd-ns` and `nd-ns-resolve` are not among them.
-const METERED: [&str; 9] = [
+/// The protocols that the policy rate-limits, each with its own meter. Note that `nd-na`, `nd-ns`
+/// and `nd-ns-resolve` are not metered.
+const METERED_PROTOCOLS: [&str; 9] = [
     "arp",
     "arp-resolve",
     "bfd",
@@ -37,7 +39,7 @@ const METERED: [&str; 9] = [
 ];
 const JOIN_MAC: &str = "0a:58:0a:64:00:01";
 
-/// The settings that all routers of a lab share.
+/// Settings shared by all routers in a lab.
 #[derive(Debug, Clone)]
 pub(crate) struct RouterOptions {
     pub(crate) chassis: String,
@@ -49,9 +51,9 @@ pub(crate) struct RouterOptions {
     pub(crate) vlan: Option<u16>,
 }
 
-/// Adds the control-plane protection (CoPP) policy. Only networks that are added later use it.
+/// Adds the control-plane protection (CoPP) policy. It only applies to networks added afterwards.
 pub(crate) fn add_policy(northbound: &Database) -> Result<()> {
-    let meters = METERED.map(|name| (name, format!("{name}-rate-limiter")));
+    let meters = METERED_PROTOCOLS.map(|name| (name, format!("{name}-rate-limiter")));
     let mut operations = vec![
         insert(
             "Meter_Band",
@@ -71,7 +73,7 @@ pub(crate) fn add_policy(northbound: &Database) -> Result<()> {
     northbound.transact(operations).map(drop)
 }
 
-/// Adds networks, in transactions of at most a hundred.
+/// Adds networks in batches of `NETWORKS_PER_TRANSACTION`.
 pub(crate) fn add_networks(
     northbound: &Database,
     networks: &[Network],
@@ -107,9 +109,11 @@ pub(crate) fn remove_network(northbound: &Database, network: Network) -> Result<
     northbound.transact(operations).map(drop)
 }
 
-/// Adds a secondary localnet network: a switch with a localnet port on the same physical network
-/// and `ports` ports for pods. All but `pod_port` are its child ports: each costs a flood as many resubmits
-/// as any other port, but needs no interface.
+/// Adds a secondary localnet network, consisting of a switch with `ports` pod ports and a localnet
+/// port on the lab's physical network.
+///
+/// The additional pod ports are children of `pod_port`. Flooding to a child port takes just as many
+/// resubmits, but the port does not need an interface.
 pub(crate) fn add_secondary_localnet(
     northbound: &Database,
     names: &SecondaryLocalnet,
@@ -158,7 +162,7 @@ fn insert(table: &str, uuid_name: &str, row: Value) -> Value {
     json!({"op": "insert", "table": table, "uuid-name": uuid_name, "row": row})
 }
 
-/// Returns the external_ids that OVN-Kubernetes puts on routers and switches of a UDN.
+/// Returns the `external_ids` that OVN-Kubernetes sets on a UDN's routers and switches.
 fn udn_external_ids(network: Network) -> Vec<(&'static str, String)> {
     if network.is_default() {
         return Vec::new();
@@ -265,7 +269,7 @@ fn external_port(network: Network, options: &RouterOptions) -> Value {
         if options.ipv6 {
             networks.push(json!(format!("{}/128", network.snat_ipv6())));
         }
-        // No role here, unlike on the router.
+        // Unlike the router, the port does not carry `k8s.ovn.org/role`.
         vec![
             ("k8s.ovn.org/network", network.name()),
             ("k8s.ovn.org/topology", "layer3".to_owned()),

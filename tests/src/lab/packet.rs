@@ -1,4 +1,4 @@
-//! Sends and captures raw frames, and pings from pods.
+//! Helpers for sending and capturing raw Ethernet frames, and for running `ping` in a pod.
 
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -21,16 +21,17 @@ use super::error::{LabError, Result, check_interrupted};
 use super::namespace::Namespace;
 use super::network::Network;
 
-/// Larger than any frame on the lab's links.
+/// The receive buffer size, which is larger than any frame in the lab.
 const FRAME_BUFFER: usize = 65_536;
 /// The interval at which a capture thread checks its stop flag.
 const POLL_INTERVAL: TimeVal = TimeVal::new(0, 20_000);
 
 impl Lab {
-    /// Sends frames from an interface, one each `pace` (zero: as fast as it goes).
+    /// Sends frames on an interface, spaced `pace` apart. A zero `pace` sends them as fast as
+    /// possible.
     ///
     /// # Errors
-    /// If there is no such interface, or a frame is refused.
+    /// If the interface does not exist or sending fails.
     pub fn send(
         &self,
         namespace: &Namespace,
@@ -55,12 +56,12 @@ impl Lab {
     /// Sends frames from the external host.
     ///
     /// # Errors
-    /// As [`Lab::send`].
+    /// Same as [`Lab::send`].
     pub fn send_from_outside(&self, frames: &[Vec<u8>], pace: Duration) -> Result<()> {
         self.send(&self.external, super::EXTERNAL_INTERFACE, frames, pace)
     }
 
-    /// Captures what an interface sends and receives from now on.
+    /// Starts capturing traffic on an interface in both directions.
     ///
     /// # Errors
     /// If there is no such interface.
@@ -68,10 +69,10 @@ impl Lab {
         Capture::start(namespace.clone(), interface.to_owned())
     }
 
-    /// Captures on the external host.
+    /// Starts capturing traffic on the external host.
     ///
     /// # Errors
-    /// As [`Lab::capture`].
+    /// Same as [`Lab::capture`].
     pub fn capture_outside(&self) -> Result<Capture> {
         self.capture(&self.external, super::EXTERNAL_INTERFACE)
     }
@@ -98,7 +99,7 @@ impl Lab {
                 what: "the output of ping",
                 text: text.into_owned(),
             }),
-            // Exit code 1 means no reply. Any other code is an error of ping itself.
+            // Exit code 1 means there was no reply. Any other code means ping itself failed.
             Some(1) => Ok(None),
             _ => Err(LabError::Command {
                 command: format!("ping {address}"),
@@ -109,14 +110,15 @@ impl Lab {
     }
 }
 
-/// Returns the time in `64 bytes from 172.18.0.1: icmp_seq=1 ttl=63 time=12.3 ms`.
+/// Parses the round-trip time from a line like
+/// `64 bytes from 172.18.0.1: icmp_seq=1 ttl=63 time=12.3 ms`.
 fn round_trip(text: &str) -> Option<Duration> {
     let (_, rest) = text.split_once("time=")?;
     let milliseconds: f64 = rest.split_whitespace().next()?.parse().ok()?;
     Some(Duration::from_secs_f64(milliseconds / 1e3))
 }
 
-/// Frames that go by an interface, collected by a thread until this value is dropped.
+/// A running packet capture. A background thread collects frames until this is dropped.
 #[derive(Debug)]
 pub struct Capture {
     frames: Arc<Frames>,
@@ -146,7 +148,7 @@ impl Capture {
     fn start(namespace: Namespace, interface: String) -> Result<Self> {
         let frames = Arc::new(Frames::default());
         let stop = Arc::new(AtomicBool::new(false));
-        let (ready, opened) = mpsc::channel();
+        let (ready_tx, ready_rx) = mpsc::channel();
         let thread = thread::spawn({
             let frames = Arc::clone(&frames);
             let stop = Arc::clone(&stop);
@@ -156,11 +158,11 @@ impl Capture {
                     .and_then(|()| packet_socket(&interface));
                 match socket {
                     Ok((socket, _)) => {
-                        if ready.send(Ok(())).is_ok() {
+                        if ready_tx.send(Ok(())).is_ok() {
                             collect(&socket, &frames, &stop);
                         }
                     }
-                    Err(error) => drop(ready.send(Err(error))),
+                    Err(error) => drop(ready_tx.send(Err(error))),
                 }
             }
         });
@@ -169,7 +171,7 @@ impl Capture {
             stop,
             thread: Some(thread),
         };
-        match opened.recv() {
+        match ready_rx.recv() {
             Ok(result) => result.map(|()| capture),
             Err(_) => Err(LabError::Other("a capture ended as it began".to_owned())),
         }
@@ -179,33 +181,33 @@ impl Capture {
         self.frames.lock()
     }
 
-    /// Returns the frames so far, sent ones included.
+    /// Returns the frames captured so far, including outgoing ones.
     #[must_use]
     pub fn frames(&self) -> Vec<Vec<u8>> {
         self.lock().clone()
     }
 
-    /// Counts the captured frames that match `wanted`.
+    /// Counts the captured frames that match `predicate`.
     #[must_use]
-    pub fn count(&self, wanted: impl Fn(&[u8]) -> bool) -> usize {
-        self.lock().iter().filter(|frame| wanted(frame)).count()
+    pub fn count(&self, predicate: impl Fn(&[u8]) -> bool) -> usize {
+        self.lock().iter().filter(|frame| predicate(frame)).count()
     }
 
-    /// Waits until no matching frame has arrived for `quiet`, and returns their number.
+    /// Waits until no matching frame has arrived for `quiet`, then returns the number of matches.
     ///
     /// # Errors
     /// If the wait is interrupted.
     pub fn count_when_quiet(
         &self,
         quiet: Duration,
-        wanted: impl Fn(&[u8]) -> bool,
+        predicate: impl Fn(&[u8]) -> bool,
     ) -> Result<usize> {
-        let count = |frames: &[Vec<u8>]| frames.iter().filter(|frame| wanted(frame)).count();
+        let count = |frames: &[Vec<u8>]| frames.iter().filter(|frame| predicate(frame)).count();
         let mut frames = self.lock();
         loop {
             check_interrupted()?;
             let seen = count(&frames);
-            let (later, result) = self
+            let (guard, result) = self
                 .frames
                 .arrived
                 .wait_timeout_while(frames, quiet, |frames| count(frames) == seen)
@@ -213,7 +215,7 @@ impl Capture {
             if result.timed_out() {
                 return Ok(seen);
             }
-            frames = later;
+            frames = guard;
         }
     }
 }
@@ -236,13 +238,13 @@ fn collect(socket: &OwnedFd, frames: &Frames, stop: &AtomicBool) {
                 frames.push(frame);
             }
             Err(Errno::EAGAIN | Errno::EINTR) => {}
-            // The interface or its namespace is gone: no more frames will come.
+            // The interface or its namespace was removed, so stop capturing.
             Err(_) => return,
         }
     }
 }
 
-/// Opens a packet socket (packet(7)) bound to an interface of the calling thread's namespace.
+/// Opens a packet(7) socket bound to an interface in the calling thread's namespace.
 ///
 /// # Errors
 /// If there is no such interface.

@@ -1,4 +1,5 @@
-//! Simulates other nodes of the cluster: hosts on the external network, and their manifests.
+//! Simulates the other nodes in the cluster as hosts on the external network, and generates their
+//! Kubernetes manifests.
 
 use std::{
     fs,
@@ -21,7 +22,7 @@ use super::{
 
 const INTERFACE: &str = "eth0";
 
-/// Another node: an interface with a MAC of its own beside the external host's.
+/// A simulated peer node, attached to the external host's link with its own MAC.
 #[derive(Debug, Clone)]
 pub struct PeerNode {
     number: u8,
@@ -30,7 +31,7 @@ pub struct PeerNode {
 }
 
 impl Lab {
-    /// Puts another node on the wire; `number` identifies it.
+    /// Adds a peer node to the external network. Its name and addresses are derived from `number`.
     ///
     /// # Errors
     /// If the peer already exists.
@@ -43,7 +44,8 @@ impl Lab {
         let macvlan = format!("peer{number}");
         let mac = peer.mac;
         peer.namespace.create()?;
-        // An interface of the external host must not answer for the peer's addresses.
+        // Move the macvlan to its own namespace, so that the external host does not answer for the
+        // peer's addresses.
         self.external.ip(&format!(
             "link add link {EXTERNAL_INTERFACE} name {macvlan} address {mac} type macvlan mode bridge\n\
              link set {macvlan} netns {} name {INTERFACE}\n",
@@ -60,11 +62,11 @@ impl Lab {
         Ok(peer)
     }
 
-    /// Gives the host neighbour entries for another node, as the tunnels to that node do on a real one. Static bindings
-    /// wait for such a confirmation of a node's MAC.
+    /// Adds neighbour entries for a peer to the host, as tunnel traffic would on a real node. The
+    /// agent waits for this confirmation of the peer's MAC before writing static bindings.
     ///
     /// # Errors
-    /// If the bridge has no interface.
+    /// If the bridge interface does not exist.
     pub fn add_host_neighbours(
         &self,
         bridge: &str,
@@ -190,7 +192,7 @@ pub fn node_manifest(name: &str, chassis: &str, mac: Mac, ipv4: Ipv4Addr, ipv6: 
     })
 }
 
-/// Returns an UplinkState object with only the relevant fields: a node's end of the uplink `up`.
+/// Returns a minimal UplinkState object describing how a node is attached to the uplink named `up`.
 #[must_use]
 pub fn uplink_manifest(
     node: &str,
@@ -220,16 +222,16 @@ pub struct Manifests {
 }
 
 impl Lab {
-    /// Makes the directory of manifests, with this node's own in it.
+    /// Creates the manifest directory and writes the local node's manifest to it.
     ///
     /// # Errors
-    /// If it exists, or cannot be written.
+    /// If the directory already exists or cannot be written.
     pub fn manifests(&self) -> Result<Manifests> {
         let directory = self.directory().join("nodes");
         fs::create_dir(&directory).map_err(LabError::io("create", directory.display()))?;
         let manifests = Manifests { directory };
-        let own = node_manifest(NODE, &self.chassis(), BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
-        manifests.write(NODE, &own)?;
+        let local_node = node_manifest(NODE, &self.chassis(), BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
+        manifests.write(NODE, &local_node)?;
         Ok(manifests)
     }
 }

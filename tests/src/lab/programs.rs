@@ -1,5 +1,5 @@
-//! Finds the Open vSwitch and OVN programs for a lab. They come from a tree: a folder of Debian
-//! packages that `cargo xtask` has unpacked.
+//! Locates the Open vSwitch and OVN binaries for a lab. Each version lives in a "tree", a directory
+//! of Debian packages unpacked by `cargo xtask`.
 
 use std::process::Command;
 use std::str::FromStr;
@@ -14,16 +14,20 @@ use super::command::run;
 use super::error::{LabError, Result};
 use super::schema::Schema;
 
-/// Names a lab's versions if its [`super::Builder`] does not.
+/// The environment variable that selects the OVN version, unless [`super::Builder`] sets one.
 pub const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
-/// The folder of trees, if it is not `trees` in the target directory.
+/// The environment variable that overrides where trees are stored. The default is `trees` in the
+/// target directory.
 const TREES: &str = "NEIGHSTEER_TREES";
-/// The folder of a tree that has a script for each program; `.cargo/run` knows it too.
+/// The subdirectory of a tree that holds a wrapper script for each program. Keep in sync with
+/// `.cargo/run`.
 const WRAPPERS: &str = "wrappers";
-/// The trees of Debian's suites whose packages change; the first has the newest pair of the tests.
+/// Debian suites whose package versions change over time. The first provides the newest OVN and
+/// Open vSwitch used by the tests.
 const ROLLING_SUITES: [&str; 2] = ["sid", "experimental"];
 
-/// A release of OVN, with the Open vSwitch that Debian has beside it. Older releases sort first.
+/// An OVN release, paired with the Open vSwitch version that Debian ships alongside it. Ordered
+/// oldest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct OvnVersion {
@@ -32,22 +36,22 @@ pub struct OvnVersion {
 }
 
 impl OvnVersion {
-    /// OVN 23.03 and Open vSwitch 3.1, Debian 12's.
+    /// OVN 23.03 and Open vSwitch 3.1, from Debian 12.
     pub const V23_03: Self = Self { year: 23, month: 3 };
-    /// OVN 25.03 and Open vSwitch 3.5, Debian 13's.
+    /// OVN 25.03 and Open vSwitch 3.5, from Debian 13.
     pub const V25_03: Self = Self { year: 25, month: 3 };
-    /// OVN 26.03 and Open vSwitch 4.0, while Debian's sid has them. Tests take [`Self::newest`].
+    /// OVN 26.03 and Open vSwitch 4.0. Only available while Debian sid ships them, so tests use
+    /// [`Self::newest`] instead.
     pub const V26_03: Self = Self { year: 26, month: 3 };
-    /// OVN 26.09, while Debian's sid or experimental has it.
+    /// OVN 26.09. Only available while Debian sid or experimental ships it.
     pub const V26_09: Self = Self { year: 26, month: 9 };
-    /// The versions in Debian's stable releases, which are always available. The older one is
-    /// first.
+    /// The versions in stable Debian releases, oldest first. These are always available.
     pub const STABLE: [Self; 2] = [Self::V23_03, Self::V25_03];
 
-    /// Returns the release that came from Debian's sid.
+    /// Returns the release fetched from Debian sid.
     ///
     /// # Panics
-    /// If that tree is not there.
+    /// If the sid tree is not installed.
     #[must_use]
     pub fn newest() -> Self {
         "newest".parse().unwrap_or_else(|error| panic!("{error}"))
@@ -56,16 +60,16 @@ impl OvnVersion {
     /// Finds the programs and schemas of this version.
     ///
     /// # Errors
-    /// If no tree has it.
+    /// If this version is not installed.
     pub(crate) fn programs(self) -> Result<Programs> {
         match self {
-            Self::V23_03 => return Programs::of("bookworm"),
-            Self::V25_03 => return Programs::of("trixie"),
+            Self::V23_03 => return Programs::for_suite("bookworm"),
+            Self::V25_03 => return Programs::for_suite("trixie"),
             _ => {}
         }
         let mut others = String::new();
         for suite in ROLLING_SUITES {
-            let Ok(programs) = Programs::of(suite) else {
+            let Ok(programs) = Programs::for_suite(suite) else {
                 continue;
             };
             match programs.release()? {
@@ -116,7 +120,7 @@ impl FromStr for OvnVersion {
 
     fn from_str(name: &str) -> Result<Self> {
         if name == "newest" {
-            return Programs::of(ROLLING_SUITES[0])?.release();
+            return Programs::for_suite(ROLLING_SUITES[0])?.release();
         }
         Self::parse_release(name).ok_or_else(|| {
             LabError::Other(format!(
@@ -147,7 +151,7 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    fn of(suite: &str) -> Result<Self> {
+    fn for_suite(suite: &str) -> Result<Self> {
         find_tree(suite).map(|tree| Self { tree })
     }
 
@@ -168,12 +172,12 @@ impl Programs {
         self.folder().join(program)
     }
 
-    /// Returns the folder to be first in `PATH`.
+    /// Returns the directory to prepend to `PATH`.
     pub(crate) fn folder(&self) -> PathBuf {
         self.tree.join(WRAPPERS)
     }
 
-    /// Returns the file of a schema.
+    /// Returns the path to a schema file.
     pub(crate) fn schema(&self, schema: Schema) -> PathBuf {
         self.tree.join(schema.installed().trim_start_matches('/'))
     }
@@ -181,7 +185,7 @@ impl Programs {
 
 impl AsRef<Path> for Schema {
     /// # Panics
-    /// If the programs are not there.
+    /// If OVN 23.03 is not installed.
     fn as_ref(&self) -> &Path {
         static FILES: LazyLock<[PathBuf; 3]> = LazyLock::new(|| {
             let programs = OvnVersion::V23_03.programs();
@@ -198,11 +202,12 @@ impl AsRef<Path> for Schema {
     }
 }
 
-/// Returns the tree with a name: in the folder that the environment names, or beside this executable's build.
+/// Finds a tree by name. Looks in `NEIGHSTEER_TREES` if set, and otherwise searches upwards from
+/// the current executable.
 fn find_tree(name: &str) -> Result<PathBuf> {
     let mut candidates: Vec<PathBuf> = Vec::new();
     match std::env::var_os(TREES) {
-        Some(folder) => candidates.push(PathBuf::from(folder)),
+        Some(dir) => candidates.push(PathBuf::from(dir)),
         None => {
             let executable =
                 std::env::current_exe().map_err(LabError::io("find", "this executable"))?;
@@ -227,16 +232,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_is_read_as_it_is_written() {
+    fn version_uses_canonical_format() {
         assert_eq!("26.03".parse::<OvnVersion>().unwrap(), OvnVersion::V26_03);
         assert_eq!(serde_json::json!(OvnVersion::V26_09), "26.09");
-        for wrong in ["26.3", "26.03.1", "26", "sid", ""] {
-            assert!(wrong.parse::<OvnVersion>().is_err(), "{wrong}");
+        for invalid in ["26.3", "26.03.1", "26", "sid", ""] {
+            assert!(invalid.parse::<OvnVersion>().is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn the_error_for_an_unknown_release_lists_the_available_ones() {
+    fn unknown_release_error_lists_available_releases() {
         let version: OvnVersion = "24.09".parse().unwrap();
         let error = version.programs().unwrap_err().to_string();
         assert!(error.starts_with("no OVN 24.09 for labs; there are 23.03, 25.03"));

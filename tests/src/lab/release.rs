@@ -1,4 +1,5 @@
-//! The releases of OVN-Kubernetes whose external bridge a lab can have.
+//! The OVN-Kubernetes releases that a lab can emulate. They differ in how they configure the
+//! external bridge.
 
 use std::fmt;
 
@@ -24,9 +25,9 @@ pub enum Release {
 }
 
 impl Release {
-    /// The oldest first.
+    /// All releases, oldest first.
     pub const ALL: [Self; 3] = [Self::V1_1, Self::V1_3, Self::Master];
-    /// The latest release that was recorded from its tag: the default of `--ovnkube`.
+    /// The latest release recorded from a release tag. This is the default for `--ovnkube`.
     pub const LATEST: Self = Self::V1_3;
 }
 

@@ -1,4 +1,4 @@
-//! Southbound rows that tests look at.
+//! Helpers for reading, inserting and deleting southbound `MAC_Binding` rows.
 
 use std::net::IpAddr;
 
@@ -23,9 +23,9 @@ const COLUMNS: [&str; 6] = [
 pub struct MacBinding {
     /// The router port.
     pub logical_port: String,
-    /// The neighbour's address, as text.
+    /// The neighbour's IP address.
     pub ip: String,
-    /// The neighbour's MAC address, as text.
+    /// The neighbour's MAC address.
     pub mac: String,
     /// Milliseconds since the epoch; 0 when never set.
     pub timestamp: u64,
@@ -36,7 +36,7 @@ pub struct MacBinding {
 }
 
 impl MacBinding {
-    fn read(row: &Value) -> Option<Self> {
+    fn from_row(row: &Value) -> Option<Self> {
         let text = |column: &str| Some(row[column].as_str()?.to_owned());
         let uuid = |column: &str| Some(row[column].get(1)?.as_str()?.to_owned());
         Some(Self {
@@ -51,7 +51,7 @@ impl MacBinding {
 }
 
 impl Lab {
-    /// Returns the bindings of one address, on whichever ports, sorted by port.
+    /// Returns the bindings for `address` across all ports, sorted by port.
     ///
     /// # Errors
     /// If the southbound database is unreachable.
@@ -74,7 +74,7 @@ impl Lab {
         let mut bindings = rows
             .iter()
             .map(|row| {
-                MacBinding::read(row).ok_or_else(|| LabError::Unexpected {
+                MacBinding::from_row(row).ok_or_else(|| LabError::Unexpected {
                     what: "a MAC_Binding row",
                     text: row.to_string(),
                 })
@@ -84,10 +84,10 @@ impl Lab {
         Ok(bindings)
     }
 
-    /// Writes a binding on a router's external port, as if learned now.
+    /// Inserts a binding on a router's external port, as if the router had learned it.
     ///
     /// # Errors
-    /// If the port already has a row for the address, or no such router.
+    /// If the router does not exist or the port already has a row for the address.
     pub fn insert_mac_binding(
         &self,
         network: Network,
@@ -115,7 +115,7 @@ impl Lab {
         })
     }
 
-    /// Deletes the bindings of one address on one network's external port.
+    /// Deletes the binding for `ip` on a network's external port.
     ///
     /// # Errors
     /// If the southbound database is unreachable.
@@ -127,7 +127,7 @@ impl Lab {
         self.delete_mac_bindings(conditions)
     }
 
-    /// Deletes all bindings, and waits until ovn-controller has forgotten them.
+    /// Deletes all bindings and waits for ovn-controller to process the change.
     ///
     /// # Errors
     /// If OVN does not apply the change in time.

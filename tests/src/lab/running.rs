@@ -1,4 +1,4 @@
-//! The parts of a running lab. The other files add its methods.
+//! Defines the [`Lab`] struct. Its methods are implemented in the sibling modules.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use super::{
     secondary_localnet::SecondaryLocalnet,
 };
 
-/// A running lab. Dropping it ends all that it started and removes its namespaces and directory.
+/// A running lab. Dropping it kills its processes and removes its namespaces and directory.
 #[derive(Debug)]
 pub struct Lab {
     pub(super) directory: Directory,
@@ -25,7 +25,7 @@ pub struct Lab {
     pub(super) external: Namespace,
     pub(super) networks: BTreeSet<Network>,
     pub(super) daemons: BTreeMap<Daemon, Process>,
-    /// The flow manager, if this process has started it.
+    /// The flow manager, if it was started by this process.
     pub(super) manager: Option<Process>,
     pub(super) databases: Mutex<BTreeMap<Daemon, Database>>,
     pub(super) secondaries: Vec<SecondaryLocalnet>,

@@ -1,10 +1,10 @@
-//! The schemas of Open vSwitch's and OVN's databases.
+//! Identifies the Open vSwitch and OVN database schemas and where they are installed.
 
-/// A database schema. As a path, it is the file of the oldest version, which matches the programs
-/// in `PATH`.
+/// A database schema. Its `AsRef<Path>` impl returns the schema file for the oldest version, which
+/// matches the programs in `PATH`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Schema {
-    /// The database of ovs-vswitchd.
+    /// The ovs-vswitchd configuration database.
     OpenVswitch,
     /// OVN's northbound database.
     Northbound,

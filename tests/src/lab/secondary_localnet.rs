@@ -1,6 +1,6 @@
-//! The names and addresses of a secondary localnet network.
+//! Derives the OVN switch and port names for a secondary localnet network.
 
-/// The names of a secondary localnet network.
+/// A secondary localnet network, identified by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecondaryLocalnet {
     pub(crate) name: String,

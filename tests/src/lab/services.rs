@@ -1,4 +1,4 @@
-//! OVN-Kubernetes' flows for the external and load-balancer addresses of services.
+//! Generates the flows that OVN-Kubernetes installs for a service's external and load balancer IPs.
 
 use std::net::IpAddr;
 
@@ -8,10 +8,11 @@ use super::flows::FlowSet;
 use super::network::Network;
 
 impl Lab {
-    /// Sets OVN-Kubernetes' flows, with those of a service of the default network that has these addresses.
+    /// Installs the usual OVN-Kubernetes flows, plus flows for a default-network service with the
+    /// given addresses.
     ///
     /// # Errors
-    /// If a port is missing, or Open vSwitch refuses the flows.
+    /// If a port is missing, or Open vSwitch rejects the flows.
     pub fn set_flows_with_service(&self, addresses: &[IpAddr]) -> Result<()> {
         let mut flows = String::new();
         for address in addresses {
@@ -20,8 +21,8 @@ impl Lab {
         self.set_flows_and(FlowSet::Legacy, &flows)
     }
 
-    /// Returns the ARP bypass for an address of a network's service, as `ovs-ofctl` takes it: requests from the uplink go to
-    /// every port but that network's.
+    /// Renders the ARP bypass flow for a service address in `ovs-ofctl` syntax. The flow forwards
+    /// requests from the uplink to every port except the patch port for `network`.
     ///
     /// # Errors
     /// If a port is missing.

@@ -1,5 +1,5 @@
-//! Turns a lab into one node of a cluster: unique addresses, a port on a shared segment, and
-//! standard socket names.
+//! Helpers for combining several labs into a cluster. Each lab is given unique addresses, a port on
+//! a shared segment and the standard OVN socket names.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -21,7 +21,7 @@ use super::{
     network::{BRIDGE, BRIDGE_MAC, EXTERNAL_INTERFACE, NODE_IPV4, NODE_IPV6, Network},
 };
 
-/// The northbound columns that have the node's addresses.
+/// The northbound `(table, column)` pairs that contain the node's addresses.
 const COLUMNS: [(&str, &str); 5] = [
     ("Logical_Router", "external_ids"),
     ("Logical_Router_Port", "mac"),
@@ -59,7 +59,8 @@ impl Addresses {
 }
 
 impl Lab {
-    /// Gives the node other addresses. Methods that add networks or flows later still use the first ones.
+    /// Changes the node's addresses. Note that networks and flows added afterwards still use the
+    /// default addresses.
     pub(crate) fn readdress(&self, to: &Addresses) -> Result<()> {
         self.with_database(Daemon::Northbound, |northbound| {
             let mut updates = Vec::new();
@@ -80,7 +81,7 @@ impl Lab {
         self.remove_static_fdb_entry()?;
         let hwaddr = format!("other_config:hwaddr=\"{mac}\"");
         self.vsctl(["set", "bridge", BRIDGE, &hwaddr])?;
-        // Down and up, so that the link-local address follows the MAC.
+        // Bounce the link so that its link-local address is regenerated from the new MAC.
         self.node.ip(&format!(
             "link set {uplink} address {mac}\n\
              link set {BRIDGE} down\n\
@@ -97,7 +98,7 @@ impl Lab {
         self.sync()
     }
 
-    /// Takes the uplink's other end from the external host, and makes it a port of a Linux bridge.
+    /// Moves the far end of the uplink from the external host to a Linux bridge.
     pub(crate) fn plug_into(&self, switch: &Namespace, bridge: &str, port: &str) -> Result<()> {
         let name = switch.name();
         self.external.ip(&format!(
@@ -106,21 +107,25 @@ impl Lab {
         switch.ip(&format!("link set {port} master {bridge} up\n"))
     }
 
-    /// Lets a program that has the lab's directory as `/var/run/ovn` find the databases without flags.
+    /// Exposes the databases under their standard socket names, so that a program with the lab
+    /// directory mounted at `/var/run/ovn` finds them without any flags.
     pub(crate) fn use_usual_socket_names(&self) -> Result<()> {
-        for (socket, usual) in [("nb.sock", "ovnnb_db.sock"), ("sb.sock", "ovnsb_db.sock")] {
-            let link = self.directory().join(usual);
+        for (socket, standard) in [("nb.sock", "ovnnb_db.sock"), ("sb.sock", "ovnsb_db.sock")] {
+            let link = self.directory().join(standard);
             symlink(socket, &link).map_err(LabError::io("make", link.display()))?;
         }
-        // ovn-controller has no such mount. It prefers the key that ends in its chassis' name.
+        // ovn-controller runs without that mount, so pass it the real path in the chassis-specific
+        // key, which takes precedence.
         let chassis = self.chassis();
         let remote = self.southbound_remote();
-        let own = format!("external_ids:ovn-remote-{chassis}={remote}");
-        let usual = "external_ids:ovn-remote=unix:/var/run/ovn/ovnsb_db.sock";
-        self.vsctl(["set", "open", ".", &own, usual]).map(drop)
+        let chassis_remote = format!("external_ids:ovn-remote-{chassis}={remote}");
+        let standard = "external_ids:ovn-remote=unix:/var/run/ovn/ovnsb_db.sock";
+        self.vsctl(["set", "open", ".", &chassis_remote, standard])
+            .map(drop)
     }
 
-    /// Names a UDN's pod as OVN-Kubernetes does for the Pod object `namespace/name`.
+    /// Renames a UDN pod's logical port to what OVN-Kubernetes would use for the Pod
+    /// `namespace/name`.
     pub(crate) fn name_pod(&self, network: Network, namespace: &str, name: &str) -> Result<()> {
         let port = format!("{}{namespace}_{name}", network.prefix());
         let ids = map([
@@ -138,7 +143,7 @@ impl Lab {
         self.sync()
     }
 
-    /// Makes a network namespace that is removed with the lab.
+    /// Creates a network namespace that is removed along with the lab.
     pub(crate) fn add_namespace(&self, role: &str) -> Result<Namespace> {
         let namespace = self.directory.namespace(role);
         namespace.create().map(|()| namespace)
@@ -155,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flow_gets_all_three_addresses_of_another_node_and_keeps_the_gateways() {
+    fn substitute_replaces_node_addresses_but_not_gateway() {
         let flow = "dl_dst=02:42:ac:12:00:03,172.18.0.3/16,fd00:18::3,172.18.0.1";
         assert_eq!(
             Addresses::ending_in(11).substitute(flow),

@@ -1,4 +1,4 @@
-//! Which servers a process is connected to.
+//! Uses ss(8) to find out which Unix sockets a process is connected to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -7,7 +7,7 @@ use super::Lab;
 use super::command::run;
 use super::error::Result;
 
-/// A connected stream socket, as ss(8) shows it.
+/// A connected stream socket, as reported by ss(8).
 struct Socket<'a> {
     /// The bound path. Only the server's end has one.
     path: Option<&'a str>,
@@ -17,14 +17,15 @@ struct Socket<'a> {
 }
 
 impl Lab {
-    /// Returns the paths of the UNIX sockets that a process of the node's namespace is connected to.
+    /// Returns the Unix socket paths that `pid` is connected to. The process must be in the node's
+    /// namespace.
     ///
     /// # Errors
     /// If ss(8) fails.
     pub fn connections(&self, pid: u32) -> Result<BTreeSet<String>> {
         let arguments = ["-x", "-p", "-H", "-n"];
-        // ss lists only one namespace. The agent's sockets are in the node's namespace, but those
-        // of its servers may be outside.
+        // ss only lists one namespace at a time. The agent's end of a connection is in the node's
+        // namespace, but the server's end may be outside it.
         let inside = run(self.node_netns().command("ss").args(arguments))?;
         let outside = run(Command::new("ss").args(arguments))?;
         let sockets = || inside.lines().chain(outside.lines()).filter_map(parse);

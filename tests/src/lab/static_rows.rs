@@ -17,9 +17,9 @@ const TABLE: &str = "Static_MAC_Binding";
 pub struct StaticBinding {
     /// The router port.
     pub logical_port: String,
-    /// The neighbour's address, as text.
+    /// The neighbour's IP address.
     pub ip: String,
-    /// The neighbour's MAC address, as text.
+    /// The neighbour's MAC address.
     pub mac: String,
     /// Whether the row takes precedence over a learned binding.
     pub override_dynamic_mac: bool,
@@ -28,7 +28,7 @@ pub struct StaticBinding {
 }
 
 impl StaticBinding {
-    fn read(row: &Value) -> Option<Self> {
+    fn from_row(row: &Value) -> Option<Self> {
         let text = |column: &str| Some(row[column].as_str()?.to_owned());
         Some(Self {
             logical_port: text("logical_port")?,
@@ -53,7 +53,7 @@ impl Lab {
         let mut bindings = rows
             .iter()
             .map(|row| {
-                StaticBinding::read(row).ok_or_else(|| LabError::Unexpected {
+                StaticBinding::from_row(row).ok_or_else(|| LabError::Unexpected {
                     what: "a Static_MAC_Binding row",
                     text: row.to_string(),
                 })
@@ -63,7 +63,7 @@ impl Lab {
         Ok(bindings)
     }
 
-    /// Writes a row as another client would.
+    /// Inserts a row, simulating another database client.
     ///
     /// # Errors
     /// If the port already has a row for the address.
@@ -73,7 +73,7 @@ impl Lab {
         })
     }
 
-    /// Deletes all rows of a port.
+    /// Deletes all rows for `port`.
     ///
     /// # Errors
     /// If the northbound database is unreachable.
@@ -86,7 +86,7 @@ impl Lab {
         })
     }
 
-    /// Returns the rows that OVN-Kubernetes makes for its masquerade addresses, sorted by port.
+    /// Returns the rows that OVN-Kubernetes creates for its masquerade addresses, sorted by port.
     ///
     /// # Errors
     /// If the northbound database is unreachable.

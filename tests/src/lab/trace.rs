@@ -3,47 +3,50 @@
 /// One lookup in a flow table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lookup {
-    /// The bridge whose table was looked up.
+    /// The bridge that the table belongs to.
     pub bridge: String,
     /// The table's number.
     pub table: u8,
     /// The flow's priority; `None` when nothing matched.
     pub priority: Option<u16>,
-    /// The flow's cookie, 0 when it has none.
+    /// The flow's cookie, or 0 if unset.
     pub cookie: u64,
     /// The match as printed, without priority and cookie.
     pub matched: String,
 }
 
-/// The translation of one frame.
+/// A summary of how Open vSwitch translated a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trace {
-    /// Lookups in all flow tables of all bridges; the limit is 4,096.
+    /// The total number of table lookups across all bridges. The limit is 4,096.
     pub lookups: usize,
-    /// Whether translation ran into the limit.
+    /// Whether translation hit the resubmit limit.
     pub over_limit: bool,
-    /// The flows taken in table 0 of the external bridge, in order.
+    /// The flows that matched in table 0 of the external bridge, in order.
     pub external: Vec<Lookup>,
-    /// How often the frame entered the integration bridge: once for each patch port it went to.
+    /// The number of times the frame entered the integration bridge (once per patch port it was
+    /// sent to).
     pub entered: usize,
-    /// Routers that would learn a binding (`put_arp` and `put_nd` are actions `controller`).
+    /// The number of routers that would learn a binding. `put_arp` and `put_nd` appear in the trace
+    /// as `controller` actions.
     pub learned: usize,
-    /// The datapath's actions, ports by name.
+    /// The final datapath actions, using port names.
     pub datapath_actions: String,
-    /// The whole text.
+    /// The unparsed trace output.
     pub raw: String,
 }
 
 impl Trace {
-    /// Reads the output of `ofproto/trace --names` on the bridge `external`.
+    /// Parses the output of `ofproto/trace --names`. `external` is the name of the external bridge.
     #[must_use]
     pub fn parse(external: &str, raw: String) -> Self {
         let mut lookups = 0;
-        let mut taken = Vec::new();
+        let mut external_lookups = Vec::new();
         let mut entered = 0;
         let mut learned = 0;
         let mut datapath_actions = String::new();
-        // Indentation of the bridge that each lookup belongs to: (columns, bridge).
+        // A stack of `(indent, name)` for the enclosing bridge headings, used to attribute each
+        // lookup to a bridge.
         let mut bridges: Vec<(usize, String)> = Vec::new();
         for line in raw.lines() {
             let text = line.trim_start();
@@ -54,7 +57,8 @@ impl Trace {
                 entered += usize::from(name != external);
             } else if let Some(lookup) = lookup(text) {
                 lookups += 1;
-                // Table numbers are right-aligned: one column to the left or right of the bridge.
+                // Table numbers are right-aligned, so their indent can differ from the bridge
+                // heading's by one column.
                 let owner = bridges
                     .iter()
                     .rev()
@@ -64,13 +68,13 @@ impl Trace {
                     && bridge == external
                     && lookup.table == 0
                 {
-                    taken.push(Lookup {
+                    external_lookups.push(Lookup {
                         bridge: bridge.clone(),
                         ..lookup
                     });
                 }
             } else if text.starts_with("controller(") {
-                // The agent's own packet-ins name a controller ID, and OVN's do not.
+                // Skip the agent's packet-ins. Unlike OVN's, they specify a controller ID.
                 learned +=
                     usize::from(!text.split(['(', ',']).any(|field| field.starts_with("id=")));
             } else if let Some(actions) = text.strip_prefix("Datapath actions: ") {
@@ -80,7 +84,7 @@ impl Trace {
         Self {
             lookups,
             over_limit: raw.contains("over 4096 resubmit actions"),
-            external: taken,
+            external: external_lookups,
             entered,
             learned,
             datapath_actions,
@@ -88,13 +92,13 @@ impl Trace {
         }
     }
 
-    /// Returns the priority of the first flow taken in table 0 of the external bridge.
+    /// Returns the priority of the first flow that matched in table 0 of the external bridge.
     #[must_use]
     pub fn priority(&self) -> Option<u16> {
         self.external.first()?.priority
     }
 
-    /// Returns whether the frame leaves the datapath through a port, by its name.
+    /// Returns whether the datapath outputs the frame to the named port.
     #[must_use]
     pub fn outputs_to(&self, port: &str) -> bool {
         self.datapath_actions
@@ -136,7 +140,7 @@ fn lookup(text: &str) -> Option<Lookup> {
 mod tests {
     use super::*;
 
-    const TEXT: &str = r#"Flow: arp,in_port=eth1
+    const SAMPLE_TRACE: &str = r#"Flow: arp,in_port=eth1
 
 bridge("br-ex")
 ---------------
@@ -162,16 +166,16 @@ Datapath actions: userspace(pid=0,controller(reason=1,dont_send=0)),br-ex
 "#;
 
     #[test]
-    fn a_trace_is_read() {
-        let trace = Trace::parse("br-ex", TEXT.to_owned());
+    fn parses_sample_trace() {
+        let trace = Trace::parse("br-ex", SAMPLE_TRACE.to_owned());
         assert_eq!((trace.lookups, trace.entered, trace.learned), (5, 1, 1));
         assert!(trace.over_limit);
         assert_eq!(trace.priority(), Some(52));
-        let [taken] = trace.external.as_slice() else {
+        let [flow] = trace.external.as_slice() else {
             panic!("{:?}", trace.external);
         };
-        assert_eq!(taken.cookie, 0x6691);
-        assert_eq!(taken.matched, "in_port=1,dl_dst=02:42:ac:12:00:03");
+        assert_eq!(flow.cookie, 0x6691);
+        assert_eq!(flow.matched, "in_port=1,dl_dst=02:42:ac:12:00:03");
         assert!(trace.outputs_to("br-ex") && !trace.outputs_to("eth1"));
     }
 }

@@ -1,4 +1,4 @@
-//! Networks on a bridge with an uplink of its own, beside the default network's bridge.
+//! Moves UDNs from the default network's bridge to a second bridge with its own uplink.
 
 use std::time::Duration;
 
@@ -12,21 +12,21 @@ use super::error::{LabError, Result, wait_until};
 use super::namespace::veth;
 use super::network::{BRIDGE, BRIDGE_MAC, Network, PHYSICAL_NETWORK};
 
-/// The bridge that [`Lab::move_to_uplink`] makes.
+/// The bridge created by [`Lab::move_to_uplink`].
 pub const UPLINK_BRIDGE: &str = "br-up";
 const UPLINK_NETWORK: &str = "physnet-up";
-/// How long ovn-controller may take to move patch ports.
+/// How long to wait for ovn-controller to move patch ports.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Lab {
-    /// Returns the interface of [`UPLINK_BRIDGE`] in the node's namespace.
+    /// Returns the name of the uplink interface on [`UPLINK_BRIDGE`], in the node's namespace.
     #[must_use]
     pub fn second_uplink(&self) -> String {
         self.uplink().replacen("eth", "upl", 1)
     }
 
-    /// Makes a bridge with an uplink of its own and moves UDNs' external switches there; waits until
-    /// their patch ports have followed.
+    /// Creates [`UPLINK_BRIDGE`], attaches the given UDNs' external switches to it and waits for
+    /// their patch ports to move.
     ///
     /// # Errors
     /// If called twice, or OVN does not apply the change in time.
@@ -35,11 +35,11 @@ impl Lab {
         self.move_more_to_uplink(networks)
     }
 
-    /// Works like [`Lab::move_to_uplink`], but gives each UDN a physical network of the same name,
-    /// as OVN-Kubernetes does for networks that name an uplink.
+    /// Like [`Lab::move_to_uplink`], but maps each UDN to a physical network named after it.
+    /// OVN-Kubernetes does this for networks that specify an uplink.
     ///
     /// # Errors
-    /// As [`Lab::move_to_uplink`].
+    /// Same as [`Lab::move_to_uplink`].
     pub fn move_to_named_uplink(&self, networks: &[u16]) -> Result<()> {
         let mappings = networks
             .iter()
@@ -54,17 +54,17 @@ impl Lab {
         let peer = format!("{uplink}p");
         self.node.ip(&veth(&uplink, &peer, &self.external))?;
         let datapath = self.state.datapath.kind();
-        let text = format!(
+        let vsctl_args = format!(
             "-- add-br {UPLINK_BRIDGE} -- set bridge {UPLINK_BRIDGE} datapath_type={datapath} \
              fail_mode=standalone other_config:hwaddr=\"{BRIDGE_MAC}\" \
              other_config:disable-in-band=true -- add-port {UPLINK_BRIDGE} {uplink} \
              -- set open . external_ids:ovn-bridge-mappings=\
              \"{PHYSICAL_NETWORK}:{BRIDGE},{mappings}\""
         );
-        self.vsctl(text.split_whitespace()).map(drop)
+        self.vsctl(vsctl_args.split_whitespace()).map(drop)
     }
 
-    /// Moves further UDNs to [`UPLINK_BRIDGE`].
+    /// Moves additional UDNs to [`UPLINK_BRIDGE`].
     ///
     /// # Errors
     /// If OVN does not apply the change in time.
@@ -85,45 +85,47 @@ impl Lab {
         }
         self.sync()?;
 
-        let wanted: Vec<String> = networks
+        let patch_ports: Vec<String> = networks
             .iter()
             .map(|id| Network(*id).patch_port())
             .collect();
-        // ovn-controller 23.03 creates missing patch ports, but does not move existing ones to
-        // another bridge. 25.03 has moved them already.
+        // Delete the old patch ports, because ovn-controller 23.03 creates missing ports but does
+        // not move existing ones. On 25.03 they have already moved.
         let old_ports = self.vsctl(["list-ports", BRIDGE])?;
         for port in old_ports.lines() {
-            if wanted.iter().any(|name| name == port) {
+            if patch_ports.iter().any(|name| name == port) {
                 self.vsctl(["--if-exists", "del-port", port])?;
             }
         }
 
         wait_until(PORTS_TIMEOUT, "patch ports to move", || {
             self.sync().map_err(|error| error.to_string())?;
-            let moved = self.vsctl(["list-ports", UPLINK_BRIDGE]);
-            let moved = moved.map_err(|error| error.to_string())?;
-            let missing = |port: &&String| !moved.lines().any(|line| line == **port);
-            match wanted.iter().find(missing) {
+            let new_ports = self.vsctl(["list-ports", UPLINK_BRIDGE]);
+            let new_ports = new_ports.map_err(|error| error.to_string())?;
+            let missing = |port: &&String| !new_ports.lines().any(|line| line == **port);
+            match patch_ports.iter().find(missing) {
                 None => Ok(()),
                 Some(missing) => Err(format!("{missing} is not there")),
             }
         })
     }
 
-    /// Runs `ovs-ofctl` on a bridge: a command, and what comes after the bridge. A command that changes the
-    /// external bridge's flows pauses the lab's manager, which would undo it: see [`Lab::pause_manager`].
+    /// Runs `ovs-ofctl <command> <bridge> <arguments>`.
+    ///
+    /// If the command modifies flows on the external bridge, this first calls
+    /// [`Lab::pause_manager`] so that the change is not reverted.
     ///
     /// # Errors
     /// If the command fails.
     pub fn ofctl_on(&self, bridge: &str, command: &[&str], arguments: &[&str]) -> Result<String> {
-        let changes = [
+        let mutating_commands = [
             "add-flow",
             "add-flows",
             "del-flows",
             "mod-flows",
             "replace-flows",
         ];
-        if bridge == BRIDGE && command.iter().any(|word| changes.contains(word)) {
+        if bridge == BRIDGE && command.iter().any(|word| mutating_commands.contains(word)) {
             self.pause_manager()?;
         }
         let mut tool = self.tool("ovs-ofctl");

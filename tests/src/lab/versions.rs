@@ -1,4 +1,4 @@
-//! The versions of OVN and Open vSwitch that a lab runs.
+//! Queries a lab's daemons for their OVN and Open vSwitch versions.
 
 use serde::Serialize;
 
@@ -11,9 +11,9 @@ use super::{
 /// The versions that the running daemons report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Versions {
-    /// ovn-controller's release.
+    /// The ovn-controller version.
     pub ovn: String,
-    /// ovs-vswitchd's release.
+    /// The ovs-vswitchd version.
     pub open_vswitch: String,
 }
 
@@ -21,11 +21,12 @@ impl Lab {
     /// Queries the running daemons for their versions.
     ///
     /// # Errors
-    /// If a daemon does not answer.
+    /// If a daemon does not respond.
     pub fn versions(&self) -> Result<Versions> {
         let query = |daemon| -> Result<String> {
             let text = self.appctl(daemon, &["version"])?;
-            // `ovs-vswitchd (Open vSwitch) 3.1.0`, and perhaps lines on libraries.
+            // The first line looks like `ovs-vswitchd (Open vSwitch) 3.1.0`. Any further lines
+            // describe libraries.
             let first = text.lines().next().unwrap_or_default();
             match first.rsplit_once(' ') {
                 Some((_, version)) => Ok(version.to_owned()),

@@ -1,4 +1,5 @@
-//! A gateway VLAN. A bridge stands in for the physical switch, because not every kernel has VLAN interfaces.
+//! Sets up a gateway VLAN between the node and the external host. Not every kernel supports VLAN
+//! interfaces, so an OVS bridge acts as the physical switch.
 
 use super::Lab;
 use super::error::Result;
@@ -7,9 +8,9 @@ use super::network::{BRIDGE, EXTERNAL_INTERFACE};
 use super::release::Release;
 
 const SWITCH: &str = "br-vlan";
-/// The switch's port to the node's uplink.
+/// The switch port facing the node's uplink.
 const TRUNK: &str = "trunk0";
-/// The switch's port to the external host.
+/// The switch port facing the external host.
 const ACCESS: &str = "access0";
 
 impl Lab {
@@ -29,22 +30,24 @@ impl Lab {
             return Ok(());
         };
         let ports = match self.state.release {
-            // The host's ARP leaves untagged, so the host works only if the gateway VLAN is the native VLAN.
+            // In v1.1 the host sends ARP untagged, so it only has connectivity if the gateway VLAN
+            // is the native VLAN.
             Release::V1_1 => format!("{TRUNK} tag={vlan} vlan_mode=native-tagged"),
             Release::V1_3 | Release::Master => {
                 format!("{TRUNK} tag=[] vlan_mode=trunk -- set port {BRIDGE} tag={vlan}")
             }
         };
-        let text = format!(
+        let vsctl_args = format!(
             "-- --may-exist add-br {SWITCH} -- set bridge {SWITCH} datapath_type={} \
              -- --may-exist add-port {SWITCH} {ACCESS} tag={vlan} \
              -- --may-exist add-port {SWITCH} {TRUNK} -- set port {ports}",
             self.state.datapath.kind()
         );
-        self.vsctl(text.split_whitespace()).map(drop)
+        self.vsctl(vsctl_args.split_whitespace()).map(drop)
     }
 
-    /// Returns the VLAN of the static FDB entry. Releases use 0 even with a gateway VLAN.
+    /// Returns the VLAN for the static FDB entry. Releases before master use 0 even with a gateway
+    /// VLAN.
     pub(super) fn fdb_vlan(&self) -> String {
         match self.state.vlan {
             Some(vlan) if self.state.release == Release::Master => vlan.to_string(),

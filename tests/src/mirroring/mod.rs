@@ -1,4 +1,5 @@
-//! The agent's mirror on a private database: no OVN, no switch, no agent process.
+//! A harness that runs the agent's mirror in-process against a private database, without OVN or a
+//! switch.
 
 use std::{
     collections::BTreeMap,
@@ -27,21 +28,21 @@ use crate::southbound;
 
 /// The source's external port.
 pub const SOURCE: &str = "rtoe-GR_node";
-/// The bridge of the group.
+/// The bridge that the source and followers are attached to.
 pub const BRIDGE: &str = "br-ex";
 
-/// A follower's external port; the first one's number is 1.
+/// Returns the name of a follower's external port. Followers are numbered from 1.
 #[must_use]
 pub fn follower_port(number: usize) -> String {
     format!("rtoe-GR_net{number}_node")
 }
 
-/// The mirrors, their database connection, and an event loop like that of the agent's driver.
+/// Drives the mirrors and their database connection with an event loop modelled on the agent's.
 #[derive(Debug)]
 pub struct Mirroring {
-    /// The mirrors.
+    /// The mirrors under test.
     pub mirrors: Mirrors,
-    /// Whether all followers keep using a neighbour, once the source knows it.
+    /// Selects which of the source's neighbours are reported as in use by every follower.
     pub is_used: fn(IpAddr) -> bool,
     followers: Vec<Arc<str>>,
     report_at: Instant,
@@ -49,35 +50,36 @@ pub struct Mirroring {
     driver: JoinHandle<()>,
 }
 
-/// The event that one turn of the loop has handled.
+/// The event handled by one iteration of the loop.
 #[derive(Debug)]
 pub enum Turn {
     /// Monitored rows changed.
     Changes(Batch),
-    /// The client has connected; the batch has the rows that changed meanwhile.
+    /// The client connected. The batch contains the rows that changed while it was disconnected.
     Synced(Batch),
-    /// The connection is lost.
+    /// The connection was lost.
     Disconnected(Arc<SessionError>),
-    /// A transaction has ended.
+    /// A transaction completed or failed.
     Written(
         Vec<RowOperation>,
         Result<Vec<OperationResult>, TransactError>,
     ),
-    /// The lock was acquired or lost, or a timer has fired.
+    /// The lock was acquired or lost, or a timer fired.
     Other,
 }
 
-enum Woken {
+enum Wakeup {
     Event(Event),
     Done(Done),
     Due,
 }
 
 impl Mirroring {
-    /// Connects, and mirrors this group in the default mode once its rows are known; with a lock, only while it is held.
+    /// Connects to the database and, once the initial rows arrive, mirrors `group` in the default
+    /// mode. If `lock` is given, mirroring only runs while that lock is held.
     ///
     /// # Errors
-    /// If the server does not answer, or the lock's name is invalid.
+    /// If the server does not respond, or the lock's name is invalid.
     pub async fn start(
         lock: Option<&str>,
         remotes: Vec<Remote>,
@@ -123,7 +125,8 @@ impl Mirroring {
         self.mirrors.set_modes([(BRIDGE.into(), mode)].into());
     }
 
-    /// Stands in for the shared lookup, which needs a switch.
+    /// Reports which neighbours each follower is using. This simulates the shared lookup, which
+    /// would need a switch.
     fn report_used_pairs(&mut self) {
         let mut used = Vec::new();
         if let Some(mirror) = self.mirrors.of_bridge(BRIDGE) {
@@ -149,44 +152,45 @@ impl Mirroring {
     /// Runs one turn of the agent's loop. Cancel-safe.
     ///
     /// # Errors
-    /// If the client has ended.
+    /// If the client has shut down.
     pub async fn turn(&mut self) -> anyhow::Result<Turn> {
         let deadline = self.mirrors.next_deadline();
-        let woken = tokio::select! {
+        let wakeup = tokio::select! {
             biased;
-            event = self.monitor.next() => Woken::Event(event.context("the client has ended")?),
-            done = self.mirrors.finished() => Woken::Done(done),
-            () = due(deadline) => Woken::Due,
-            () = due(Some(self.report_at)) => Woken::Due,
+            event = self.monitor.next() => Wakeup::Event(event.context("the client has ended")?),
+            done = self.mirrors.finished() => Wakeup::Done(done),
+            () = due(deadline) => Wakeup::Due,
+            () = due(Some(self.report_at)) => Wakeup::Due,
         };
-        let turn = match woken {
-            Woken::Event(Event::Changes(batch)) => {
+        let turn = match wakeup {
+            Wakeup::Event(Event::Changes(batch)) => {
                 self.mirrors.apply(&batch.changes, batch.conditions);
                 Turn::Changes(batch)
             }
-            Woken::Event(Event::Synced(batch)) => {
+            Wakeup::Event(Event::Synced(batch)) => {
                 self.mirrors.apply(&batch.changes, batch.conditions);
                 self.mirrors.synced();
                 Turn::Synced(batch)
             }
-            Woken::Event(Event::Disconnected { error }) => {
+            Wakeup::Event(Event::Disconnected { error }) => {
                 self.mirrors.disconnected();
                 Turn::Disconnected(error)
             }
-            Woken::Done(Done::Batch(finished)) => {
+            Wakeup::Done(Done::Batch(finished)) => {
                 let (bridge, batch, result) = *finished;
                 let turn = Turn::Written(batch.operations.clone(), result.clone());
                 let finished = Box::new((bridge, batch, result));
                 self.mirrors.settle(Done::Batch(finished));
                 turn
             }
-            Woken::Done(done) => {
+            Wakeup::Done(done) => {
                 self.mirrors.settle(done);
                 Turn::Other
             }
-            Woken::Due => Turn::Other,
+            Wakeup::Due => Turn::Other,
         };
-        // A new neighbour is used at once, so that a test's fault comes amid its writes.
+        // Report new neighbours as used immediately, so that a fault injected by a test lands in
+        // the middle of the resulting writes.
         let has_new_neighbour =
             matches!(&turn, Turn::Changes(batch) if batch.changes.iter().any(is_new_neighbour));
         if has_new_neighbour || self.report_at <= Instant::now() {
@@ -224,7 +228,7 @@ fn is_new_neighbour(change: &Change) -> bool {
     change.old.is_none() && port.as_deref() == Some(SOURCE)
 }
 
-/// Converts a group to the form that the driver passes to the mirrors, without nodes.
+/// Converts a group to the form that the driver passes to the mirrors, with an empty set of nodes.
 fn members_by_bridge(group: &BridgeGroup) -> BTreeMap<Arc<str>, GroupMembers> {
     let members = GroupMembers::of(group, Arc::default());
     [(Arc::clone(&group.bridge), members)].into()
@@ -234,7 +238,7 @@ fn members_by_bridge(group: &BridgeGroup) -> BTreeMap<Arc<str>, GroupMembers> {
 /// `age` is the age threshold in seconds.
 ///
 /// # Errors
-/// If there is no datapath.
+/// If `datapaths` is empty.
 pub fn group(datapaths: &[Uuid], age: &str) -> anyhow::Result<BridgeGroup> {
     let ofport = OfPort::from_column(Some(1)).context("1 is a port number")?;
     let router = |number: usize, datapath: &Uuid| GatewayRouter {
@@ -278,7 +282,7 @@ pub fn group(datapaths: &[Uuid], age: &str) -> anyhow::Result<BridgeGroup> {
     })
 }
 
-/// Waits until a time, or for ever.
+/// Sleeps until `deadline`, or forever if it is `None`.
 pub(crate) async fn due(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline.into()).await,

@@ -1,4 +1,5 @@
-//! The address that a frame announces, and its MACs.
+//! Extracts the IP-to-MAC mapping announced by an ARP frame or NA, and detects when another host
+//! claims one of the node's addresses.
 
 use std::net::IpAddr;
 
@@ -7,7 +8,7 @@ use neighsteer_common::{Kind, Policy};
 
 use super::ipv6;
 
-/// An announced IP address, and the MACs that the frame gives for it.
+/// An announced IP address and the MACs that the frame associates with it.
 pub(super) struct Announced {
     address: IpAddr,
     macs: Vec<Vec<u8>>,
@@ -30,12 +31,14 @@ impl Announced {
         })
     }
 
-    /// Reads the target of an NA. Its MACs are the frame's source, and the first option if that is a target link-layer address.
+    /// Extracts the target of an NA. The MACs come from the Ethernet source and, if it is the first
+    /// option, the target link-layer address option.
     pub(super) fn by_advertisement(kind: Kind, message: &[u8], source: [u8; 6]) -> Option<Self> {
         if kind != Kind::NeighborAdvertisement {
             return None;
         }
         let mut macs = vec![source.to_vec()];
+        // Options start at byte 24. Look for type 2 with a length of one 8-byte unit.
         if let Some([2, 1, mac @ ..]) = message.get(24..32) {
             macs.push(mac.to_vec());
         }
@@ -45,14 +48,14 @@ impl Announced {
         })
     }
 
-    /// Whether a frame announces an address of the node with another MAC than the node's, on the policy's
-    /// network.
+    /// Returns whether the frame maps one of the node's addresses to a foreign MAC on the policy's
+    /// VLAN.
     pub(super) fn claims_node_address(&self, vlan_id: Option<u16>, policy: &Policy) -> bool {
         let is_node_address = match self.address {
             IpAddr::V4(address) => address == policy.node_addresses.ipv4(),
             IpAddr::V6(address) => policy.node_addresses.ipv6().contains(&address),
         };
-        // A priority tag (VLAN ID 0) belongs to no VLAN.
+        // A priority tag (VLAN ID 0) does not place the frame in a VLAN.
         let vlan_id = vlan_id.filter(|id| *id != 0 || policy.gateway_vlan.is_some());
         is_node_address
             && !self.address.is_unspecified()

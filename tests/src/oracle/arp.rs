@@ -1,23 +1,28 @@
-//! The oracle's parser for ARP.
+//! Classifies ARP packets for the oracle and flags malformed or suspicious fields.
 
 use etherparse::ArpPacketSlice;
 use neighsteer_common::{Kind, Notes};
 
-/// Classifies an ARP body. Flows match any frame with ARP's EtherType, but Open vSwitch reads the
-/// fields only if they are for Ethernet and IPv4.
+const ARP_LEN: usize = 28;
+/// The hardware type, protocol type and address lengths for IPv4 over Ethernet.
+const ETHERNET_IPV4: [u8; 6] = [0, 1, 8, 0, 6, 4];
+const REQUEST: u16 = 1;
+const REPLY: u16 = 2;
+
+/// Classifies an ARP body. Flows match any frame with the ARP EtherType, but Open vSwitch only
+/// parses the fields for IPv4 over Ethernet.
 pub(super) fn read(body: &[u8], source: [u8; 6]) -> (Kind, Notes) {
     let mut notes = Notes::default();
-    if body.len() < 28 {
+    if body.len() < ARP_LEN {
         notes |= Notes::TRUNCATED;
     }
-    // Type and lengths are in the first six bytes, even if the rest is missing.
-    let odd = body
-        .get(..6)
-        .is_some_and(|sizes| sizes != [0, 1, 8, 0, 6, 4]);
-    if odd {
+    // The address types and lengths occupy the first six bytes, so they can be checked even in a
+    // truncated packet.
+    let is_nonstandard = body.get(..6).is_some_and(|sizes| sizes != ETHERNET_IPV4);
+    if is_nonstandard {
         notes |= Notes::ODD_ARP_SIZES;
     }
-    if odd || body.len() < 28 {
+    if is_nonstandard || body.len() < ARP_LEN {
         return (Kind::ArpOther, notes);
     }
     let Ok(arp) = ArpPacketSlice::from_slice(body) else {
@@ -32,13 +37,13 @@ pub(super) fn read(body: &[u8], source: [u8; 6]) -> (Kind, Notes) {
         notes |= Notes::ODD_SENDER;
     }
 
-    let from = arp.sender_protocol_addr();
-    let to = arp.target_protocol_addr();
+    let sender_ip = arp.sender_protocol_addr();
+    let target_ip = arp.target_protocol_addr();
     let kind = match arp.operation().0 {
-        1 if from == [0; 4] => Kind::ArpProbe,
-        1 | 2 if from == to && from != [0; 4] => Kind::ArpAnnouncement,
-        1 => Kind::ArpRequest,
-        2 => Kind::ArpReply,
+        REQUEST if sender_ip == [0; 4] => Kind::ArpProbe,
+        REQUEST | REPLY if sender_ip == target_ip && sender_ip != [0; 4] => Kind::ArpAnnouncement,
+        REQUEST => Kind::ArpRequest,
+        REPLY => Kind::ArpReply,
         _ => Kind::ArpOther,
     };
     (kind, notes)

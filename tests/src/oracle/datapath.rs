@@ -1,10 +1,11 @@
-//! Open vSwitch's datapaths, which read some frames differently.
+//! Selects which Open vSwitch datapath the oracle emulates.
 
-/// A datapath that reads frames. The two differ on few frames, see `neighsteer_common::classify`.
+/// An Open vSwitch datapath. The two parse a few edge cases differently; see
+/// `neighsteer_common::classify`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Datapath {
-    /// The `openvswitch` module, whose reading the classifier follows.
+    /// The `openvswitch` kernel module. The classifier matches its behaviour.
     Kernel,
-    /// ovs-vswitchd's own, which `ofproto/trace` uses.
+    /// The userspace datapath in ovs-vswitchd, which `ofproto/trace` uses.
     Userspace,
 }

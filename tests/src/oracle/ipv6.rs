@@ -1,4 +1,5 @@
-//! IPv6 down to the Neighbor Discovery message.
+//! Parses IPv6 packets for the oracle, walking the extension headers to find and validate a
+//! Neighbor Discovery message.
 
 use std::net::Ipv6Addr;
 
@@ -26,18 +27,18 @@ pub(super) fn read(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
     let declared_len = usize::from(header.payload_length());
     let payload = &packet[40..];
     let payload = match datapath {
-        // The kernel does not look at the length.
+        // The kernel ignores the payload length field.
         Datapath::Kernel => payload,
-        // Userspace refuses a length beyond the frame, and reads no padding.
+        // Userspace rejects a length that overruns the frame, and ignores trailing padding.
         Datapath::Userspace => match payload.get(..declared_len) {
             Some(payload) => payload,
             None => return (NOT_NDP, Notes::default(), &[]),
         },
     };
-    // The payload length from the header, limited to the bytes that are present.
+    // Clamp the declared length to the bytes actually present.
     let declared_len = declared_len.min(payload.len());
-    let mut headers = 0;
-    match walk(header.next_header().0, payload, datapath, &mut headers) {
+    let mut header_count = 0;
+    match walk(header.next_header().0, payload, datapath, &mut header_count) {
         Ok(message) => {
             let extensions_len = payload.len() - message.len();
             let declared_len = declared_len.saturating_sub(extensions_len);
@@ -47,7 +48,8 @@ pub(super) fn read(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
         Err(WalkEnd::NoIcmp(notes)) => (NOT_NDP, notes, &[]),
         Err(WalkEnd::AtFragment(icmp)) => {
             let mut notes = Notes::FRAGMENTED;
-            // RFC 6980 covers the five NDP messages. The first fragment has the ICMPv6 type.
+            // RFC 6980 forbids fragmenting any of the five NDP messages. The ICMPv6 type is in the
+            // first fragment.
             if let Some(message) = icmp
                 && payload.len() - message.len() < declared_len
                 && matches!(message.first(), Some(133..=137))
@@ -59,30 +61,32 @@ pub(super) fn read(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
     }
 }
 
-/// Why the header walk ended without an ICMPv6 message that a flow can match.
+/// The reason the header walk stopped before reaching an ICMPv6 message that flows can match.
 enum WalkEnd<'a> {
-    /// At another protocol, a truncated header or the header limit, with notes for the verdict.
+    /// Hit another protocol, a truncated header or the header limit. Carries the notes for the
+    /// verdict.
     NoIcmp(Notes),
-    /// At a fragment header. A first fragment may have the start of an ICMPv6 message.
+    /// Hit a fragment header. For a first fragment, carries the start of the ICMPv6 message, if
+    /// any.
     AtFragment(Option<&'a [u8]>),
 }
 
-/// Finds the ICMPv6 part behind the extension headers.
+/// Skips the extension headers and returns the ICMPv6 message.
 fn walk<'a>(
     first: u8,
     payload: &'a [u8],
     datapath: Datapath,
-    headers: &mut usize,
+    header_count: &mut usize,
 ) -> Result<&'a [u8], WalkEnd<'a>> {
     let mut next = first;
     let mut rest = payload;
     loop {
         // 0: hop-by-hop, 43: routing, 44: fragment, 51: AH, 60: destination options; 58: ICMPv6.
         let is_extension = matches!(next, 0 | 43 | 44 | 51 | 60);
-        if is_extension && *headers == MAX_EXTENSION_HEADERS && datapath == Datapath::Kernel {
+        if is_extension && *header_count == MAX_EXTENSION_HEADERS && datapath == Datapath::Kernel {
             return Err(WalkEnd::NoIcmp(Notes::TOO_MANY_EXTENSION_HEADERS));
         }
-        *headers += 1;
+        *header_count += 1;
         let length = match next {
             58 => return Ok(rest),
             0 | 43 | 60 => match Ipv6RawExtHeaderSlice::from_slice(rest) {
@@ -100,8 +104,8 @@ fn walk<'a>(
                     next = header.next_header().0;
                     header.slice().len()
                 }
-                // Shorter than its own fields, which etherparse refuses; Open vSwitch goes by
-                // the length field.
+                // etherparse rejects an AH whose length is too short for its fixed fields, but Open
+                // vSwitch trusts the length field.
                 (Err(_), Some([number, 0, ..])) => {
                     next = *number;
                     8
@@ -113,14 +117,18 @@ fn walk<'a>(
             },
             44 => {
                 next_header_of_truncated(rest)?;
-                // Offset, both reserved bits and "more": all zero in an atomic fragment.
+                // In an atomic fragment, the offset, reserved bits and "more fragments" flag are
+                // all zero.
                 let atomic = rest.get(2..4) == Some(&[0, 0]);
                 let Ok(header) = Ipv6FragmentHeaderSlice::from_slice(rest) else {
                     return Err(WalkEnd::AtFragment(None));
                 };
                 if datapath == Datapath::Kernel || !atomic {
                     return Err(WalkEnd::AtFragment(icmp_after_fragment(
-                        &header, rest, datapath, headers,
+                        &header,
+                        rest,
+                        datapath,
+                        header_count,
                     )));
                 }
                 next = header.next_header().0;
@@ -134,19 +142,19 @@ fn walk<'a>(
     }
 }
 
-/// Finds the ICMPv6 part after a fragment header. Only a first fragment has the header chain
-/// (RFC 7112).
+/// Finds the ICMPv6 message after a fragment header. Only the first fragment carries the header
+/// chain (RFC 7112).
 fn icmp_after_fragment<'a>(
     header: &Ipv6FragmentHeaderSlice<'_>,
     fragment: &'a [u8],
     datapath: Datapath,
-    headers: &mut usize,
+    header_count: &mut usize,
 ) -> Option<&'a [u8]> {
     if header.fragment_offset().value() != 0 {
         return None;
     }
     let rest = fragment.get(8..)?;
-    match walk(header.next_header().0, rest, datapath, headers) {
+    match walk(header.next_header().0, rest, datapath, header_count) {
         Ok(message) => Some(message),
         Err(WalkEnd::AtFragment(icmp)) => icmp,
         Err(WalkEnd::NoIcmp(_)) => None,
@@ -164,12 +172,12 @@ fn next_header_of_truncated<'a>(rest: &[u8]) -> Result<u8, WalkEnd<'a>> {
 
 /// Classifies an ICMPv6 message. `declared_len` is its length according to the IPv6 header.
 fn ndp(message: &[u8], declared_len: usize, hop_limit: u8) -> (Kind, Notes) {
-    // Fewer than 8 bytes are not ICMPv6 to a flow.
+    // Flows do not match a message shorter than 8 bytes as ICMPv6.
     let Ok(icmp) = Icmpv6Slice::from_slice(message) else {
         return (NOT_NDP, Notes::TRUNCATED);
     };
-    // Fixed parts by RFC 4861, 4.1 to 4.5.
-    let (kind, fixed) = match icmp.type_u8() {
+    // Minimum message lengths, from RFC 4861 sections 4.1 to 4.5.
+    let (kind, min_len) = match icmp.type_u8() {
         133 => (Kind::RouterSolicitation, 8),
         134 => (Kind::RouterAdvertisement, 16),
         135 => (Kind::NeighborSolicitation, 24),
@@ -178,7 +186,7 @@ fn ndp(message: &[u8], declared_len: usize, hop_limit: u8) -> (Kind, Notes) {
         _ => return (NOT_NDP, Notes::default()),
     };
     let mut notes = Notes::default();
-    if message.len().min(declared_len) < fixed {
+    if message.len().min(declared_len) < min_len {
         notes |= Notes::TOO_SHORT;
     }
     if icmp.code_u8() != 0 {
@@ -187,7 +195,8 @@ fn ndp(message: &[u8], declared_len: usize, hop_limit: u8) -> (Kind, Notes) {
     if hop_limit != 255 {
         notes |= Notes::HOP_LIMIT_NOT_255;
     }
-    // RFC 4861, 7.1.1 and 7.1.2. Only a complete message has a target.
+    // Multicast targets are invalid (RFC 4861 sections 7.1.1 and 7.1.2). Only complete messages can
+    // be checked.
     let has_target = matches!(
         kind,
         Kind::NeighborSolicitation | Kind::NeighborAdvertisement
@@ -198,7 +207,7 @@ fn ndp(message: &[u8], declared_len: usize, hop_limit: u8) -> (Kind, Notes) {
     (kind, notes)
 }
 
-/// The target address of a solicitation or an advertisement.
+/// Returns the target address of an NS or NA.
 pub(super) fn target(message: &[u8]) -> Ipv6Addr {
     let octets = message.get(8..24).and_then(|octets| octets.try_into().ok());
     octets.map_or(Ipv6Addr::UNSPECIFIED, |octets: [u8; 16]| octets.into())

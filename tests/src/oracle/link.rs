@@ -1,11 +1,11 @@
-//! Ethernet, VLAN tags, LLC/SNAP.
+//! Parses a frame's Ethernet header, VLAN tags and LLC/SNAP header the way Open vSwitch does.
 
 use etherparse::{Ethernet2HeaderSlice, SingleVlanHeaderSlice};
 use neighsteer_common::{Notes, OuterTag};
 
 use super::datapath::Datapath;
 
-/// The parsed link-layer headers of a frame, and its payload.
+/// A frame's parsed link-layer headers and remaining payload.
 pub(super) struct Link<'a> {
     pub(super) destination: [u8; 6],
     pub(super) source: [u8; 6],
@@ -17,7 +17,8 @@ pub(super) struct Link<'a> {
     pub(super) notes: Notes,
 }
 
-/// Open vSwitch reads at most two tags, including one in the metadata, and only with these TPIDs.
+/// Open vSwitch parses at most two VLAN tags, including any in the packet metadata. It only
+/// recognises the tag types in `TPIDS`.
 const MAX_TAGS: usize = 2;
 const TPIDS: [u16; 2] = [0x8100, 0x88a8];
 
@@ -34,7 +35,7 @@ pub(super) fn read(
 
     while vlan_ids.len() < MAX_TAGS && TPIDS.contains(&ethertype) {
         let Ok(tag) = SingleVlanHeaderSlice::from_slice(payload) else {
-            // Tag without a type behind it: the TPID stays the frame's type.
+            // The frame ends before the inner EtherType, so the TPID is used as its EtherType.
             notes |= Notes::TRUNCATED;
             break;
         };
@@ -43,8 +44,8 @@ pub(super) fn read(
         payload = payload.get(4..).unwrap_or_default();
     }
 
-    // etherparse does not parse LLC/SNAP (RFC 1042), so it is done here. The kernel does not look at the
-    // control byte.
+    // Parse LLC/SNAP (RFC 1042) by hand, since etherparse does not support it. The kernel ignores
+    // the control byte.
     if ethertype < 0x0600 {
         ethertype = match payload.split_first_chunk::<8>() {
             Some(([0xaa, 0xaa, control, 0, 0, 0, high, low], rest))

@@ -1,8 +1,9 @@
-//! An independent implementation of the classifier, which gives the expected verdict of a frame.
+//! An independent implementation of the classifier, used by tests to compute the expected verdict
+//! for a frame.
 //!
-//! Headers are taken apart by etherparse's slices. If Open vSwitch departs from the standards that
-//! etherparse follows, the rule is spelled out here, from what `ofproto/trace` showed (OVS 3.1) and what the
-//! kernel's datapath does. No code comes from the classifier, because this module checks it.
+//! Headers are parsed with etherparse. Cases where Open vSwitch deviates from the standards are
+//! handled explicitly, based on `ofproto/trace` output (OVS 3.1) and the behaviour of the kernel
+//! datapath. Since this module exists to check the classifier, it reuses none of its code.
 
 mod announced;
 mod arp;
@@ -15,11 +16,11 @@ use neighsteer_common::{Decision, Kind, Notes, OuterTag, Policy, Verdict};
 use self::announced::Announced;
 pub use datapath::Datapath;
 
-/// The parts of a frame that can be read.
-struct Reading {
+/// The fields that could be parsed from a frame.
+struct ParsedFrame {
     kind: Kind,
     notes: Notes,
-    /// Destination address; empty for a frame without one.
+    /// The destination MAC, or empty if the frame is too short.
     destination: Vec<u8>,
     /// VLAN ID of the outermost tag.
     vlan_id: Option<u16>,
@@ -27,7 +28,7 @@ struct Reading {
     announced: Option<Announced>,
 }
 
-impl Reading {
+impl ParsedFrame {
     const fn unreadable(notes: Notes) -> Self {
         Self {
             kind: Kind::NotNeighbour,
@@ -39,23 +40,23 @@ impl Reading {
     }
 }
 
-/// The verdict that the classifier should give.
+/// Returns the verdict that the classifier is expected to produce.
 #[must_use]
 pub fn verdict(frame: &[u8], outer_tag: Option<OuterTag>, policy: Option<&Policy>) -> Verdict {
-    let mut reading = read(frame, outer_tag, Datapath::Kernel);
-    if let (Some(announced), Some(policy)) = (&reading.announced, policy)
-        && announced.claims_node_address(reading.vlan_id, policy)
+    let mut parsed_frame = read(frame, outer_tag, Datapath::Kernel);
+    if let (Some(announced), Some(policy)) = (&parsed_frame.announced, policy)
+        && announced.claims_node_address(parsed_frame.vlan_id, policy)
     {
-        reading.notes |= Notes::NODE_ADDRESS_ANNOUNCED;
+        parsed_frame.notes |= Notes::NODE_ADDRESS_ANNOUNCED;
     }
     Verdict {
-        kind: reading.kind,
-        decision: policy.map_or(Decision::Undecided, |policy| decide(&reading, policy)),
-        notes: reading.notes,
+        kind: parsed_frame.kind,
+        decision: policy.map_or(Decision::Undecided, |policy| decide(&parsed_frame, policy)),
+        notes: parsed_frame.notes,
     }
 }
 
-/// What the flow table does with the frame on one of the two datapaths.
+/// Returns how the flow table handles the frame on the given datapath.
 #[must_use]
 pub fn decision(
     frame: &[u8],
@@ -66,10 +67,10 @@ pub fn decision(
     decide(&read(frame, outer_tag, datapath), policy)
 }
 
-fn read(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> Reading {
+fn read(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> ParsedFrame {
     let link = match link::read(frame, outer_tag, datapath) {
         Ok(link) => link,
-        Err(notes) => return Reading::unreadable(notes),
+        Err(notes) => return ParsedFrame::unreadable(notes),
     };
     let mut announced = None;
     let (kind, mut notes) = match link.ethertype {
@@ -89,7 +90,7 @@ fn read(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> Readin
     if kind != Kind::NotNeighbour && (first & 1 == 1 || link.source == [0; 6]) {
         notes |= Notes::ODD_SENDER;
     }
-    Reading {
+    ParsedFrame {
         kind,
         notes,
         destination: link.destination.to_vec(),
@@ -98,12 +99,12 @@ fn read(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> Readin
     }
 }
 
-/// The four priority-52 flows of OKEP-6691 and the catch-all below them.
-fn decide(reading: &Reading, policy: &Policy) -> Decision {
-    if reading.kind == Kind::NotNeighbour {
+/// Models the four priority-52 flows from OKEP-6691 and the catch-all below them.
+fn decide(parsed_frame: &ParsedFrame, policy: &Policy) -> Decision {
+    if parsed_frame.kind == Kind::NotNeighbour {
         return Decision::Normal;
     }
-    if reading
+    if parsed_frame
         .destination
         .first()
         .is_some_and(|byte| byte & 1 == 1)
@@ -112,12 +113,12 @@ fn decide(reading: &Reading, policy: &Policy) -> Decision {
     }
     let matches_vlan = match policy.gateway_vlan {
         None => true,
-        Some(wanted) => reading.vlan_id == Some(wanted),
+        Some(gateway_id) => parsed_frame.vlan_id == Some(gateway_id),
     };
-    if reading.destination != policy.bridge_mac || !matches_vlan {
+    if parsed_frame.destination != policy.bridge_mac || !matches_vlan {
         return Decision::Normal;
     }
-    match reading.kind {
+    match parsed_frame.kind {
         Kind::ArpRequest
         | Kind::ArpReply
         | Kind::ArpProbe
@@ -126,7 +127,7 @@ fn decide(reading: &Reading, policy: &Policy) -> Decision {
         Kind::NeighborSolicitation => Decision::SteerNs,
         Kind::NeighborAdvertisement => Decision::SteerNa,
         Kind::RouterAdvertisement => Decision::SteerRa,
-        // No flow takes these two.
+        // Router solicitations and redirects do not match any steering flow.
         Kind::RouterSolicitation | Kind::Redirect | Kind::NotNeighbour => Decision::Normal,
     }
 }

@@ -1,4 +1,4 @@
-//! Tables as SVG charts, for light and dark themes.
+//! Renders benchmark tables as SVG charts that adapt to light and dark themes.
 
 use std::fmt::Write as _;
 
@@ -12,21 +12,21 @@ use super::{
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-/// The size of one chart, and the height of its title and legend.
+/// Chart dimensions in pixels. `HEADER` is the height of the title and legend.
 const WIDTH: u32 = 440;
 const HEIGHT: u32 = 300;
 const HEADER: u32 = 66;
-/// The units of the x axis that one group of bars takes.
-const GROUP: i32 = 120;
+/// The width of a group of bars, in x-axis units.
+const GROUP_WIDTH: i32 = 120;
 
-/// A colour as it is drawn, and what replaces it in a dark theme.
-type Themed = (RGBColor, &'static str);
+/// A light-theme colour and the CSS colour that replaces it in the dark theme.
+type ThemeColour = (RGBColor, &'static str);
 
-const BACKGROUND: Themed = (RGBColor(0xff, 0xff, 0xff), "#0d1117");
-const TEXT: Themed = (RGBColor(0x1f, 0x23, 0x28), "#e6edf3");
-const GRID: Themed = (RGBColor(0xd1, 0xd9, 0xe0), "#30363d");
-/// The series' colours, which are colour-blind safe. Each series also has its own marker.
-const SERIES: [Themed; 5] = [
+const BACKGROUND: ThemeColour = (RGBColor(0xff, 0xff, 0xff), "#0d1117");
+const TEXT: ThemeColour = (RGBColor(0x1f, 0x23, 0x28), "#e6edf3");
+const GRID: ThemeColour = (RGBColor(0xd1, 0xd9, 0xe0), "#30363d");
+/// A colour-blind-safe palette for the series. Each series also has a distinct marker.
+const SERIES: [ThemeColour; 5] = [
     (RGBColor(0xb9, 0x4a, 0x00), "#ff9a4d"),
     (RGBColor(0x9a, 0x3f, 0x78), "#e79acb"),
     (RGBColor(0x00, 0x68, 0xa8), "#5cb8f2"),
@@ -34,7 +34,7 @@ const SERIES: [Themed; 5] = [
     (RGBColor(0x59, 0x63, 0x6e), "#9aa4af"),
 ];
 
-/// A variant's colour, and its marker as a polygon around the origin.
+/// Returns a variant's colour and marker. The marker is a polygon centred on the origin.
 fn style(name: &str) -> (RGBColor, Vec<(i32, i32)>) {
     let (index, marker): (usize, &[_]) = match name {
         variant::LEGACY => (0, &[(0, -6), (5, 4), (-5, 4)]),
@@ -53,7 +53,8 @@ fn font(size: u32) -> TextStyle<'static> {
     ("sans-serif", size).into_font().color(&TEXT.0)
 }
 
-/// Draws one picture with two charts in a row. It has its own background, so that it is legible on any page.
+/// Renders the tables as a single SVG with two charts per row. The background is opaque so that the
+/// image is legible on any page.
 pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
     let rows = tables.len().div_ceil(2);
     let columns = tables.len().min(2);
@@ -76,22 +77,23 @@ pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
         }
         root.present()?;
     }
-    let mut dark = String::from("\n<style>@media(prefers-color-scheme:dark){");
+    let mut dark_css = String::from("\n<style>@media(prefers-color-scheme:dark){");
     for (RGBColor(r, g, b), to) in [BACKGROUND, TEXT, GRID].into_iter().chain(SERIES) {
         for property in ["fill", "stroke"] {
             write!(
-                dark,
+                dark_css,
                 "[{property}=\"#{r:02X}{g:02X}{b:02X}\"]{{{property}:{to}}}"
             )?;
         }
     }
-    // After the line with `<svg>`. An empty line would end the HTML block in Markdown.
-    let svg = svg.replacen('\n', &(dark + "}</style>\n"), 1);
+    // Insert the stylesheet after the `<svg>` line, then drop blank lines, which would terminate
+    // the HTML block in Markdown.
+    let svg = svg.replacen('\n', &(dark_css + "}</style>\n"), 1);
     let lines = svg.lines().filter(|line| !line.trim().is_empty());
     Ok(lines.flat_map(|line| [line, "\n"]).collect())
 }
 
-/// Draws the title, and below it the legend in two columns.
+/// Draws the title with a two-column legend below it.
 fn header(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     area.draw_text(&table.title(), &font(17), (12, 10))?;
     let left = text_anchor::Pos::new(text_anchor::HPos::Left, text_anchor::VPos::Center);
@@ -112,7 +114,7 @@ fn builder<'a, 'b>(area: &'a Area<'b>) -> ChartBuilder<'a, 'a, SVGBackend<'b>> {
     builder
 }
 
-/// Round values from below the smallest positive value to above the largest.
+/// Picks round tick values for a logarithmic axis that spans all positive `values`.
 fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
     let positive = values.filter(|value| *value > 0.0);
     let min = positive.clone().reduce(f64::min).unwrap_or(1.0);
@@ -130,7 +132,8 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
     all.into_iter().skip(first).take(count.max(1) + 1).collect()
 }
 
-/// Draws medians as lines and ranges as vertical strokes, on logarithmic axes. A cross at the top means never.
+/// Draws a log-log line chart of the medians, with error bars for the ranges. A cross at the top
+/// marks an event that never happened.
 fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let size = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
     let sizes: Vec<_> = table.columns.iter().map(|x| size(x)).collect();
@@ -159,15 +162,15 @@ fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     for name in &table.variants {
         let (colour, marker) = style(name);
         let figures = table.columns.iter().filter_map(|x| table.get(name, x));
-        // Zero has no logarithm, and is drawn at the bottom.
+        // Zero cannot be shown on a log scale, so clamp it to the bottom of the axis.
         let point = |figure: &Figure, y: f64| (size(&figure.x), y.max(bottom));
         let medians = figures
             .clone()
             .filter_map(|figure| Some(point(figure, figure.median?)));
         chart.draw_series(LineSeries::new(medians.clone(), colour.stroke_width(2)))?;
         chart.draw_series(figures.clone().filter_map(|figure| {
-            let ends = figure.spread.filter(|[min, max]| min < max)?;
-            Some(PathElement::new(ends.map(|y| point(figure, y)), colour))
+            let range = figure.spread.filter(|[min, max]| min < max)?;
+            Some(PathElement::new(range.map(|y| point(figure, y)), colour))
         }))?;
         let marker = |at| EmptyElement::at(at) + Polygon::new(marker.clone(), colour);
         chart.draw_series(medians.map(marker))?;
@@ -184,17 +187,19 @@ fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Draws medians as bars from zero, in one group for each column.
+/// Draws a zero-based bar chart of the medians, with one group of bars per column.
 fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let medians = table.figures.iter().filter_map(|figure| figure.median);
     let max = medians.fold(0.0, f64::max);
     let groups = i32::try_from(table.columns.len())?;
-    let centres: Vec<_> = (0..groups).map(|group| group * GROUP + GROUP / 2).collect();
-    let x = (0..groups * GROUP).with_key_points(centres);
+    let centres: Vec<_> = (0..groups)
+        .map(|group| group * GROUP_WIDTH + GROUP_WIDTH / 2)
+        .collect();
+    let x = (0..groups * GROUP_WIDTH).with_key_points(centres);
     let y = 0.0..if max > 0.0 { max * 1.05 } else { 1.0 };
     let mut chart = builder(area).build_cartesian_2d(x, y)?;
     let label = |x: &i32| {
-        let column = usize::try_from(x / GROUP).ok();
+        let column = usize::try_from(x / GROUP_WIDTH).ok();
         let column = column.and_then(|index| table.columns.get(index));
         column.map(ToString::to_string).unwrap_or_default()
     };
@@ -210,10 +215,10 @@ fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         .x_label_formatter(&label)
         .y_label_formatter(&|y| number(*y))
         .draw()?;
-    let width = GROUP * 4 / 5 / i32::try_from(table.variants.len())?;
+    let width = GROUP_WIDTH * 4 / 5 / i32::try_from(table.variants.len())?;
     for (index, name) in (0..).zip(&table.variants) {
         chart.draw_series((0..).zip(&table.columns).filter_map(|(group, x)| {
-            let left = group * GROUP + GROUP / 10 + index * width;
+            let left = group * GROUP_WIDTH + GROUP_WIDTH / 10 + index * width;
             let corners = [
                 (left + 1, 0.0),
                 (left + width - 1, table.get(name, x)?.median?),
@@ -229,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_logarithmic_axis_covers_all_positive_values_and_is_never_empty() {
+    fn log_ticks_span_positive_values_and_are_never_empty() {
         let ticks = |values: &[f64]| log_ticks(values.iter().copied());
         assert_eq!(ticks(&[0.0, 3.0, 4_097.0]), [1.0, 10.0, 1e2, 1e3, 1e4]);
         assert_eq!(ticks(&[3.0, 14.4]), [2.0, 5.0, 10.0, 20.0]);

@@ -1,30 +1,31 @@
-//! One measured figure, and how numbers are written.
+//! Defines [`Figure`], a single benchmark data point, along with helpers for rounding and
+//! formatting numbers.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One point of one chart.
+/// A single data point on a chart.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Figure {
-    /// The chart, by its name in `SCENARIOS`.
+    /// The name of the chart in `SCENARIOS`.
     pub scenario: String,
-    /// What is compared: `legacy`, `neighsteer`, …
+    /// The configuration that was measured, e.g. `legacy` or `neighsteer`.
     pub variant: String,
     /// The size or category.
     pub x: X,
     /// The unit of `median` and `spread`.
     pub unit: String,
-    /// The median of all rounds; none if the measured event never happened.
+    /// The median across all rounds, or `None` if the measured event never happened.
     pub median: Option<f64>,
     /// The minimum and maximum of all rounds.
     pub spread: Option<[f64; 2]>,
-    /// How often it was measured.
+    /// The number of samples.
     pub rounds: usize,
-    /// The median divided by the baseline's at the same size; none for the baseline itself.
+    /// The median relative to the baseline at the same size. `None` for the baseline itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ratio: Option<f64>,
-    /// A remark, such as the number of lost pings.
+    /// An optional note, such as the number of lost pings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
@@ -76,7 +77,7 @@ impl From<&str> for X {
 }
 
 impl Figure {
-    /// Summarises the samples of all rounds.
+    /// Creates a figure from one sample per round.
     #[must_use]
     pub fn new(
         scenario: &str,
@@ -86,21 +87,21 @@ impl Figure {
         mut samples: Vec<f64>,
     ) -> Self {
         samples.sort_unstable_by(f64::total_cmp);
-        let ends = samples.first().zip(samples.last());
+        let min_max = samples.first().zip(samples.last());
         Self {
             scenario: scenario.to_owned(),
             variant: variant.to_owned(),
             x: x.into(),
             unit: unit.to_owned(),
             median: samples.get(samples.len() / 2).copied().map(rounded),
-            spread: ends.map(|(min, max)| [rounded(*min), rounded(*max)]),
+            spread: min_max.map(|(min, max)| [rounded(*min), rounded(*max)]),
             rounds: samples.len(),
             ratio: None,
             note: None,
         }
     }
 
-    /// Sets the remark.
+    /// Attaches a note to the figure.
     #[must_use]
     pub fn note(self, note: Option<String>) -> Self {
         Self { note, ..self }
@@ -112,7 +113,8 @@ pub(super) fn rounded(value: f64) -> f64 {
     format!("{value:.3e}").parse().unwrap_or(value)
 }
 
-/// Formats a number with thousands separators and three digits; without decimals from 100 on.
+/// Formats a number with thousands separators and about three digits of precision. Values of 100 or
+/// more are rounded to an integer.
 pub(super) fn number(value: f64) -> String {
     let digits = match value.abs() {
         100.0.. => 0,
@@ -121,16 +123,16 @@ pub(super) fn number(value: f64) -> String {
         _ => 3,
     };
     let text = format!("{value:.digits$}");
-    let (whole, rest) = text.split_once('.').unwrap_or((&text, ""));
+    let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
     let mut grouped = String::new();
-    for (place, digit) in whole.chars().enumerate() {
-        if place > 0 && (whole.len() - place).is_multiple_of(3) && !grouped.ends_with('-') {
+    for (index, digit) in whole.chars().enumerate() {
+        if index > 0 && (whole.len() - index).is_multiple_of(3) && !grouped.ends_with('-') {
             grouped.push(',');
         }
         grouped.push(digit);
     }
-    match rest.trim_end_matches('0') {
+    match fraction.trim_end_matches('0') {
         "" => grouped,
-        rest => format!("{grouped}.{rest}"),
+        fraction => format!("{grouped}.{fraction}"),
     }
 }

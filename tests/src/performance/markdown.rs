@@ -1,4 +1,5 @@
-//! The report as Markdown for the manual, and with all tables as one HTML page.
+//! Renders the benchmark report, either as an abridged Markdown page for the manual or as a
+//! standalone HTML page with every table.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -55,7 +56,7 @@ th,td{padding:.2rem 1rem .2rem 0;border-bottom:1px solid #8886;text-align:left}
 </style>
 "#;
 
-/// Which tables a report has.
+/// Selects which tables to include in a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Edition {
     /// Only the tables in [`MANUAL`].
@@ -64,12 +65,12 @@ enum Edition {
 }
 
 impl Edition {
-    fn has(self, chart: &Chart) -> bool {
+    fn includes(self, chart: &Chart) -> bool {
         self == Self::Complete || MANUAL.contains(&chart.name)
     }
 }
 
-/// docs/reference/performance.md and its pictures, by path.
+/// Renders docs/reference/performance.md and its images, keyed by path.
 pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     let mut documents = BTreeMap::new();
     let text = report(run, Edition::Manual, |Scenario { name, title, .. }, svg| {
@@ -87,7 +88,7 @@ pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(documents)
 }
 
-/// Renders one page that needs no other file.
+/// Renders the full report as a self-contained HTML page.
 pub(super) fn html(run: &Run) -> anyhow::Result<String> {
     let text = report(run, Edition::Complete, |_, svg| {
         format!("<div>{}</div>", svg.trim_end())
@@ -97,11 +98,12 @@ pub(super) fn html(run: &Run) -> anyhow::Result<String> {
     Ok(page + "</html>\n")
 }
 
-/// Renders the report as Markdown. `picture` returns the Markdown that shows a scenario's SVG.
+/// Renders the report as Markdown, calling `embed_svg` to produce the markup for each scenario's
+/// charts.
 fn report(
     run: &Run,
     edition: Edition,
-    mut picture: impl FnMut(&Scenario, String) -> String,
+    mut embed_svg: impl FnMut(&Scenario, String) -> String,
 ) -> anyhow::Result<String> {
     let mut text = "# Performance\n\n".to_owned();
     if let Some(warning) = run.warning() {
@@ -118,10 +120,10 @@ fn report(
         writeln!(text, "| {name} | {} |", escape(&value))?;
     }
     write!(text, "\n{LEGEND}\n\n{VARIANTS}")?;
-    let (shown, others): (Vec<_>, Vec<_>) = run
+    let (visible, hidden): (Vec<_>, Vec<_>) = run
         .scenarios()
-        .partition(|scenario| scenario.charts.iter().any(|chart| edition.has(chart)));
-    for scenario in shown {
+        .partition(|scenario| scenario.charts.iter().any(|chart| edition.includes(chart)));
+    for scenario in visible {
         let Scenario { name, title, .. } = scenario;
         writeln!(text, "\n## {title}\n\n{}", scenario.text)?;
         if edition == Edition::Complete && !scenario.details.is_empty() {
@@ -133,9 +135,9 @@ fn report(
         }
         write_failures(&mut text, run, scenario)?;
         let mut tables = tables(run, scenario);
-        tables.retain(|table| edition.has(table.chart));
+        tables.retain(|table| edition.includes(table.chart));
         if !tables.is_empty() {
-            writeln!(text, "\n{}", picture(scenario, chart::svg(&tables)?))?;
+            writeln!(text, "\n{}", embed_svg(scenario, chart::svg(&tables)?))?;
         }
         for table in &tables {
             write_table(&mut text, table)?;
@@ -144,7 +146,7 @@ fn report(
     if edition == Edition::Manual {
         write!(text, "\n{MORE}")?;
     }
-    for scenario in others {
+    for scenario in hidden {
         write_failures(&mut text, run, scenario)?;
     }
     Ok(text)
@@ -201,14 +203,14 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
                 .map(|median| format!("{} {}", number(median), figure.unit));
             Some(escape(value.as_deref().unwrap_or("never")))
         };
-        let ours = cell(variant::DEFAULT)?;
+        let with_agent = cell(variant::DEFAULT)?;
         let dash = || "–".to_owned();
-        let without = cell(variant::LEGACY)
+        let without_agent = cell(variant::LEGACY)
             .or_else(|| cell(variant::OVN_ALONE))
             .unwrap_or_else(dash);
         let reference = cell(variant::REFERENCE).unwrap_or_else(dash);
         Some(format!(
-            "| {title} | {} | {ours} | {without} | {reference} |\n",
+            "| {title} | {} | {with_agent} | {without_agent} | {reference} |\n",
             size.size()?
         ))
     });
@@ -247,11 +249,11 @@ fn write_table(text: &mut String, table: &Table<'_>) -> std::fmt::Result {
 fn escape(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut escaped = String::new();
-    for letter in line.chars() {
-        if "\\`*_[]<>|&#".contains(letter) {
+    for ch in line.chars() {
+        if "\\`*_[]<>|&#".contains(ch) {
             escaped.push('\\');
         }
-        escaped.push(letter);
+        escaped.push(ch);
     }
     escaped
 }

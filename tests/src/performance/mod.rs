@@ -1,6 +1,7 @@
-//! The results of `cargo xtask bench`, and the reports that are generated from them.
+//! Parses the results of `cargo xtask bench` and generates reports from them.
 //!
-//! [`Run`] is the schema of `run.json`. All else here is pure: a run goes in, and text comes out.
+//! [`Run`] defines the schema of `run.json`. The rest of the module consists of pure functions that
+//! render a run as text.
 
 mod chart;
 mod figure;
@@ -17,14 +18,14 @@ use figure::{number, rounded};
 pub use run::{DATA, FOLDER, Failure, Machine, Run};
 pub use scenarios::{Chart, SCENARIOS, Scenario, UnknownScenario, select};
 
-/// A machine that does nothing else is less busy than this, in %.
-const MAX_BUSY: f64 = 10.0;
+/// The highest CPU usage, in percent, at which the machine is still considered idle.
+const MAX_IDLE_CPU_PERCENT: f64 = 10.0;
 
 impl Run {
-    /// Reads `run.json`, also that of an earlier commit.
+    /// Parses `run.json`, including files written by older versions.
     ///
     /// # Errors
-    /// If the text is not a run.
+    /// If `text` is not valid JSON or does not match the schema.
     pub fn parse(text: &str) -> serde_json::Result<Self> {
         let mut run: Self = serde_json::from_str(text)?;
         for figure in &mut run.figures {
@@ -64,7 +65,7 @@ impl Run {
         self
     }
 
-    /// Adds the figures of an earlier run for each scenario that this run has not tried.
+    /// Carries over results from `earlier` for any scenario that this run did not attempt.
     pub fn keep(&mut self, earlier: &Self) {
         for scenario in earlier.scenarios() {
             if self.scenarios().any(|own| own.name == scenario.name) {
@@ -87,7 +88,8 @@ impl Run {
         }
     }
 
-    /// A sentence for a scenario whose figures are from an earlier run.
+    /// Describes where a scenario's figures came from, if they were carried over from an earlier
+    /// run.
     fn origin(&self, scenario: &Scenario) -> Option<String> {
         let machine = self.earlier.get(scenario.name)?;
         let Machine {
@@ -103,13 +105,13 @@ impl Run {
         ))
     }
 
-    /// All tables, for a terminal.
+    /// Renders all tables as plain text for the terminal.
     #[must_use]
     pub fn text(&self) -> String {
         table::text(self)
     }
 
-    /// One page with all charts and tables.
+    /// Renders all charts and tables as a single HTML page.
     ///
     /// # Errors
     /// If a chart cannot be drawn.
@@ -117,7 +119,7 @@ impl Run {
         markdown::html(self)
     }
 
-    /// The documents that show this run, by their paths in the repository.
+    /// Renders the documentation files for this run, keyed by repository path.
     ///
     /// # Errors
     /// If a chart cannot be drawn.
@@ -125,7 +127,7 @@ impl Run {
         markdown::documents(self)
     }
 
-    /// The scenarios that have figures or failures.
+    /// Returns the scenarios with at least one figure or failure.
     fn scenarios(&self) -> impl Iterator<Item = &'static Scenario> {
         SCENARIOS.iter().filter(|scenario| {
             let has_failed = self
@@ -137,14 +139,14 @@ impl Run {
     }
 
     fn warning(&self) -> Option<&'static str> {
-        if self.machine.busy > MAX_BUSY {
+        if self.machine.busy > MAX_IDLE_CPU_PERCENT {
             Some("The machine was busy with other work, so these figures are not reliable.")
         } else {
             None
         }
     }
 
-    /// The machine and the kind of run, as names and values.
+    /// Returns `(label, value)` pairs describing the machine and the run.
     fn facts(&self) -> [(&'static str, String); 9] {
         let machine = &self.machine;
         let minutes = number(f64::from(u32::try_from(self.seconds).unwrap_or(u32::MAX)) / 60.0);
@@ -177,14 +179,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_has_separators_and_three_digits() {
-        let written = [0.0, 0.1234, 4.0, 12.34, 99.96, 4_097.4, 1_250_000.0].map(number);
-        let wanted = ["0", "0.123", "4", "12.3", "100", "4,097", "1,250,000"];
-        assert_eq!(written, wanted);
+    fn numbers_are_rounded_and_grouped() {
+        let actual = [0.0, 0.1234, 4.0, 12.34, 99.96, 4_097.4, 1_250_000.0].map(number);
+        let expected = ["0", "0.123", "4", "12.3", "100", "4,097", "1,250,000"];
+        assert_eq!(actual, expected);
     }
 
     #[test]
-    fn a_figure_has_the_median_and_the_range_of_its_rounds() {
+    fn figure_computes_median_and_range() {
         let figure = Figure::new("lookups", "legacy", 5_u16, "", vec![3.0, 1.0, 2.000_04]);
         assert_eq!(figure.median, Some(2.0));
         assert_eq!(figure.spread, Some([1.0, 3.0]));

@@ -1,4 +1,5 @@
-//! The schema of `run.json`, and where the committed run is.
+//! Defines the schema of `run.json`, which stores the results of a benchmark run, and the location
+//! of the checked-in copy.
 
 use std::collections::BTreeMap;
 
@@ -6,63 +7,63 @@ use serde::{Deserialize, Serialize};
 
 use super::figure::Figure;
 
-/// The folder of the committed run.
+/// The directory containing the checked-in benchmark results.
 pub const FOLDER: &str = "docs/reference/performance";
 
-/// The run's file in a folder.
+/// The name of the results file.
 pub const DATA: &str = "run.json";
 
-/// One run, with all that it measured.
+/// The results of a benchmark run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// The machine that was used.
+    /// The machine the benchmarks ran on.
     pub machine: Machine,
-    /// Whether it used fewer sizes and rounds.
+    /// Whether this was a quick run, with fewer sizes and rounds.
     pub quick: bool,
     /// The duration in seconds.
     pub seconds: u64,
-    /// What was measured.
+    /// The successful measurements.
     pub figures: Vec<Figure>,
-    /// What could not be measured.
+    /// The measurements that failed.
     pub failures: Vec<Failure>,
-    /// The scenarios whose figures were kept from an earlier run, with what that ran on.
+    /// Maps each scenario carried over from an earlier run to the machine it was measured on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub earlier: BTreeMap<String, Machine>,
 }
 
-/// The hardware and software of a run.
+/// The hardware and software used for a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Machine {
-    /// The day, as 2026-12-31.
+    /// The date of the run, e.g. `2026-12-31`.
     pub date: String,
-    /// The version that was measured; none in old runs.
+    /// The neighsteer version that was measured. Absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// The commit that was measured.
     pub commit: String,
-    /// The processor's model.
+    /// The CPU model.
     pub processor: String,
-    /// How many processors the run could use.
+    /// The number of CPUs available to the run.
     pub processors: usize,
-    /// Memory, GB.
+    /// Total memory in GB.
     pub memory_gb: u64,
-    /// The distribution.
+    /// The Linux distribution.
     pub system: String,
-    /// The kernel's release.
+    /// The kernel version.
     pub kernel: String,
-    /// Open vSwitch's release.
+    /// The Open vSwitch version.
     pub open_vswitch: String,
-    /// OVN's release.
+    /// The OVN version.
     pub ovn: String,
-    /// The release of OVN-Kubernetes whose bridge the labs had.
+    /// The OVN-Kubernetes release that the labs' bridges were modelled on.
     #[serde(default = "master")]
     pub ovnkube: String,
-    /// How busy the processors were before the run began, %.
+    /// CPU usage before the run started, in percent.
     pub busy: f64,
 }
 
 impl Machine {
-    /// The code that was measured.
+    /// Formats the version and commit that were measured.
     pub(super) fn code(&self) -> String {
         match &self.version {
             Some(version) => format!("neighsteer {version} (commit {})", self.commit),
@@ -71,17 +72,17 @@ impl Machine {
     }
 }
 
-/// The default of [`Machine::ovnkube`] for runs without that field.
+/// The default for [`Machine::ovnkube`] when the field is missing.
 fn master() -> String {
     "master".to_owned()
 }
 
-/// What could not be measured.
+/// A measurement that failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// The scenario, by its name in `SCENARIOS`.
+    /// The name of the scenario in `SCENARIOS`.
     pub section: String,
-    /// At which size, or which part of it.
+    /// The size or step that failed.
     pub what: String,
     /// The error message.
     pub error: String,

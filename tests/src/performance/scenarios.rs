@@ -1,34 +1,34 @@
-//! The scenarios of the suite: their names, descriptions and charts.
+//! Lists the benchmark scenarios, along with the descriptions and charts that appear in the report.
 
 use std::collections::BTreeSet;
 
-/// One experiment.
+/// A benchmark scenario.
 #[derive(Debug)]
 pub struct Scenario {
-    /// Its name on the command line and in links.
+    /// The name used on the command line and in links.
     pub name: &'static str,
     /// Other names that select the scenario.
     aliases: &'static [&'static str],
-    /// Its heading.
+    /// The section heading in the report.
     pub title: &'static str,
-    /// What is done and compared, in Markdown.
+    /// A Markdown description of what the scenario does and compares.
     pub text: &'static str,
-    /// Like `text`, for the charts that only the HTML report has. It may be empty.
+    /// Additional text for the charts that only appear in the HTML report. May be empty.
     pub(super) details: &'static str,
-    /// Its charts.
+    /// The charts that the scenario produces.
     pub charts: &'static [Chart],
 }
 
-/// One chart, and one table.
+/// Describes a chart and its accompanying table.
 #[derive(Debug)]
 pub struct Chart {
-    /// The key of its figures.
+    /// The key that figures use to refer to this chart.
     pub name: &'static str,
     /// The chart's heading.
     pub title: &'static str,
-    /// The label of the x axis.
+    /// The x-axis label.
     pub x: &'static str,
-    /// Bars from zero; otherwise lines on logarithmic axes.
+    /// Whether to draw a zero-based bar chart instead of a log-log line chart.
     pub is_bars: bool,
 }
 
@@ -52,7 +52,7 @@ const UDNS: &str = "UDNs";
 const PAIRS: &str = "UDNs × neighbours";
 const STATIC: &str = "static bindings";
 
-/// The rows of the report's first table: a chart, and its title outside its scenario.
+/// The rows of the report's summary table, as `(chart name, standalone title)`.
 pub(super) const SUMMARY: [(&str, &str); 8] = [
     ("lookups", "Resubmits for one ARP reply"),
     ("ping-new-nothing", "First ping to a new neighbour"),
@@ -76,7 +76,8 @@ pub(super) const SUMMARY: [(&str, &str); 8] = [
     ),
 ];
 
-/// The charts and tables of docs/reference/performance.md: those that help a user decide. The HTML report has all.
+/// The charts included in docs/reference/performance.md, chosen to help users make decisions. The
+/// HTML report includes every chart.
 pub(super) const MANUAL: [&str; 19] = [
     "lookups",
     "vswitchd-cpu",
@@ -99,7 +100,7 @@ pub(super) const MANUAL: [&str; 19] = [
     "ping-churn",
 ];
 
-/// The charts of README.md.
+/// The charts shown in README.md.
 pub(super) const README: [&str; 5] = [
     "lookups",
     "vswitchd-cpu",
@@ -108,7 +109,7 @@ pub(super) const README: [&str; 5] = [
     "gateway",
 ];
 
-/// All scenarios, in the order of the report.
+/// All scenarios, in report order.
 #[rustfmt::skip]
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -262,7 +263,7 @@ pub const SCENARIOS: &[Scenario] = &[
                does not follow.",
         charts: &[
             lines("failover", "Failover: until a pod sends to the new MAC", UDNS),
-            // Only older runs have this chart, instead of `failover`.
+            // Superseded by `failover`, and only present in older runs.
             lines("gateway", "Failover: until the last router has the flow", UDNS),
         ],
     },
@@ -336,7 +337,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// A filter that matches no scenario.
+/// The error returned when a filter does not match any scenario.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "no scenario's name contains {0:?}; the scenarios are {names}",
@@ -344,10 +345,11 @@ pub const SCENARIOS: &[Scenario] = &[
 )]
 pub struct UnknownScenario(String);
 
-/// The scenarios whose name or alias contains one of the filters; all of them if there is no filter.
+/// Returns the scenarios whose name or alias contains any of `filters`, or all scenarios if
+/// `filters` is empty.
 ///
 /// # Errors
-/// If a filter matches none.
+/// If a filter does not match any scenario.
 pub fn select(filters: &[String]) -> Result<BTreeSet<&'static str>, UnknownScenario> {
     let matches = |scenario: &Scenario, filter: &str| {
         scenario.name.contains(filter)

@@ -1,4 +1,5 @@
-//! The figures of one chart by variant and x value, and the run as plain text.
+//! Arranges benchmark figures into tables, with a row per variant and a column per x value, and
+//! renders them as plain text.
 
 use std::fmt::Write as _;
 
@@ -9,7 +10,7 @@ use super::{
     variant,
 };
 
-/// The figures of one chart.
+/// The data for a single chart.
 pub(super) struct Table<'a> {
     pub(super) chart: &'static Chart,
     pub(super) figures: Vec<&'a Figure>,
@@ -17,7 +18,7 @@ pub(super) struct Table<'a> {
     pub(super) columns: Vec<&'a X>,
 }
 
-/// The tables of a scenario that have figures.
+/// Builds a scenario's tables, skipping empty ones.
 pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table<'a>> {
     let tables = scenario.charts.iter().map(|chart| {
         let figures: Vec<_> = run
@@ -28,7 +29,7 @@ pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table
         let mut variants = distinct(figures.iter().map(|figure| figure.variant.as_str()));
         variants.sort_by_key(|name| variant::rank(chart.name, name));
         let mut columns = distinct(figures.iter().map(|figure| &figure.x));
-        // Names keep the order of the data.
+        // The sort is stable, so named columns keep their original order.
         columns.sort_by_key(|x| x.size());
         Table {
             chart,
@@ -56,7 +57,7 @@ impl Table<'_> {
         figures.find(|figure| figure.variant == variant && figure.x == *x)
     }
 
-    /// The chart's title with its unit.
+    /// Returns the chart title, followed by the unit if there is one.
     pub(super) fn title(&self) -> String {
         match self.figures.first().map_or("", |figure| &figure.unit) {
             "" => self.chart.title.to_owned(),
@@ -64,7 +65,7 @@ impl Table<'_> {
         }
     }
 
-    /// The header, and one row for each variant.
+    /// Returns the header row followed by one row per variant.
     pub(super) fn rows(&self) -> Vec<Vec<String>> {
         let mut header = vec![self.chart.x.to_owned()];
         header.extend(self.columns.iter().map(ToString::to_string));
@@ -104,11 +105,11 @@ fn cell(figure: Option<&Figure>) -> String {
     text
 }
 
-/// How to read a cell.
+/// Explains the cell format in the report.
 pub(super) const LEGEND: &str = "A cell has the median of its rounds and their range. A ratio (×) refers to the table's first row, the baseline. \
 Compare ratios: absolute numbers depend on the machine.";
 
-/// All tables, for a terminal.
+/// Renders all tables as plain text for the terminal.
 pub(super) fn text(run: &Run) -> String {
     let mut text = String::new();
     for (name, value) in run.facts() {

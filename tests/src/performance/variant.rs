@@ -1,66 +1,70 @@
-//! The labels in a run's data: what is compared, and which variant is the baseline.
+//! Labels for the configurations ("variants") that the benchmarks compare, and the rules for
+//! choosing each chart's baseline.
 
 /// OVN-Kubernetes' fan-out flows, without an agent.
 pub const LEGACY: &str = "legacy";
-/// No agent and no mirror.
+/// Plain OVN, without an agent or mirror.
 pub const OVN_ALONE: &str = "OVN alone";
-/// A mirror that works as newer sources of OVN-Kubernetes do.
+/// A model of the mirror in newer versions of OVN-Kubernetes.
 pub const REFERENCE: &str = "reference mirror";
 /// The agent with its default settings.
 pub const DEFAULT: &str = "neighsteer (default)";
 /// An agent that does not steer.
 pub const OBSERVER: &str = "neighsteer (observer)";
-/// The agent with `--heal`, and without steering.
+/// The agent with `--heal` but no steering.
 pub const HEALING_ALONE: &str = "neighsteer (healing alone)";
-/// The network stack of the node's host.
+/// The host's own network stack.
 pub const LINUX: &str = "Linux";
-/// The agent with `--mirror all`: a label of earlier runs.
+/// The agent with `--mirror all`. Only appears in older runs.
 pub const ALL: &str = "neighsteer (all)";
 /// The agent with `--mirror asked`.
 pub const ASKED: &str = "neighsteer (asked)";
-/// [`ASKED`] while up to five UDNs ping at once: a label of earlier runs.
+/// [`ASKED`] with up to five UDNs pinging concurrently. Only appears in older runs.
 pub const ASKED_TOGETHER: &str = "asked, several UDNs at once";
 /// The agent with `--no-redirect`.
 pub const ROWS_ALONE: &str = "neighsteer (rows alone)";
-/// An eBPF program that only returns.
+/// A no-op eBPF program.
 pub const EMPTY: &str = "empty";
 /// A veth pair without an eBPF program.
 pub const NO_PROGRAM: &str = "no program";
-/// A start with an empty `MAC_Binding` table.
+/// Agent startup with an empty `MAC_Binding` table.
 pub const NO_ROWS: &str = "no rows";
 /// A lab without transit switches.
 pub const PLAIN_LAB: &str = "plain lab";
-/// Reading a database file with Open vSwitch's own program.
+/// Reading a database file with `ovsdb-tool` from Open vSwitch.
 pub const OVSDB_TOOL: &str = "ovsdb-tool query";
-/// The phases of a start.
+/// The phases of agent startup.
 pub const START_PHASES: [&str; 3] = ["first frame counted", "steering", "converged"];
-/// The note of a frame that Open vSwitch did not translate to its end.
+/// The note added when Open vSwitch aborts translation of a frame.
 pub const OVER_LIMIT: &str = "Open vSwitch stopped at its limit of 4,096 resubmits";
 
-/// The variants that can be a baseline.
+/// The variants that can serve as a baseline.
 pub(super) const BASELINES: [&str; 8] = [
     LEGACY, OVN_ALONE, REFERENCE, EMPTY, NO_PROGRAM, NO_ROWS, PLAIN_LAB, OVSDB_TOOL,
 ];
 
-/// Lists the candidates for a chart's baseline; the first one with figures is used. A failover is compared with rows alone, because legacy does
-/// not always follow it on a large node.
+/// Returns a chart's candidate baselines in order of preference. The first one with data is used.
+///
+/// Failover is compared against the reference mirror, which only writes rows, because the legacy
+/// flows do not always pick up a failover on a large node.
 pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
-    let first = match chart {
+    let preferred = match chart {
         "failover" => Some(REFERENCE),
         "stale-mac" => Some(LINUX),
         _ if chart.starts_with("hosts-") => Some(ASKED),
         _ => None,
     };
-    first.into_iter().chain(BASELINES)
+    preferred.into_iter().chain(BASELINES)
 }
 
-/// The order of variants in tables and legends. Others follow in the order of the data.
+/// Returns a variant's sort key for tables and legends. Unlisted variants sort last, in their
+/// original order.
 pub(super) fn rank(chart: &str, variant: &str) -> usize {
     let order = baselines(chart).chain([OBSERVER, ROWS_ALONE, DEFAULT, ALL, ASKED]);
     order.take_while(|other| *other != variant).count()
 }
 
-/// The current form of a label that an earlier run has.
+/// Maps a label from an older run to its current name, or returns `None` if it has not changed.
 pub(super) fn current(chart: &str, label: &str) -> Option<&'static str> {
     Some(match label {
         "neighsteer" if !chart.starts_with("program-") => ALL,
