@@ -1,54 +1,59 @@
-//! `neighsteer audit`: a list of [`Audit`].
+//! JSON output of `neighsteer audit`, which checks each bridge and measures how many resubmits an
+//! incoming frame takes. The command prints one [`Audit`] per bridge.
 
 use serde::{Deserialize, Serialize};
 
 pub use crate::resubmits::{Limit, RESUBMIT_LIMIT};
 use crate::{First, List, Text, need::Need};
 
-/// The audit of one bridge.
+/// Audit results for one bridge.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de> + Default, F: Deserialize<'de>"))]
 pub struct Audit<T = Text, F = Finding> {
     pub bridge: T,
     /// Whether the bridge has a steering flow.
     pub steered: bool,
-    /// The deviations that the audit has found on the bridge, such as a fan-out.
+    /// Problems found on the bridge, such as fan-out.
     #[serde(default)]
     pub findings: First<F>,
     pub lookups: List<Lookups<T>>,
     /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows for the resolver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolver_lease: Option<bool>,
-    /// A sentence for each finding; `None` from an agent of release 0.1.0 or before.
+    /// A description of each finding. Not reported by 0.1.0 and earlier.
     pub descriptions: Option<First<T>>,
-    /// `None` from an agent of release 0.2.0 or before.
+    /// Not reported by 0.2.0 and earlier.
     pub verdict: Option<Verdict<T>>,
 }
 
-/// Whether a bridge needs steering. `limit`, `resubmits` and `room` are only about the resubmits of frames that routers
-/// must get.
+/// Whether a bridge needs steering.
+///
+/// `limit`, `resubmits` and `room` only consider the resubmit cost of frames that must reach the
+/// routers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de> + Default"))]
 pub struct Verdict<T = Text> {
     pub limit: Limit,
-    /// The resubmits of the most expensive frame, at most the limit; `None` if no frame was traced.
+    /// Resubmit count for the most expensive frame, capped at the limit. `None` if no frame was
+    /// traced.
     pub resubmits: Option<usize>,
-    /// About how many more networks fit; `None` if a network adds no resubmits, or if that is unknown.
+    /// Estimated number of networks that can still be added. `None` if the per-network cost is zero
+    /// or unknown.
     pub room: Option<usize>,
-    /// The verdict as a sentence.
+    /// Human-readable form of the verdict.
     pub description: T,
-    /// The verdict by all limits; `None` from an agent of release 0.3.0 or before.
+    /// The overall verdict, taking every limit into account. Not reported by 0.3.0 and earlier.
     pub need: Option<Need<T>>,
 }
 
-/// The field that all findings have. The other fields depend on the kind.
+/// An audit finding. Only the kind is parsed, since the remaining fields vary by kind.
 #[derive(Debug, Deserialize)]
 pub struct Finding {
     /// The kind of finding, such as `fan-out`.
     pub finding: Text,
 }
 
-/// What one frame from the uplink costs in Open vSwitch.
+/// The cost of processing one frame from the uplink in Open vSwitch.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Lookups<T = Text> {
     /// The kind of frame, such as `unicast-arp`.
@@ -58,9 +63,9 @@ pub struct Lookups<T = Text> {
     pub lookups: u32,
     /// Whether the frame exceeds the limit of 4,096 resubmits, and is dropped.
     pub over_limit: bool,
-    /// How many gateway routers get the frame.
+    /// Number of gateway routers that receive the frame.
     pub routers: u32,
-    /// Whether the source router gets the frame.
+    /// Whether the source router receives the frame.
     #[serde(default)]
     pub source: bool,
 }

@@ -1,10 +1,11 @@
-//! `neighsteer bindings`: the part that the plugin reads, which every release prints.
+//! JSON output of `neighsteer bindings`. Only the subset that the plugin needs, and that every
+//! release prints, is modelled here.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Count, Text};
 
-/// The `MAC_Binding` rows of one bridge's followers, compared with those of its source.
+/// Result of comparing the followers' `MAC_Binding` rows against the source on one bridge.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Bindings {
     pub bridge: Text,
@@ -14,11 +15,11 @@ pub struct Bindings {
     pub total: Rows,
 }
 
-/// How many of the followers' rows are in each state.
+/// Follower row counts, broken down by state.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Rows {
     pub right: u64,
-    /// Absent rows that the shared lookup serves; 0 from an agent up to 0.3.0.
+    /// Rows that are absent but covered by the shared lookup. Always 0 for 0.3.0 and earlier.
     #[serde(default)]
     pub shared: u64,
     pub missing: u64,

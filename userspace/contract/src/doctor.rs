@@ -1,4 +1,5 @@
-//! `neighsteer doctor`: a list of [`Check`].
+//! JSON output of `neighsteer doctor`, which verifies the agent's prerequisites and prints one
+//! [`Check`] for each.
 
 use std::fmt;
 
@@ -6,21 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::Text;
 
-/// The result of checking one thing that the agent needs.
+/// The result of checking one prerequisite.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Check<T = Text> {
     /// What was checked, such as `ovn-northd`.
     pub check: T,
     pub verdict: Verdict,
-    /// What the check found, as a sentence.
+    /// Human-readable description of the result.
     pub found: T,
-    /// What to do; `None` if all is well.
+    /// Suggested fix, or `None` if nothing is wrong.
     pub advice: Option<T>,
 }
 
 impl<T: fmt::Display> fmt::Display for Check<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // JSON keeps the released name.
+        // The check is still called `gates` in JSON for backwards compatibility.
         let check = self.check.to_string();
         let check = if check == "gates" { "steering" } else { &check };
         write!(f, "{check}: {}", self.found)?;
@@ -31,14 +32,14 @@ impl<T: fmt::Display> fmt::Display for Check<T> {
     }
 }
 
-/// What a check's result means for the agent.
+/// Severity of a check result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     Ok,
-    /// The agent works with restrictions.
+    /// The agent can run, but with reduced functionality.
     Warning,
-    /// The agent does not work. A verdict that only a newer agent knows is read as an error too.
+    /// The agent cannot work. Unrecognised verdicts from newer agents also map to this variant.
     #[serde(other)]
     Error,
 }

@@ -1,22 +1,25 @@
-//! `neighsteer agent --dry-run`. Fields that are `skip_deserializing` can be long, and no program of ours reads them.
+//! JSON output of `neighsteer agent --dry-run`.
+//!
+//! Some fields are marked `skip_deserializing` because they can be large and none of our tools read
+//! them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Count, First, List, Text, status::MirrorMode};
 
-/// What an agent would write.
+/// The changes an agent would make.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DryRun<Bridge = BridgeChanges, Rows = Count, Nodes = NodeChanges, Skipped = Count> {
     pub paused: bool,
-    /// The interfaces that would get the eBPF program.
+    /// Interfaces the eBPF program would be attached to.
     #[serde(skip_deserializing)]
     pub attach: Vec<String>,
     pub bridges: List<Bridge>,
     /// The `MAC_Binding` rows that would be inserted, corrected or refreshed.
     pub bindings: Rows,
-    /// What would be done about node IPs; `None` if nothing is known of nodes.
+    /// Planned changes for node IPs, or `None` if no node information is available.
     pub nodes: Option<Nodes>,
-    /// The bridges, routers and ports that the agent would ignore, such as a router of another chassis.
+    /// Bridges, routers and ports the agent would ignore, such as a router on another chassis.
     pub left_out: Skipped,
 }
 
@@ -35,41 +38,42 @@ impl<Bridge, Rows: Default, Nodes, Skipped: Default> Default
     }
 }
 
-/// What an agent would change on one bridge.
+/// The changes an agent would make to one bridge.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de> + Default, Flows: Deserialize<'de>"))]
 pub struct BridgeChanges<T = Text, Flows = Count> {
     pub bridge: T,
-    /// Whether another program steers the bridge, so that the agent would not.
+    /// Whether the agent would stand down because another program already steers the bridge.
     pub standing_down: bool,
     /// Whether the agent would wait for ovnkube-node to install its flows.
     #[serde(default)]
     pub waits_for_manager: bool,
     pub delete_flows: Flows,
     pub add_flows: Flows,
-    /// Other programs' flows with the table, priority and match of one of ours.
+    /// Flows installed by other programs that collide with ours (same table, priority and match).
     #[serde(skip_deserializing)]
     pub foreign_flows: Vec<String>,
     #[serde(skip_deserializing)]
     pub add_meters: Vec<u32>,
     #[serde(skip_deserializing)]
     pub delete_meters: Vec<u32>,
-    /// A sentence for each change of a port's no-flood flag.
+    /// Planned changes to port no-flood flags, in human-readable form.
     #[serde(skip_deserializing)]
     pub no_flood: Vec<String>,
-    /// A sentence for each change of a static FDB entry.
+    /// Planned changes to static FDB entries, in human-readable form.
     #[serde(skip_deserializing)]
     pub static_fdb: Vec<String>,
-    /// How many neighbours exceed `--mirror-neighbours`, and would not be mirrored.
+    /// Number of neighbours that would not be mirrored because of the `--mirror-neighbours` limit.
     pub neighbours_left_out: usize,
     /// The mirror's mode (`all` or `asked`) and the reason for it; `None` if nothing would be mirrored.
     pub mirror: Option<MirrorMode<T>>,
 }
 
-/// What an agent would write for node IPs. The command prints its strategy beside these fields.
+/// The changes an agent would make for node IPs. The command also prints the strategy alongside
+/// these fields.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NodeChanges<T = Text, Rows = Count> {
-    /// What is wrong with Node objects, or with static bindings that others have written.
+    /// Problems with Node objects or with static bindings written by other programs.
     pub warnings: First<T>,
     /// The `Static_MAC_Binding` rows that would be written or deleted.
     pub static_rows: Rows,

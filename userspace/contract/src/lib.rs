@@ -1,13 +1,16 @@
-//! The JSON that the agent and its commands print, and that `neighsteer` and `kubectl neighsteer` read.
+//! Types for the JSON produced by the agent and its commands, and consumed by `neighsteer` and
+//! `kubectl neighsteer`.
 //!
-//! A reader may be older or newer than the agent. So readers accept unknown fields and values, and a field that some
-//! release lacks has a default. Other fields are required if their absence could make a broken node look healthy.
+//! A client may be older or newer than the agent, so unknown fields and values are accepted, and
+//! fields that are missing from some releases have defaults. Any other field is required if
+//! omitting it could make a broken node look healthy.
 //!
-//! The plugin reads from many nodes and prints to a terminal, and the type parameters default to its needs: [`Text`]
-//! escapes control characters, [`First`] keeps the start of a list, and [`Count`] keeps only its length. The agent
-//! uses plain strings and whole lists.
+//! The default type parameters suit the plugin, which collects responses from many nodes and prints
+//! them to a terminal: [`Text`] escapes control characters, [`First`] truncates a list, and
+//! [`Count`] keeps only its length. The agent uses plain strings and full lists instead.
 //!
-//! This crate is for `neighsteer` and `kubectl neighsteer` only. The JSON is a released interface; the types are not.
+//! This crate is internal to `neighsteer` and `kubectl neighsteer`. The JSON format is a public
+//! interface, but the Rust types are not.
 #![doc(hidden)]
 #![forbid(unsafe_code)]
 

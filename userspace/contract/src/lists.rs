@@ -1,4 +1,4 @@
-//! Lists in an agent's JSON, read with bounded memory.
+//! List types that bound memory use when deserialising an agent's JSON.
 
 use std::{
     fmt,
@@ -11,12 +11,14 @@ use serde::{
     de::{self, IgnoredAny, SeqAccess},
 };
 
-/// How many entries are kept of a list that grows with the networks and nodes.
+/// Number of entries to keep from lists that grow with the number of networks and nodes.
 const FIRST_ENTRIES: usize = 50;
-/// The most entries of a list. An agent has at most 200 open incidents.
+/// Maximum length of a [`List`]. For comparison, an agent has at most 200 open incidents.
 const MAX_ENTRIES: usize = 1_000;
 
-/// A list that cannot be read if it has more than 1,000 entries: an entry may take far more memory than its JSON.
+/// A list that fails to deserialise if it has more than 1,000 entries.
+///
+/// The limit is needed because a parsed entry can be far larger than its JSON.
 #[derive(Clone, Debug, Serialize)]
 #[serde(transparent)]
 pub struct List<T>(pub Vec<T>);
@@ -75,18 +77,19 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
     }
 }
 
-/// A list of any length. Deserializing and `collect` keep only the first 50 entries; `whole` keeps all.
+/// A list that is truncated to 50 entries when deserialised or collected. Use `whole` to avoid
+/// truncation.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub struct First<T> {
     pub kept: Vec<T>,
-    /// How many further entries the list had.
+    /// Number of entries dropped by truncation.
     #[serde(skip)]
     pub left_out: usize,
 }
 
 impl<T> First<T> {
-    /// A list that keeps all of `items`, for writing.
+    /// Creates an untruncated list for serialisation.
     pub fn whole(items: impl IntoIterator<Item = T>) -> Self {
         Self {
             kept: items.into_iter().collect(),
@@ -131,7 +134,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for First<T> {
     }
 }
 
-/// The length of a list. `--dry-run=counts` prints that number in place of the list.
+/// The length of a list. Deserialises from either the list itself or the plain number printed by
+/// `--dry-run=counts`.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Count(pub usize);
 
@@ -169,11 +173,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_list_is_written_whole_and_a_reader_keeps_its_start() {
+    fn long_list_is_truncated_only_when_deserialised() {
         let json = serde_json::to_string(&First::whole(0..70)).unwrap();
-        let read: First<u8> = serde_json::from_str(&json).unwrap();
+        let parsed: First<u8> = serde_json::from_str(&json).unwrap();
         assert_eq!(
-            (read.kept, read.left_out),
+            (parsed.kept, parsed.left_out),
             ((0..50).collect::<Vec<_>>(), 20)
         );
     }

@@ -1,4 +1,5 @@
-//! `manifest.json` of a bundle.
+//! Schema for `manifest.json`, which describes where and when a support bundle was recorded and
+//! what it contains.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,32 +8,33 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// What a bundle says about itself.
+/// Bundle metadata.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Manifest {
-    /// The version of the bundle's format.
+    /// The bundle format version.
     pub format: u64,
     /// The name of the node that was recorded.
     pub node: String,
-    /// When the recording began, ms since the epoch.
+    /// When recording started, in ms since the epoch.
     pub at_ms: i64,
-    /// The versions of the node's programs, by program.
+    /// Software versions on the node, keyed by program name.
     pub versions: BTreeMap<String, String>,
-    /// The bundle's files by path, each with the time when its content was read on the node, in ms since the epoch.
+    /// Maps each file in the bundle to the time it was captured on the node, in ms since the epoch.
     pub parts: BTreeMap<String, i64>,
-    /// The files that could not be recorded, by path, each with the reason.
+    /// Maps each file that could not be captured to the reason.
     pub missing: BTreeMap<String, String>,
     /// The router ports whose `MAC_Binding` rows did not fit into the bundle.
     pub bindings_left_out: BTreeSet<Arc<str>>,
     /// The router ports whose `Static_MAC_Binding` rows did not fit into the bundle.
     pub static_bindings_left_out: BTreeSet<Arc<str>>,
-    /// Why the bundle lacks some `ofproto/trace` results; `None` if it has all, or if `missing` lists their file.
+    /// Why some `ofproto/trace` results were omitted. `None` if the traces are complete, or if the
+    /// whole file is listed in `missing`.
     pub traces_left_out: Option<String>,
 }
 
-/// The fields of a [`Manifest`] by which bundles are listed. They are read alone, because a newer format may give the
-/// other fields other types.
+/// The subset of [`Manifest`] needed to list bundles. It is parsed separately because a newer
+/// format may change the types of the other fields.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Recording {

@@ -1,84 +1,87 @@
-//! `neighsteer neighbors` and `/neighbors`: a list of [`Neighbor`].
+//! JSON returned by `neighsteer neighbors` and the `/neighbors` endpoint. Each [`Neighbor`]
+//! describes the node's view of one external address.
 
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{First, List, Mac, Text, text::known_word};
+use crate::{First, List, Mac, Text, text::known_variant};
 
-/// An address of the external network: which hosts claim it, and which MAC the node has for it.
+/// An address on the external network, along with the hosts that claim it and the MACs this node
+/// resolves it to.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de>, Networks: Deserialize<'de> + Default"))]
 pub struct Neighbor<T = Text, Networks = First<Text>> {
     pub bridge: T,
-    /// The VLAN ID, 0 for none.
+    /// The VLAN ID, or 0 if untagged.
     pub vlan: u16,
     pub address: IpAddr,
-    #[serde(default, deserialize_with = "known_word")]
+    #[serde(default, deserialize_with = "known_variant")]
     pub role: Option<Role>,
-    /// The MACs that claim the address, the latest first; empty if no frame from the address was seen.
+    /// MACs claiming the address, most recent first. Empty if no frames have been seen from it.
     #[serde(default)]
     pub claims: List<Claim<T>>,
-    /// Whether several hosts claim the address in turn, or reply to one request.
+    /// Whether multiple hosts take turns claiming the address or reply to the same request.
     pub is_disputed: bool,
     /// The MAC in the source router's binding.
     pub source: Option<Mac>,
-    /// The MAC in the host kernel's neighbour table; `None` without an entry, or if the entry is STALE.
+    /// The MAC in the host kernel's neighbour table, or `None` if the entry is missing or STALE.
     pub host: Option<Mac>,
-    /// The MAC in the Node object that has the address.
+    /// The MAC from the Node object that lists this address.
     pub node: Option<Mac>,
-    /// The port in the bridge's FDB entry for the MAC that `routers` counts; `None` without such an entry.
+    /// The bridge port that the FDB has for the neighbour's MAC (see `routers`), if any.
     pub port: Option<T>,
-    /// How many gateway routers send to the neighbour's MAC. That is the MAC of the latest claim, or else
-    /// of the source's binding, or else of the first router's binding.
+    /// Number of gateway routers using the neighbour's MAC. That MAC is taken from the latest
+    /// claim, falling back to the source's binding and then to the first router's binding.
     pub routers: usize,
-    /// How many gateway routers have another MAC than the ones counted in `routers`.
+    /// Number of gateway routers using a different MAC.
     pub others: usize,
-    /// The networks whose gateway routers are resolving the address now.
+    /// Networks whose gateway routers are currently resolving the address.
     #[serde(default)]
     pub asked_by: Networks,
-    /// How many gateway routers count neither in `routers` nor in `others`, because the agent has not read their rows.
+    /// Number of gateway routers excluded from `routers` and `others` because the agent has not
+    /// read their rows.
     #[serde(default)]
     pub routers_not_read: usize,
     #[serde(default)]
     pub record: Record,
 }
 
-/// What an address is for the node, if it is more than an ordinary neighbour.
+/// A special role that an address plays for this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     ThisNode,
-    /// Routes of gateway routers lead through the address.
+    /// Gateway routers use the address as a next hop.
     NextHop,
     /// The address belongs to another node.
     Node,
 }
 
-/// A MAC whose ARP or NDP frames have a neighbour's address as their sender.
+/// A MAC that has claimed an address by using it as the sender in ARP or NDP frames.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Claim<T = Text> {
     pub mac: Mac,
-    /// The port by which the frames come in; `None` if they come from this node.
+    /// The ingress port, or `None` if the frames originate on this node.
     pub port: Option<T>,
-    /// How many ARP requests, NS and RS the MAC has sent.
+    /// Number of ARP requests, NSs and RSs sent.
     #[serde(default)]
     pub asked: u64,
-    /// How many unicast ARP replies, NAs and RAs the MAC has sent.
+    /// Number of unicast ARP replies, NAs and RAs sent.
     #[serde(default)]
     pub answered: u64,
-    /// How many gratuitous ARP frames, and multicast ARP replies, NAs and RAs, the MAC has sent.
+    /// Number of announcements sent: gratuitous ARPs plus multicast ARP replies, NAs and RAs.
     #[serde(default)]
     pub announced: u64,
-    /// When the first frame came, ms since the epoch.
+    /// When the first frame arrived, in ms since the epoch.
     #[serde(default)]
     pub first_ms: i64,
-    /// When the last frame came, ms since the epoch.
+    /// When the latest frame arrived, in ms since the epoch.
     pub last_ms: i64,
 }
 
-/// The evidence about one neighbour: its ARP and NDP frames, the routers' bindings, and its answers to TCP SYNs and
-/// echo requests. Only those answers show that traffic works.
+/// Evidence collected about a neighbour: its ARP and NDP frames, the routers' bindings, and its
+/// replies to TCP SYNs and echo requests. Only the replies prove that traffic is getting through.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
@@ -87,30 +90,32 @@ pub struct Record {
     pub announced_ms: Option<i64>,
     /// When another host last sent this node a unicast ARP reply, NA or RA for the address, in ms since the epoch.
     pub replied_ms: Option<i64>,
-    /// When the last answered TCP SYN or echo request to the address was sent, in ms since the epoch. For a next hop,
-    /// packets to remote hosts behind it count too.
+    /// Send time of the latest TCP SYN or echo request that was answered, in ms since the epoch.
+    /// For a next hop, this includes packets to remote hosts behind it.
     pub answered_ms: Option<i64>,
-    /// The number of TCP SYNs and echo requests to the address since its last packet; 0 if a firewall may explain them.
+    /// TCP SYNs and echo requests sent to the address since it last sent a packet. 0 if a firewall
+    /// could explain the silence.
     pub unanswered_packets: u64,
-    /// The MACs that the gateway routers' bindings and the shared lookup have for the address.
+    /// MACs that the address resolves to in the gateway routers' bindings and the shared lookup.
     pub sent_to: BTreeSet<Mac>,
-    /// The MAC that followers without a row get from the shared lookup.
+    /// The MAC that the shared lookup returns to followers without their own row.
     pub shared_lookup: Option<Mac>,
-    /// The MACs that unicast ARP replies, NAs and RAs from other hosts have claimed for the address.
+    /// MACs that other hosts have advertised for the address in unicast ARP replies, NAs and RAs.
     pub replied_from: BTreeSet<Mac>,
-    /// The source MACs of the answers to TCP SYNs and echo requests to the address. For a next hop, the answers of
-    /// remote hosts behind it count too.
+    /// Source MACs seen in replies to TCP SYNs and echo requests. For a next hop, this includes
+    /// replies from remote hosts behind it.
     pub answered_from: BTreeSet<Mac>,
-    /// The MACs that serve the address together, as in a bond; empty if there is only one, or the address is disputed.
+    /// MACs that share the address, for example in a bond. Empty if there is only one MAC or the
+    /// address is disputed.
     pub shared_by: BTreeSet<Mac>,
-    /// The MACs that are correct in a binding: the latest claim's, and those that claim or serve the address with it.
-    /// Empty without a claim, and while the address is disputed.
+    /// MACs considered valid in a binding: the latest claimant, plus any that claim or serve the
+    /// address alongside it. Empty if the address is unclaimed or disputed.
     pub current: BTreeSet<Mac>,
-    /// The MACs that reply to one request; empty unless the address is a duplicate.
+    /// MACs that replied to the same request. Empty unless the address is duplicated.
     pub duplicates: BTreeSet<Mac>,
 }
 
-/// The IP address or MAC by which a user selects neighbours.
+/// A user-supplied filter that selects neighbours by IP address or MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(untagged)]
 pub enum Wanted {
@@ -119,7 +124,8 @@ pub enum Wanted {
 }
 
 impl Wanted {
-    /// Whether `neighbor` has this address, or this MAC in a claim or in the source's binding.
+    /// Returns `true` if `neighbor` matches. A MAC is matched against both the claims and the
+    /// source's binding.
     pub fn is<T, Networks>(self, neighbor: &Neighbor<T, Networks>) -> bool {
         let mut claims = neighbor.claims.iter();
         match self {
@@ -145,10 +151,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_role_of_a_newer_agent_is_read_as_none() {
-        for (word, role) in [("next-hop", Some(Role::NextHop)), ("new", None)] {
+    fn unknown_role_deserialises_as_none() {
+        for (name, role) in [("next-hop", Some(Role::NextHop)), ("new", None)] {
             let json = json!({
-                "bridge": "br-ex", "vlan": 0, "address": "10.0.0.1", "role": word, "is_disputed": false,
+                "bridge": "br-ex", "vlan": 0, "address": "10.0.0.1", "role": name, "is_disputed": false,
                 "routers": 0, "others": 0, "new_field": [],
             });
             let neighbor: Neighbor = serde_json::from_value(json).unwrap();

@@ -1,8 +1,9 @@
-//! Open vSwitch's limit of resubmits for one frame.
+//! Defines Open vSwitch's per-frame resubmit limit and classifies how close a bridge is to it.
 
 use serde::{Deserialize, Serialize};
 
-/// The most resubmits that Open vSwitch makes for one frame (`MAX_RESUBMITS`). It drops a frame that needs more.
+/// Maximum number of resubmits per frame (`MAX_RESUBMITS` in Open vSwitch). Frames that need more
+/// are dropped.
 pub const RESUBMIT_LIMIT: u16 = 4_096;
 
 /// Where a bridge stands relative to the resubmit limit.
@@ -14,7 +15,7 @@ pub enum Limit {
     Below,
     /// The bridge is steered, and no traced frame reaches more than one router.
     Steered,
-    /// The traces do not show what a router costs.
+    /// The per-router cost could not be determined from the traces.
     #[serde(other)]
     Unknown,
 }

@@ -1,4 +1,5 @@
-//! `neighsteer status` and `/status`: the part that is read outside the node.
+//! JSON returned by `neighsteer status` and the `/status` endpoint. Only the fields used by
+//! off-node clients are modelled here.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -6,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Count, First, List, Text, incidents::Incident};
 
-/// The part of `neighsteer status` and `/status` that is read outside the node.
+/// An agent's status, as seen by off-node clients.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Status {
     pub version: Text,
@@ -14,7 +15,7 @@ pub struct Status {
     pub ovn_version: Option<Text>,
     /// The kind of node: `full`, `dpu` or `dpu-host`.
     pub mode: Text,
-    /// Whether `disable-udn-arp-ndp-flood` is on, so that the agent steers unless it is paused.
+    /// Whether `disable-udn-arp-ndp-flood` is enabled. If so, the agent steers unless paused.
     pub steering_gate: bool,
     pub paused: bool,
     /// Whether every bridge has converged to its plan.
@@ -24,19 +25,19 @@ pub struct Status {
     /// The open incidents.
     #[serde(default)]
     pub incidents: List<Incident>,
-    /// The node's problems; `None` from an agent of release 0.1.0 or before.
+    /// Problems on the node. Not reported by 0.1.0 and earlier.
     pub problems: Option<First<Problem>>,
-    /// The mirrors, by bridge.
+    /// Mirror status for each bridge.
     #[serde(default)]
     pub mirror: BTreeMap<Text, Mirror>,
-    /// The shared lookups, by bridge.
+    /// Shared lookup status for each bridge.
     #[serde(default)]
     pub shared_lookup: BTreeMap<Text, SharedLookup>,
-    /// The healing of stale MACs, by bridge.
+    /// Stale MAC healing status for each bridge.
     #[serde(default)]
     pub healing: BTreeMap<Text, Healing>,
-    /// The routers, ports and bridges that the agent ignores, such as a router of another chassis or a bridge without
-    /// an uplink.
+    /// Routers, ports and bridges the agent ignores, such as a router on another chassis or a
+    /// bridge without an uplink.
     #[serde(default)]
     pub skipped: Count,
 }
@@ -45,47 +46,49 @@ pub struct Status {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Group {
     pub bridge: Text,
-    /// The gateway routers that get copies of the source's bindings.
+    /// Gateway routers that the source's bindings are mirrored to.
     pub followers: Count,
-    /// Why the uplink's topology keeps eBPF programs from counting the bridge's frames. `None` does not mean that a
-    /// program is attached.
+    /// Why the uplink topology prevents eBPF programs from counting frames on this bridge. `None`
+    /// does not imply that a program is attached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_counted: Option<Text>,
 }
 
 impl Group {
-    /// How many networks the bridge has: one for each follower, and one for the source.
+    /// Returns the number of networks on the bridge: one per follower, plus one for the source.
     #[must_use]
     pub const fn networks(&self) -> usize {
         self.followers.0 + 1
     }
 }
 
-/// Whether something keeps the agent from steering a bridge. A steered bridge has an entry too, with both fields false.
+/// Conditions that prevent the agent from steering a bridge. Steered bridges are also listed, with
+/// both fields `false`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Steering {
     /// Whether another program steers the bridge.
     pub standing_down: bool,
-    /// Whether the agent waits for ovnkube-node to install its flows.
+    /// Whether the agent is waiting for ovnkube-node to install its flows.
     #[serde(default)]
     pub waits_for_manager: bool,
 }
 
-/// The healing of one bridge.
+/// Healing status for one bridge.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Healing {
     /// `off`, `paused`, `unavailable` or `active`.
     pub state: Text,
 }
 
-/// The mirror of one bridge.
+/// Mirror status for one bridge.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Mirror {
-    /// The mirror's mode (`all` or `asked`) and the reason for it; `None` if the agent is too old to report that.
+    /// The mirror mode (`all` or `asked`) and why it was chosen. Not reported by older agents.
     pub mode: Option<MirrorMode>,
 }
 
-/// Whether a bridge's followers use the source's binding when they have no row.
+/// Status of the shared lookup, which lets followers without their own row fall back to the
+/// source's binding.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SharedLookup {
     /// `active`, `starting`, `unavailable` or `off`.
@@ -93,7 +96,7 @@ pub struct SharedLookup {
     pub reason: Option<Text>,
 }
 
-/// The warning about a shared lookup that is `unavailable`.
+/// Formats the warning shown when the shared lookup is `unavailable`.
 #[must_use]
 pub fn shared_lookup_warning(reason: Option<&str>) -> String {
     format!(
@@ -103,7 +106,7 @@ pub fn shared_lookup_warning(reason: Option<&str>) -> String {
     )
 }
 
-/// Which followers of a bridge get a new neighbour's row, and why.
+/// Describes which followers a new neighbour is mirrored to, and why.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, bound(deserialize = "T: Deserialize<'de> + Default"))]
 pub struct MirrorMode<T = Text> {
@@ -111,23 +114,24 @@ pub struct MirrorMode<T = Text> {
     pub setting: T,
     /// The mode in use: `all` or `asked`.
     pub in_use: T,
-    /// The reason for the mode in use.
+    /// Why this mode was chosen.
     pub why: T,
     /// Whether the resolver is connected to the bridge, and so can receive packet-ins.
     pub packet_ins: bool,
-    /// The most ARP requests and NS with which OVN probes the unused rows of the present neighbours. `None` unless
-    /// `--mirror all` is set, the bridge has followers, and the OVN version is known to probe.
+    /// Upper bound on the ARP requests and NSs that OVN will send to probe unused rows for the
+    /// current neighbours. Only set with `--mirror all`, when the bridge has followers and the OVN
+    /// version is known to probe.
     pub expected_probes: Option<usize>,
-    /// A sentence that warns of `expected_probes`.
+    /// Human-readable warning about `expected_probes`.
     pub warning: Option<T>,
 }
 
-/// Something that is wrong on a node.
+/// A problem detected on a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Problem<T = Text> {
-    /// What is wrong.
+    /// Description of the problem.
     pub found: T,
-    /// What to do, if that is known.
+    /// Suggested fix, if known.
     pub advice: Option<T>,
     /// Whether the problem is also listed as an open incident.
     #[serde(default)]
@@ -135,7 +139,7 @@ pub struct Problem<T = Text> {
 }
 
 impl Problem<String> {
-    /// A problem without advice that is no incident.
+    /// Creates a problem with no advice and no associated incident.
     pub fn new(found: impl Into<String>) -> Self {
         Self {
             found: found.into(),
@@ -144,7 +148,7 @@ impl Problem<String> {
         }
     }
 
-    /// A problem whose text ends with `error`, if there is one.
+    /// Creates a problem, appending `error` to the description if present.
     #[must_use]
     pub fn caused(found: &str, error: Option<&String>) -> Self {
         Self::new(error.map_or_else(|| found.to_owned(), |error| format!("{found}: {error}")))

@@ -1,4 +1,5 @@
-//! Text from nodes and objects, made safe to print; and the words of enums.
+//! Sanitises strings from nodes and Kubernetes objects so that they are safe to print. Also
+//! provides lenient deserialisation for enums.
 
 use std::{fmt, ops::Deref, sync::Arc};
 
@@ -10,24 +11,25 @@ use serde::{
     },
 };
 
-/// The length in bytes at which a text is cut.
-const MAX_TEXT: usize = 2_000;
+/// Length in bytes at which strings are truncated.
+const MAX_LEN: usize = 2_000;
 
-/// One line of limited length that cannot control a terminal. The plugin reads all text of nodes and objects as this type.
+/// A single-line, length-limited string with terminal control characters escaped. The plugin uses
+/// this for all text that comes from nodes and objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
 pub struct Text(Arc<str>);
 
 impl Text {
-    /// Escapes the control characters in `text`, and cuts it at 2,000 bytes.
+    /// Escapes control characters in `text` and truncates it to 2,000 bytes.
     pub fn new(text: impl AsRef<str>) -> Self {
         let mut safe = String::new();
         for character in text.as_ref().chars() {
-            if safe.len() >= MAX_TEXT {
+            if safe.len() >= MAX_LEN {
                 safe.push('…');
                 break;
             }
-            // These characters reorder, hide or break a line.
+            // Unicode formatting characters can reorder or hide text, or insert line breaks.
             let is_format = matches!(character, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
             if character.is_control() || is_format {
                 safe.extend(character.escape_default());
@@ -59,14 +61,15 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
-/// Deserializes an enum variant from its name; `None` for null and for an unknown name, as from a newer agent.
-pub(crate) fn known_word<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+/// Deserialises an enum variant by name. Returns `None` for null or for an unknown name, which a
+/// newer agent may send.
+pub(crate) fn known_variant<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: DeserializeOwned,
 {
-    let word = Option::<String>::deserialize(deserializer)?;
-    Ok(word.and_then(|word| T::deserialize(StringDeserializer::<value::Error>::new(word)).ok()))
+    let name = Option::<String>::deserialize(deserializer)?;
+    Ok(name.and_then(|name| T::deserialize(StringDeserializer::<value::Error>::new(name)).ok()))
 }
 
 #[cfg(test)]
@@ -74,10 +77,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_one_line_without_control_characters() {
+    fn text_is_escaped_and_truncated() {
         let text = Text::new("a\u{1b}[2J\r\nb\u{9b}\u{202e}é");
         assert_eq!(&*text, r"a\u{1b}[2J\r\nb\u{9b}\u{202e}é");
         assert_eq!(Text::new(&*text), text);
-        assert!(Text::new("\0".repeat(1 << 20)).len() < MAX_TEXT + 16);
+        assert!(Text::new("\0".repeat(1 << 20)).len() < MAX_LEN + 16);
     }
 }

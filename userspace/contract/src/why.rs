@@ -1,23 +1,25 @@
-//! `neighsteer why` and `/why`.
+//! JSON returned by `neighsteer why` and the `/why` endpoint, which diagnose why a network cannot
+//! reach an address.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{List, Text, text::known_word};
+use crate::{List, Text, text::known_variant};
 
-/// The checks of the path from a network to an address.
+/// Results of checking the path from a network to an address.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Why<T = Text> {
-    /// The network's name in Kubernetes; `None` if the agent is too old to name it.
+    /// The Kubernetes network name. Not reported by older agents.
     pub network: Option<T>,
     /// The network's gateway router.
     pub router: T,
     pub address: IpAddr,
-    /// The worst outcome of the steps; `None` if the agent is too old to report it, or reports an unknown value.
-    #[serde(default, deserialize_with = "known_word")]
+    /// The worst outcome across all steps. `None` if the agent is too old to report it or the value
+    /// is unrecognised.
+    #[serde(default, deserialize_with = "known_variant")]
     pub verdict: Option<Outcome>,
-    /// The checks up to the first that failed, then the incidents.
+    /// All checks up to the first failure, followed by any incidents.
     pub steps: List<Step<T>>,
 }
 
@@ -26,26 +28,26 @@ pub struct Why<T = Text> {
 pub struct Step<T = Text> {
     /// The part of the path that was checked, such as `route` or `wire`.
     pub part: T,
-    /// The check's result; `None` if the agent reports only `is_right`, or an unknown value.
-    #[serde(default, deserialize_with = "known_word")]
+    /// The result. `None` if the agent only reports `is_right` or the value is unrecognised.
+    #[serde(default, deserialize_with = "known_variant")]
     pub outcome: Option<Outcome>,
-    /// Whether the check passed, and `true` for a note too; `None` if the check could not be made.
+    /// Whether the check passed. Always `true` for notes, and `None` if the check could not be run.
     pub is_right: Option<bool>,
-    /// What the check found, as a sentence.
+    /// Human-readable description of the result.
     pub found: T,
-    /// What to do.
+    /// Suggested fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<T>,
 }
 
-/// How a check came out, the best first.
+/// The result of a check, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// The step is a remark, not a check.
+    /// The step is purely informational.
     Note,
     Ok,
-    /// The check could not be made.
+    /// The check could not be run.
     Unknown,
     Wrong,
 }

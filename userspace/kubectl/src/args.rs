@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line argument definitions and value parsers for the plugin.
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -15,7 +15,7 @@ const MAX_TIMEOUT: Duration = Duration::from_hours(24);
     bin_name = "kubectl neighsteer",
     version,
     args_override_self = true,
-    args = flags_without_effect(),
+    args = ignored_flags(),
     after_help = "\
 Examples:
   kubectl neighsteer incidents
@@ -43,14 +43,15 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// The pod's namespace for `why`, if `-n` gives one.
+    /// Returns the pod namespace for `why`, if one was passed with `-n`.
     pub(crate) fn pod_namespace(&self) -> Option<&str> {
         self.selection.namespace.as_deref()
     }
 }
 
-/// The global flags of kubectl and oc for their logs, caches and profiles. Aliases and scripts pass them to every command.
-fn flags_without_effect() -> impl Iterator<Item = clap::Arg> {
+/// Returns the global logging, cache and profiling flags from kubectl and oc. We accept and ignore
+/// them because aliases and scripts pass them to every command.
+fn ignored_flags() -> impl Iterator<Item = clap::Arg> {
     let with_value = "cache-dir kuberc log-backtrace-at log-dir log-file log-file-max-size \
          log-flush-frequency loglevel profile profile-output stderrthreshold vmodule";
     let switches = "add-dir-header alsologtostderr disable-compression logtostderr match-server-version \
@@ -135,7 +136,7 @@ pub(crate) struct Bridges {
 }
 
 impl Bridges {
-    /// The arguments of `neighsteer` that run `command` for these bridges.
+    /// Builds the `neighsteer` arguments to run `command` on the selected bridges.
     pub(crate) fn arguments(&self, command: &'static str) -> Vec<&str> {
         let bridge = self
             .bridge
@@ -197,10 +198,12 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Requires either `--all-nodes` or a selection of nodes, and refuses both together. A blank `--node-selector` is
-    /// no selection. A pause brings the fan-out back, so it must not hit all nodes by accident.
+    /// Checks that either `--all-nodes` or a node selection was given, but not both. A blank
+    /// `--node-selector` is treated as absent.
+    ///
+    /// Pausing brings back the fan-out, so it must never be applied to every node by accident.
     pub(crate) fn check_pause(&self, all_nodes: bool) -> Result<(), &'static str> {
-        // An empty selector, as from an unset variable, matches every node.
+        // An empty selector (from an unset shell variable, say) would match every node.
         let has_selector = self
             .node_selector
             .as_ref()
@@ -279,7 +282,8 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// Unsets the flags that are empty, as from an unset variable in a script. kubectl does so too.
+    /// Treats empty flag values as unset, like kubectl does. Unset variables in scripts produce
+    /// such values.
     pub(crate) fn unset_empty(&mut self) {
         self.kubeconfig.take_if(|path| path.as_os_str().is_empty());
         for flag in [
@@ -302,16 +306,17 @@ impl Access {
     }
 }
 
-/// Whether `text` has at most 253 of `a-z0-9.-`, and begins and ends with a letter or digit. Every name of a node, pod
-/// or namespace passes. Such a name is safe in a URL and as a file name.
+/// Returns `true` if `text` consists of up to 253 characters from `a-z0-9.-` and starts and ends
+/// with a letter or digit.
+///
+/// This accepts all node, pod and namespace names, and anything it accepts is safe to use in a URL
+/// or file name.
 pub(crate) fn is_name(text: &str) -> bool {
-    let is_letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     text.len() <= 253
-        && text.starts_with(is_letter)
-        && text.ends_with(is_letter)
-        && text
-            .chars()
-            .all(|letter| is_letter(letter) || ".-".contains(letter))
+        && text.starts_with(is_alphanumeric)
+        && text.ends_with(is_alphanumeric)
+        && text.chars().all(|c| is_alphanumeric(c) || ".-".contains(c))
 }
 
 fn name(text: &str) -> Result<String, &'static str> {
@@ -334,7 +339,8 @@ fn wanted(text: &str) -> Result<Wanted, &'static str> {
     wanted.map_err(|_| "this is neither an IP address nor a MAC address")
 }
 
-/// Parses a duration of at most [`MAX_TIMEOUT`]; a bare number is seconds. 0, kubectl's "no timeout", is that maximum.
+/// Parses a duration up to [`MAX_TIMEOUT`], treating a bare number as seconds. Zero means "no
+/// timeout" in kubectl, so it maps to the maximum.
 fn duration(text: &str) -> Result<Duration, &'static str> {
     let seconds = text.parse().map(Duration::from_secs).ok();
     let with_units = || Duration::try_from(text.parse::<SignedDuration>().ok()?).ok();
@@ -350,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_is_written_as_for_kubectl_and_has_a_limit() {
+    fn duration_accepts_kubectl_syntax_up_to_limit() {
         for (text, ms) in [
             ("500ms", 500),
             ("7", 7_000),
@@ -365,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn each_short_help_fits_two_screens_of_80_by_24() {
+    fn short_help_fits_on_two_80x24_screens() {
         use clap::CommandFactory as _;
         let command = Args::command().term_width(80);
         let names = command.get_subcommands().map(clap::Command::get_name);
@@ -377,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_cannot_be_a_path_or_a_flag() {
+    fn pod_parser_rejects_paths_and_flags() {
         assert!(pod("shop/web-0").is_ok() && pod("web-0").is_ok());
         for text in ["", "a/", "/a", "a/b/c", "../a", "a/..", "--help", "a?b"] {
             assert!(pod(text).is_err(), "{text}");

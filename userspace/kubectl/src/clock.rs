@@ -1,8 +1,8 @@
-//! The wall clock.
+//! Reads the wall clock in the same unit as agent timestamps.
 
 use std::time::SystemTime;
 
-/// The time in ms since the epoch.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> i64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     now.as_millis().try_into().unwrap_or(i64::MAX)

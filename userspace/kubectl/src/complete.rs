@@ -1,5 +1,6 @@
-//! Completion. kubectl runs `kubectl_complete-neighsteer` with the words so far, and reads Cobra's format: a line for each
-//! candidate, then a line with a number that tells the shell what else to do.
+//! Shell completion. kubectl runs `kubectl_complete-neighsteer` with the words typed so far and
+//! expects output in Cobra's format: one candidate per line, followed by a numeric directive for
+//! the shell.
 
 use std::{
     io::{self, Write as _},
@@ -19,12 +20,12 @@ use crate::{
     text::Text,
 };
 
-/// The first argument with which `kubectl_complete-neighsteer` runs the plugin.
+/// Passed as the first argument when `kubectl_complete-neighsteer` invokes the plugin.
 pub(crate) const WORD: &str = "__complete";
-// Cobra's directives: whether the shell also completes file names.
+// Cobra directives that control whether the shell also completes file names.
 const FILES: u8 = 0;
 const NO_FILES: u8 = 4;
-/// How long completion waits for the API server. The user is waiting at a prompt.
+/// API server timeout, kept short because the user is waiting at a prompt.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints the candidates for the last word.
@@ -35,7 +36,7 @@ pub(crate) async fn run(words: &[String]) {
         .split_last()
         .map_or(("", words), |(word, before)| (&**word, before));
     let line = Line::read(&root, before);
-    let open_argument = match (line.open_flag, line.flag(word)) {
+    let pending_argument = match (line.open_flag, line.flag(word)) {
         (Some(flag), _) => Some((flag, word)),
         (None, Some((flag, Some(value)))) => Some((flag, value)),
         _ if word.starts_with('-') => None,
@@ -45,7 +46,7 @@ pub(crate) async fn run(words: &[String]) {
             .nth(line.positionals)
             .map(|argument| (argument, word)),
     };
-    let (candidates, start) = match open_argument {
+    let (candidates, start) = match pending_argument {
         Some((argument, start)) => {
             let values = timeout(TIMEOUT, values(argument, start, &line.globals)).await;
             (values.ok().flatten().unwrap_or_default(), start)
@@ -53,7 +54,7 @@ pub(crate) async fn run(words: &[String]) {
         None => (names(line.command, word.starts_with('-')), word),
     };
 
-    let kinds = open_argument.and_then(|(argument, _)| argument.get_value_names());
+    let kinds = pending_argument.and_then(|(argument, _)| argument.get_value_names());
     let is_path = |kind: &clap::builder::Str| ["FILE", "FOLDER", "PATH"].contains(&kind.as_str());
     let directive = if kinds.is_some_and(|kinds| kinds.iter().any(is_path)) {
         FILES
@@ -65,11 +66,11 @@ pub(crate) async fn run(words: &[String]) {
         .filter(|text| text.starts_with(start))
         .collect();
     lines.push(format!(":{directive}\n"));
-    // The shell may have given up.
+    // Ignore write errors, as the shell may have stopped reading.
     let _ = io::stdout().write_all(lines.join("\n").as_bytes());
 }
 
-/// The candidates for a command's flags or subcommands, each with its help after a tab.
+/// Returns flag or subcommand candidates, each followed by a tab and its help text.
 fn names(command: &Command, wants_flags: bool) -> Vec<String> {
     if wants_flags {
         let flags = command.get_arguments().filter(|flag| !flag.is_hide_set());
@@ -90,8 +91,8 @@ fn names(command: &Command, wants_flags: bool) -> Vec<String> {
     commands.collect()
 }
 
-/// The candidates for an argument's value; `None` if they cannot be read from the kubeconfig or the cluster.
-/// They are not filtered by `start`, which only supplies a pod's `NAMESPACE/` prefix.
+/// Returns candidate values for an argument, or `None` if the kubeconfig or cluster lookup fails.
+/// `start` is only used to extract a pod's `NAMESPACE/` prefix, not to filter the results.
 async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<String>> {
     let words = ["", "status"]
         .into_iter()
@@ -104,31 +105,31 @@ async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<S
         "context" => file()?
             .contexts
             .into_iter()
-            .map(|named| named.name)
+            .map(|entry| entry.name)
             .collect::<Vec<_>>(),
         "cluster" => file()?
             .clusters
             .into_iter()
-            .map(|named| named.name)
+            .map(|entry| entry.name)
             .collect::<Vec<_>>(),
         "user" => file()?
             .auth_infos
             .into_iter()
-            .map(|named| named.name)
+            .map(|entry| entry.name)
             .collect::<Vec<_>>(),
         "nodes" => list(&api()?, NODES).await?,
         "namespace" | "agent_namespace" => list(&api()?, "/api/v1/namespaces").await?,
         "pod" => {
             let api = api()?;
-            let typed = start.split_once('/').map(|(namespace, _)| namespace);
-            let namespace = typed
+            let typed_namespace = start.split_once('/').map(|(namespace, _)| namespace);
+            let namespace = typed_namespace
                 .or(args.pod_namespace())
                 .unwrap_or(api.default_namespace());
             if !is_name(namespace) {
                 return None;
             }
             let pods = list(&api, &format!("/api/v1/namespaces/{namespace}/pods")).await?;
-            let prefix = typed.map(|namespace| format!("{namespace}/"));
+            let prefix = typed_namespace.map(|namespace| format!("{namespace}/"));
             let prefix = prefix.unwrap_or_default();
             pods.iter()
                 .map(|pod| format!("{prefix}{pod}"))
@@ -157,11 +158,11 @@ async fn list(api: &Api, path: &str) -> Option<Vec<String>> {
         only_metadata: true,
     };
     let mut names = Vec::new();
-    let listed = api.list(query, |object: Object| {
+    let request = api.list(query, |object: Object| {
         names.push(object.metadata.name.to_string());
     });
-    listed.await.ok()?;
-    // Some shells evaluate a candidate.
+    request.await.ok()?;
+    // Some shells evaluate candidates, so drop anything that isn't a plain name.
     names.retain(|name| is_name(name));
     Some(names)
 }

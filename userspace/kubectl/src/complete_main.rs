@@ -1,4 +1,5 @@
-//! `kubectl_complete-neighsteer`, which kubectl runs when Tab is pressed. It hands its arguments to the plugin.
+//! The `kubectl_complete-neighsteer` binary, which kubectl runs for tab completion. It just
+//! forwards its arguments to the plugin.
 
 use std::{
     env,

@@ -1,8 +1,9 @@
-//! `kubectl neighsteer`: runs the agent's commands in the pods of all nodes, and merges their output.
+//! The `kubectl neighsteer` plugin, which runs agent commands on every node and merges their
+//! output.
 //!
-//! `api` sends requests to the API server, `fleet` queries many agents at once, and `files` reads a must-gather.
-//! `merge` builds the reports without any I/O, and `commands` connects these modules. The crate `neighsteer-contract`
-//! declares the agents' JSON.
+//! `api` talks to the API server, `fleet` queries agents concurrently, and `files` reads
+//! must-gathers. `merge` builds reports without doing any I/O, and `commands` ties everything
+//! together. The agents' JSON types live in the `neighsteer-contract` crate.
 
 mod api;
 mod args;
@@ -21,13 +22,13 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 
-/// Runs the command line of this process.
+/// Runs the plugin with the current process's arguments.
 #[must_use]
 pub fn run() -> ExitCode {
     run_of(None)
 }
 
-/// [`run`], for a program that knows the commit that it was built from.
+/// Like [`run`], but takes the commit the binary was built from.
 #[doc(hidden)]
 #[must_use]
 pub fn run_of(commit: Option<&str>) -> ExitCode {
@@ -48,7 +49,7 @@ pub fn run_of(commit: Option<&str>) -> ExitCode {
     let runtime = runtime.enable_all().build().map_err(anyhow::Error::from);
     let result = runtime.and_then(|runtime| {
         let result = runtime.block_on(command);
-        // A name lookup that hangs must not outlast the deadline.
+        // Don't let a hung DNS lookup keep the process alive past the deadline.
         runtime.shutdown_background();
         result
     });
@@ -58,12 +59,14 @@ pub fn run_of(commit: Option<&str>) -> ExitCode {
     })
 }
 
-/// Parses the command line of this process, whose arguments are `words`. Exits after `--help`, `--version` or an error.
+/// Parses the process arguments, which are also passed in as `words`. Exits on `--help`,
+/// `--version` or a usage error.
 fn parse(commit: Option<&str>, words: &[String]) -> args::Args {
     let mut root = args::Args::command().version(commands::version::short(commit));
     root.build();
     let mut arguments: Vec<_> = std::env::args_os().collect();
-    // clap drops the values that a repeatable flag has before the subcommand if it also has some after it.
+    // If a repeatable flag appears on both sides of the subcommand, clap drops the earlier values.
+    // Work around this by moving the subcommand to the front.
     let line = line::Line::read(&root, words);
     if let Some(index) = line.command_index
         && words.get(..index) == line.globals.get(..index)

@@ -1,16 +1,18 @@
-//! Tells the subcommand, the flags and their values apart in a command line that clap has not parsed.
+//! A lenient command-line scanner that identifies the subcommand, flags and flag values before clap
+//! has parsed them.
 
 use clap::{Arg, Command};
 
-/// The words of a command line, which may be incomplete.
+/// The result of scanning a possibly incomplete command line.
 pub(crate) struct Line<'a> {
     pub(crate) command: &'a Command,
-    /// The index of the word that names `command`; `None` if no word names a subcommand.
+    /// Position of the subcommand, if there is one.
     pub(crate) command_index: Option<usize>,
-    /// The last flag, if it still lacks its value.
+    /// The trailing flag, if it is still waiting for a value.
     pub(crate) open_flag: Option<&'a Arg>,
     pub(crate) positionals: usize,
-    /// The global flags with their values, except `open_flag`. They choose the cluster and the namespace.
+    /// Global flags and their values, excluding `open_flag`. These determine the cluster and
+    /// namespace.
     pub(crate) globals: Vec<String>,
 }
 
@@ -52,7 +54,7 @@ impl<'a> Line<'a> {
         line
     }
 
-    /// The flag that a word names, and the value if the word has one, as in `--output=json`.
+    /// Parses `word` as a flag with an optional inline value, as in `--output=json`.
     pub(crate) fn flag<'w>(&self, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
         let mut flags = self.command.get_arguments();
         if let Some(long) = word.strip_prefix("--") {

@@ -1,4 +1,4 @@
-//! The entry point of `kubectl neighsteer`. The library of this package has the commands.
+//! Entry point for `kubectl neighsteer`. The commands are implemented in the library crate.
 
 fn main() -> std::process::ExitCode {
     neighsteer_kubectl::run_of(neighsteer_commit::commit!())

@@ -1,6 +1,8 @@
-//! Facts that released agents have only in text for people. No other file reads an agent's sentences.
+//! Compatibility with older agents, which report some information only as human-readable text. All
+//! parsing of that text is confined to this module.
 //!
-//! These texts cannot change any more, and today's agents have the facts in their JSON.
+//! Matching on the wording is safe because those releases are frozen and current agents provide the
+//! same information as JSON.
 
 use neighsteer_contract::{
     First, Text,
@@ -8,7 +10,8 @@ use neighsteer_contract::{
     why::Step,
 };
 
-/// The problems in the text that `neighsteer status` of release 0.1.0 or before has printed with this exit code.
+/// Extracts problems from the text output and exit code of `neighsteer status` in 0.1.0 and
+/// earlier.
 pub(crate) fn problems_in_text(status: &Status, text: &str, exit_code: u8) -> First<Problem> {
     let lines = text.lines();
     let mut found: Vec<_> = lines
@@ -28,8 +31,8 @@ pub(crate) fn problems_in_text(status: &Status, text: &str, exit_code: u8) -> Fi
     problems.collect()
 }
 
-/// Whether `step` is a `wire` check that release 0.1.0-alpha.2 reports as passed although it sent no probe.
-/// That release's chart does not permit probes.
+/// Detects a `wire` check that 0.1.0-alpha.2 reported as passing without actually sending a probe.
+/// The chart for that release doesn't permit probes.
 pub(crate) fn is_passed_without_probe(step: &Step) -> bool {
     let is_passed = step.outcome.is_none() && step.is_right == Some(true);
     is_passed && *step.part == *"wire" && !step.found.contains(" answers from ")

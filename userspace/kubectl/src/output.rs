@@ -21,12 +21,12 @@ struct Document<'a, R> {
     coverage: &'a Coverage,
 }
 
-/// The report as JSON, with the nodes that did not answer.
+/// Serialises the report and its coverage as JSON.
 pub(crate) fn json(report: &impl Report, coverage: &Coverage) -> serde_json::Result<String> {
     serde_json::to_string_pretty(&Document { report, coverage }).map(|json| json + "\n")
 }
 
-/// Prints a command's report, and returns the exit code. Fails if no node has answered.
+/// Prints a report and returns the exit code. Fails if no node responded.
 pub(crate) fn print(
     format: Option<Format>,
     result: (impl Report, Coverage),
@@ -52,6 +52,6 @@ pub(crate) fn print(
 pub(crate) fn write(text: &str) -> anyhow::Result<()> {
     match io::stdout().lock().write_all(text.as_bytes()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        written => written.context("cannot write to standard output"),
+        outcome => outcome.context("cannot write to standard output"),
     }
 }

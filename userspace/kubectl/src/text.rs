@@ -1,13 +1,13 @@
-//! Words for numbers, lists and ages.
+//! Helpers for formatting counts, lists and elapsed times in reports.
 
 use std::fmt;
 
 pub(crate) use neighsteer_contract::Text;
 
-/// The most names that a list shows without `-o wide`.
+/// Maximum number of names shown in a list, unless `-o wide` is used.
 const MAX_NAMES: usize = 5;
 
-/// A number with its noun, which takes an `s` in the plural.
+/// Formats a count followed by `noun`, adding an `s` for plurals.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     match number {
         1 => format!("1 {noun}"),
@@ -15,7 +15,8 @@ pub(crate) fn count(number: usize, noun: &str) -> String {
     }
 }
 
-/// Joins the first five names with commas, and counts the rest. With `is_wide`, all names are joined.
+/// Joins names with commas. Unless `is_wide` is set, anything past the first five is summarised as
+/// "and N more".
 pub(crate) fn names<T: fmt::Display>(names: impl IntoIterator<Item = T>, is_wide: bool) -> String {
     let mut names = names.into_iter();
     let first = names
@@ -31,7 +32,7 @@ pub(crate) fn names<T: fmt::Display>(names: impl IntoIterator<Item = T>, is_wide
     }
 }
 
-/// How long ago something was, such as `12 s ago`.
+/// Formats a relative time, such as `12 s ago`.
 pub(crate) fn age(now_ms: i64, then_ms: i64) -> String {
     match now_ms.saturating_sub(then_ms).max(0) / 1_000 {
         seconds @ ..120 => format!("{seconds} s ago"),

@@ -1,7 +1,9 @@
-//! Whether a bridge needs nothing, healing or steering. The agent, its commands and the plugin share this rule.
+//! Decides whether a bridge needs steering, healing or neither. This logic is shared by the agent,
+//! its commands and the plugin.
 //!
-//! Without steering, each gateway router gets its own copy of an ARP or NDP frame. The copies meet two limits: OVN's
-//! meter, which all routers share, and Open vSwitch's limit of resubmits for one frame.
+//! Without steering, every gateway router receives its own copy of each ARP or NDP frame. That
+//! fan-out can run into two limits: OVN's meter, which is shared by all routers, and Open vSwitch's
+//! per-frame resubmit limit.
 
 #[cfg(test)]
 mod tests;
@@ -17,18 +19,19 @@ use crate::{
 };
 
 const LIMIT: usize = RESUBMIT_LIMIT as usize;
-/// The percentage of a limit from which a bridge is near it.
+/// Utilisation, in percent, at which a bridge is considered close to a limit.
 const NEAR_PERCENT: usize = 80;
-/// The usual resubmits of one router's copy of a reply or an announcement.
+/// Typical resubmit cost of delivering a reply or announcement to one router.
 const RESUBMITS_PER_ROUTER: usize = 65;
-/// The usual resubmits of one localnet port's copy of a broadcast.
+/// Typical resubmit cost of delivering a broadcast to one localnet port.
 const RESUBMITS_PER_LOCALNET_PORT: usize = 20;
-/// A bridge needs healing if the meter cannot take a failover of this many addresses, as of a small load balancer.
-const FEW_ADDRESSES: usize = 4;
-/// What helps against the resubmits of localnet ports.
+/// Healing is recommended if the meter cannot handle this many addresses failing over at once, as
+/// they would for a small load balancer.
+const SMALL_FAILOVER_ADDRESSES: usize = 4;
+/// Advice for reducing the resubmits caused by localnet ports.
 pub const SPREAD_LOCALNETS: &str = "move pods or virtual machines of these networks to other nodes, or give the networks VLANs of their own";
 
-/// All that the rule needs to know about a bridge.
+/// The inputs needed to assess a bridge.
 #[derive(Clone, Debug, Default)]
 pub struct Load {
     /// The number of gateway routers on the bridge.
@@ -37,60 +40,62 @@ pub struct Load {
     pub is_steered: Option<bool>,
     pub setup: Setup,
     pub observed: Observed,
-    /// Whether a part of the input is missing, or contradicts another.
+    /// Whether the input is incomplete or inconsistent.
     pub is_partial: bool,
-    /// The most expensive frame that routers must get; `None` if none was traced.
+    /// The most expensive frame that must reach the routers, or `None` if none was traced.
     pub frames: Option<Cost>,
-    /// The most expensive request for an address of the node, which every router may answer.
+    /// The most expensive request for a node address. Every router may reply to such a request.
     pub node_request: Option<Cost>,
-    /// Whether the costs are estimates, and not from traces.
+    /// Whether the costs were estimated rather than traced.
     pub is_estimate: bool,
-    /// What to do, if localnet ports take most resubmits of `frames`. Steering does not save those.
+    /// Advice to show when localnet ports account for most of the resubmits in `frames`, which
+    /// steering cannot reduce.
     pub localnet_advice: Option<String>,
 }
 
-/// What the northbound database says about a bridge's routers.
+/// Router configuration for a bridge, taken from the northbound database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Setup {
-    /// The tightest meter of the node's IP families.
+    /// The most restrictive meter across the node's IP families.
     pub meter: Meter,
-    /// Whether that meter limits NA, and not ARP.
+    /// Whether `meter` applies to NA rather than ARP.
     pub is_meter_for_ipv6: bool,
-    /// Whether the input lacks the meter, so that OVN-Kubernetes' rate is used.
+    /// Whether the OVN-Kubernetes rate is assumed because the meter is missing from the input.
     pub is_meter_assumed: bool,
-    /// Whether pods leave by the host, and not by their gateway router.
+    /// Whether pod traffic leaves through the host rather than the gateway router.
     pub is_local_gateway: bool,
 }
 
-/// What has already gone wrong on a bridge. It overrides a prediction.
+/// Failures already observed on a bridge. These take precedence over predictions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Observed {
     /// OVN's meter has caused an incident.
     pub meter_loss: bool,
-    /// Gateway routers have an old MAC for a neighbour, or disagree on it.
+    /// Gateway routers have stale or conflicting MACs for a neighbour.
     pub stale_macs: bool,
-    /// A log or an incident says that ARP or NDP has exceeded the resubmit limit.
+    /// A log or incident shows that ARP or NDP traffic exceeded the resubmit limit.
     pub resubmit_limit: bool,
 }
 
-/// OVN's meter for the frames from which the routers learn (`arp` in their `Copp` row).
+/// The OVN meter that rate-limits MAC learning (`arp` in the routers' `Copp` row).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Meter {
     #[default]
     NotRead,
-    /// The routers have no such meter.
+    /// No meter is configured.
     Unlimited,
     /// The `rate` and `burst_size` of the meter's `Meter_Band` row, in packets.
     Packets { rate: u32, burst: u32 },
 }
 
-/// The resubmits of one frame.
+/// The resubmit cost of one frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// The limit or more if Open vSwitch stops the frame.
+    /// The resubmit count. This is at or above the limit if Open vSwitch aborts processing.
     pub resubmits: usize,
-    /// About how many more routers fit; `None` if a router adds no resubmits, or if that is unknown.
+    /// Estimated number of routers that can still be added. `None` if the per-router cost is zero
+    /// or unknown.
     pub room: Option<usize>,
 }
 
@@ -98,12 +103,13 @@ pub struct Cost {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {
-    /// Routers miss frames, and steering cures that.
+    /// Routers are missing frames, and steering would fix it.
     Yes,
-    /// No router misses a frame yet, but a limit is near, or only harmless frames exceed it.
+    /// Routers are not missing frames yet, but a limit is close or is exceeded only by harmless
+    /// frames.
     Soon,
     No,
-    /// Frames exceed the resubmit limit for a reason that steering does not remove.
+    /// Frames exceed the resubmit limit, but steering would not help.
     NoCure,
     Steered,
     #[default]
@@ -111,47 +117,51 @@ pub enum Answer {
     Unknown,
 }
 
-/// The step of the rollout that fits a bridge.
+/// The recommended rollout step for a bridge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Step {
-    /// No further step is needed, or none helps.
+    /// No further step is needed, or none would help.
     Nothing,
     Heal,
     Steer,
-    /// Also from an agent of release 0.4.0.
+    /// The step could not be determined, or the agent is running 0.4.0.
     #[default]
     #[serde(other)]
     Unknown,
 }
 
-/// The verdict on one bridge.
+/// The verdict for one bridge.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, bound(deserialize = "T: Deserialize<'de> + Default"))]
 pub struct Need<T = Text> {
     pub answer: Answer,
     pub step: Step,
-    /// The answer in words, to follow the bridge's name.
+    /// Human-readable answer, phrased to follow the bridge name.
     pub summary: T,
-    /// A sentence for each limit, with what pods notice.
+    /// An explanation of each limit and its impact on pods.
     pub reasons: List<T>,
-    /// About how many more networks fit below all limits; `None` if the bridge is steered, or if that is unknown.
+    /// Estimated number of networks that can be added before any limit is hit. `None` if unknown or
+    /// if the bridge is steered.
     pub room: Option<usize>,
     pub routers: usize,
-    /// How many routers OVN's meter lets follow one announcement; `None` if the bridge is steered, or the meter unknown.
+    /// Number of routers that can learn from one announcement without exceeding OVN's meter. `None`
+    /// if the bridge is steered or the meter is unknown.
     pub routers_within_meter: Option<usize>,
-    /// The meter's packets a second; `None` without a meter.
+    /// The meter rate in packets per second, if there is a meter.
     pub meter_rate: Option<u32>,
-    /// The resubmits of a request for the node's address, at most the limit.
+    /// Resubmits taken by a request for the node's address, capped at the limit.
     pub node_request_resubmits: Option<usize>,
-    /// How many addresses can move at once so that all routers follow; `None` if the bridge is steered, or has no meter.
+    /// Number of addresses that can move at once without any router missing the change. `None` if
+    /// the bridge is steered or unmetered.
     pub addresses_at_once: Option<usize>,
     pub is_local_gateway: bool,
     pub observed: Observed,
 }
 
 impl Meter {
-    /// How many packets pass at once. Without a burst size, Open vSwitch's bucket holds one second's packets.
+    /// Returns the largest burst the meter allows. If no burst size is set, Open vSwitch's bucket
+    /// holds one second's worth of packets.
     #[must_use]
     pub const fn capacity(self) -> Option<usize> {
         match self {
@@ -174,7 +184,7 @@ impl Cost {
         }
     }
 
-    /// Where the frame stands relative to the resubmit limit.
+    /// Compares this cost against the resubmit limit.
     #[must_use]
     pub const fn limit(self) -> Limit {
         if self.resubmits >= LIMIT {
@@ -188,9 +198,11 @@ impl Cost {
 }
 
 impl Load {
-    /// A bridge without traces. `vlans` has the numbers of gateway routers and of localnet ports on each VLAN.
+    /// Estimates the load when no traces are available. `vlans` holds a
+    /// `(gateway routers, localnet ports)` pair for each VLAN.
     ///
-    /// A request for the node's address gets no estimate: only the flows show whether every router answers it.
+    /// Requests for the node's address are not estimated, because only the flows show whether every
+    /// router replies to them.
     #[must_use]
     pub fn estimated(vlans: &[(usize, usize)], is_steered: Option<bool>) -> Self {
         let mut load = Self {
@@ -225,7 +237,7 @@ impl Load {
         load
     }
 
-    /// Judges the bridge.
+    /// Computes the verdict for this bridge.
     #[must_use]
     pub fn need(&self) -> Need<String> {
         let answer = self.answer();
@@ -262,7 +274,8 @@ impl Load {
         self.is_steered == Some(true)
     }
 
-    /// Each address that moves takes one packet of the meter for each router.
+    /// Returns how many addresses can move at once, given that each one costs a metered packet per
+    /// router.
     fn addresses_at_once(&self) -> Option<usize> {
         if self.is_steered() {
             return None;
@@ -271,7 +284,7 @@ impl Load {
         capacity.checked_div(self.routers)
     }
 
-    /// The meter's capacity, if the pods' ordinary traffic depends on it.
+    /// Returns the meter capacity if regular pod traffic depends on it.
     fn capacity_for_pods(&self) -> Option<usize> {
         if self.setup.is_local_gateway {
             return None;
@@ -279,8 +292,10 @@ impl Load {
         self.setup.meter.capacity()
     }
 
-    /// Returns the cost of a request for the node's address, in shared gateway mode only. No packet
-    /// is lost if that request exceeds the limit, but other frames are then near their limits too.
+    /// Returns the cost of a request for the node's address, or `None` in local gateway mode.
+    ///
+    /// Nothing is lost when this request exceeds the limit, but it is a sign that other frames are
+    /// close to their limits too.
     fn limiting_request(&self) -> Option<Cost> {
         if self.setup.is_local_gateway {
             return None;
@@ -291,7 +306,7 @@ impl Load {
     fn step(&self, answer: Answer) -> Step {
         let is_tight = self
             .addresses_at_once()
-            .is_some_and(|addresses| addresses < FEW_ADDRESSES);
+            .is_some_and(|addresses| addresses < SMALL_FAILOVER_ADDRESSES);
         match answer {
             Answer::Yes | Answer::Soon => Step::Steer,
             Answer::No if is_tight || self.observed.stale_macs || self.observed.meter_loss => {
@@ -346,7 +361,7 @@ impl Load {
     }
 }
 
-/// Whether `used` is at least 80 % of `limit`.
+/// Returns `true` if `used` is at least 80% of `limit`.
 #[must_use]
 pub const fn is_near(used: usize, limit: usize) -> bool {
     used.saturating_mul(100) >= limit.saturating_mul(NEAR_PERCENT)
@@ -365,7 +380,7 @@ impl fmt::Display for Answer {
     }
 }
 
-/// The summary and all reasons, in one line.
+/// Formats the summary and reasons on a single line.
 impl<T: fmt::Display> fmt::Display for Need<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.summary)?;

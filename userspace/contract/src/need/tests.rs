@@ -1,8 +1,10 @@
+//! Tests the steering verdict across router counts, meter settings and gateway modes.
+
 use super::{Answer, Cost, Load, Meter, Step};
 
-const USUAL: Meter = Meter::Packets { rate: 25, burst: 0 };
+const DEFAULT_METER: Meter = Meter::Packets { rate: 25, burst: 0 };
 
-fn traced(routers: usize, meter: Meter) -> Load {
+fn traced_load(routers: usize, meter: Meter) -> Load {
     let mut load = Load::estimated(&[(routers, 0)], Some(false));
     load.is_estimate = false;
     load.setup.meter = meter;
@@ -14,7 +16,7 @@ fn traced(routers: usize, meter: Meter) -> Load {
 }
 
 #[test]
-fn the_usual_meter_is_the_first_limit() {
+fn default_meter_is_hit_before_resubmit_limit() {
     for (routers, answer, room) in [
         (6, Answer::No, 19),
         (21, Answer::Soon, 4),
@@ -22,64 +24,70 @@ fn the_usual_meter_is_the_first_limit() {
         (26, Answer::Yes, 0),
         (101, Answer::Yes, 0),
     ] {
-        let need = traced(routers, USUAL).need();
+        let need = traced_load(routers, DEFAULT_METER).need();
         assert_eq!((need.answer, need.room), (answer, Some(room)), "{need}");
         assert_eq!(need.routers_within_meter, Some(routers.min(25)));
     }
-    let text = traced(46, USUAL).need().to_string();
+    let text = traced_load(46, DEFAULT_METER).need().to_string();
     assert!(text.contains("only 25 of 46") && text.contains("pods of 21 networks"));
 }
 
 #[test]
-fn a_burst_size_replaces_the_rate() {
+fn burst_size_overrides_rate() {
     let meter = |burst| Meter::Packets { rate: 25, burst };
-    assert_eq!(traced(26, meter(100)).need().answer, Answer::No);
-    assert_eq!(traced(11, meter(10)).need().answer, Answer::Yes);
+    assert_eq!(traced_load(26, meter(100)).need().answer, Answer::No);
+    assert_eq!(traced_load(11, meter(10)).need().answer, Answer::Yes);
 }
 
 #[test]
-fn a_request_over_the_limit_explains_the_log_and_is_no_loss() {
-    let need = traced(46, Meter::Unlimited).need();
+fn node_request_over_limit_is_reported_as_harmless() {
+    let need = traced_load(46, Meter::Unlimited).need();
     assert_eq!((need.answer, need.room), (Answer::Soon, Some(0)));
     assert!(need.to_string().contains("over 4096 resubmit actions"));
-    assert_eq!(traced(101, Meter::Unlimited).need().answer, Answer::Yes);
+    assert_eq!(
+        traced_load(101, Meter::Unlimited).need().answer,
+        Answer::Yes
+    );
 }
 
 #[test]
-fn a_limit_that_was_not_checked_never_gives_no() {
-    let untraced = |routers| Load {
+fn unchecked_limit_prevents_all_clear() {
+    let untraced_load = |routers| Load {
         frames: None,
         node_request: None,
-        ..traced(routers, USUAL)
+        ..traced_load(routers, DEFAULT_METER)
     };
-    assert_eq!(traced(6, Meter::NotRead).need().answer, Answer::Unknown);
-    assert_eq!(untraced(6).need().answer, Answer::Unknown);
-    assert_eq!(untraced(26).need().answer, Answer::Yes);
+    assert_eq!(
+        traced_load(6, Meter::NotRead).need().answer,
+        Answer::Unknown
+    );
+    assert_eq!(untraced_load(6).need().answer, Answer::Unknown);
+    assert_eq!(untraced_load(26).need().answer, Answer::Yes);
 }
 
 #[test]
-fn steering_is_not_advised_for_a_localnet_flood() {
+fn steering_is_not_recommended_for_localnet_flood() {
     let load = Load {
         frames: Some(Cost {
             resubmits: 4_096,
             room: Some(0),
         }),
         localnet_advice: Some("move pods".to_owned()),
-        ..traced(3, USUAL)
+        ..traced_load(3, DEFAULT_METER)
     };
     assert_eq!(load.need().answer, Answer::NoCure);
     assert!(load.need().to_string().contains("move pods"));
 }
 
 #[test]
-fn an_estimate_is_marked_and_allows_for_steering() {
+fn estimated_verdict_includes_caveats() {
     let text = Load::estimated(&[(101, 0)], None).need().to_string();
     assert!(text.starts_with("needs steering, unless it is steered already"));
     assert!(text.contains("(an estimate)"));
 }
 
 #[test]
-fn the_meters_load_is_routers_times_addresses() {
+fn meter_load_scales_with_routers_and_addresses() {
     for (routers, addresses, step) in [
         (1, 25, Step::Nothing),
         (5, 5, Step::Nothing),
@@ -87,7 +95,7 @@ fn the_meters_load_is_routers_times_addresses() {
         (16, 1, Step::Heal),
         (26, 0, Step::Steer),
     ] {
-        let need = traced(routers, USUAL).need();
+        let need = traced_load(routers, DEFAULT_METER).need();
         assert_eq!((need.addresses_at_once, need.step), (Some(addresses), step));
         assert_eq!(
             need.summary.contains("does not need"),
@@ -97,8 +105,8 @@ fn the_meters_load_is_routers_times_addresses() {
 }
 
 #[test]
-fn what_was_observed_overrides_the_prediction() {
-    let mut load = traced(5, USUAL);
+fn observed_failures_override_prediction() {
+    let mut load = traced_load(5, DEFAULT_METER);
     load.observed.stale_macs = true;
     assert_eq!(load.need().step, Step::Heal);
     load.observed.resubmit_limit = true;
@@ -108,8 +116,8 @@ fn what_was_observed_overrides_the_prediction() {
 }
 
 #[test]
-fn failovers_and_first_connections_concern_all_pods_only_in_shared_gateway_mode() {
-    let mut load = traced(40, USUAL);
+fn meter_affects_all_pods_only_in_shared_gateway_mode() {
+    let mut load = traced_load(40, DEFAULT_METER);
     assert!(load.need().to_string().contains("first IPv4 connections"));
     load.setup.is_local_gateway = true;
     let text = load.need().to_string();
@@ -121,17 +129,17 @@ fn failovers_and_first_connections_concern_all_pods_only_in_shared_gateway_mode(
 }
 
 #[test]
-fn the_verdict_has_one_figure_for_resubmits() {
-    let text = traced(31, USUAL).need().to_string();
+fn verdict_reports_single_resubmit_count() {
+    let text = traced_load(31, DEFAULT_METER).need().to_string();
     assert_eq!(text.matches("of 4096").count(), 1, "{text}");
     assert!(text.contains("3751 of 4096"), "{text}");
 }
 
 #[test]
-fn localnet_ports_count_on_their_own_vlan() {
+fn localnet_ports_are_counted_per_vlan() {
     let answer = |vlans: &[_]| {
         let mut load = Load::estimated(vlans, None);
-        load.setup.meter = USUAL;
+        load.setup.meter = DEFAULT_METER;
         load.need().answer
     };
     assert_eq!(answer(&[(3, 300)]), Answer::NoCure);

@@ -1,4 +1,4 @@
-//! The verdict in words.
+//! Builds the human-readable summary and reasons for a bridge's verdict.
 
 use super::{Answer, Cost, LIMIT, Limit, Load, Meter, Step};
 use crate::List;
@@ -116,7 +116,7 @@ impl Load {
         )
     }
 
-    fn takes(&self, cost: Cost) -> String {
+    fn cost_description(&self, cost: Cost) -> String {
         let resubmits = cost.resubmits;
         match (cost.limit(), self.is_estimate) {
             (Limit::Over, false) => format!("needs more than {LIMIT} resubmits"),
@@ -130,38 +130,45 @@ impl Load {
         let Some(cost) = self.frames else {
             return "resubmits were not checked: no frame was traced".to_owned();
         };
-        let takes = format!("a frame for the gateway routers {}", self.takes(cost));
+        let cost_description = format!(
+            "a frame for the gateway routers {}",
+            self.cost_description(cost)
+        );
         match (cost.limit(), &self.localnet_advice) {
-            (Limit::Over | Limit::Near, Some(advice)) => format!("{takes}; {advice}"),
+            (Limit::Over | Limit::Near, Some(advice)) => format!("{cost_description}; {advice}"),
             (Limit::Over, None) => format!(
-                "{takes}: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", and the last routers miss the frame{}",
+                "{cost_description}: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", and the last routers miss the frame{}",
                 if self.setup.is_local_gateway {
                     ""
                 } else {
                     ", so their pods may not reach its sender"
                 }
             ),
-            _ if cost.room.is_some() => takes,
-            _ if self.is_steered() => format!("{takes}, for any number of networks"),
-            _ => format!("{takes}, but the traced frames do not reach the routers"),
+            _ if cost.room.is_some() => cost_description,
+            _ if self.is_steered() => format!("{cost_description}, for any number of networks"),
+            _ => format!("{cost_description}, but the traced frames do not reach the routers"),
         }
     }
 
-    /// The reason about a request for the node's address, if that is the frame that limits the bridge.
+    /// Describes the cost of requests for the node's address, if they are the bottleneck on this
+    /// bridge.
     fn request_reason(&self) -> Option<String> {
         let cost = self.node_request?;
         let frames = self.frames?;
         if frames.limit() == Limit::Over || frames.resubmits >= cost.resubmits {
             return None;
         }
-        let takes = format!("a request for the node's address {}", self.takes(cost));
+        let cost_description = format!(
+            "a request for the node's address {}",
+            self.cost_description(cost)
+        );
         match cost.limit() {
             Limit::Over => Some(format!(
-                "{takes}, because every router answers it: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", but the first \
+                "{cost_description}, because every router answers it: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", but the first \
                  answers still leave, so pods lose no packet by that"
             )),
             _ if self.is_steered() || frames.room.is_none() => None,
-            _ => Some(takes),
+            _ => Some(cost_description),
         }
     }
 }

@@ -10,11 +10,11 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 use super::{Api, Error, invalid, websocket::connection_lost};
 use crate::text::Text;
 
-// The channels of the exec protocol.
+// Channel numbers in the exec protocol.
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const STATUS: u8 = 3;
-/// The most bytes that are kept of standard error, and of the exec status.
+/// Maximum number of bytes buffered for each of stderr and the exec status.
 const MAX_DIAGNOSTICS: usize = 16 << 10;
 
 /// The container in which a command runs.
@@ -25,7 +25,7 @@ pub(crate) struct Container {
     pub(crate) name: String,
 }
 
-/// The exit code and standard error of a command that has ended.
+/// Exit code and stderr from a finished command.
 #[derive(Debug)]
 pub(crate) struct Exit {
     pub(crate) code: u8,
@@ -37,8 +37,10 @@ impl Exit {
         Self { code, stderr }
     }
 
-    /// Pairs the parsed output with the exit code. Fails only if parsing did, whatever the exit code: `why` prints a
-    /// report and may exit with 2.
+    /// Pairs the parsed output with the exit code.
+    ///
+    /// A non-zero code is not an error as long as the output parses, because `why` can print a
+    /// valid report and still exit with 2.
     pub(crate) fn answer<T>(&self, parsed: serde_json::Result<T>) -> Result<(T, u8), Error> {
         match parsed {
             Ok(answer) => Ok((answer, self.code)),
@@ -47,7 +49,8 @@ impl Exit {
         }
     }
 
-    /// The notes and warnings on standard error, and the log's warnings without their time and module.
+    /// Extracts notes and warnings from stderr. Warnings from the logger have their timestamp and
+    /// module stripped.
     pub(crate) fn caveats(&self) -> Vec<Text> {
         let stderr = String::from_utf8_lossy(&self.stderr);
         let caveats = stderr.lines().filter_map(|line| {
@@ -59,7 +62,7 @@ impl Exit {
         caveats.map(Text::new).collect()
     }
 
-    /// The failed command's error message, from standard error.
+    /// Extracts the error message from stderr after a failure.
     pub(crate) fn error(&self) -> Error {
         let stderr = String::from_utf8_lossy(&self.stderr);
         let line = stderr.lines().find_map(|line| line.strip_prefix("error: "));
@@ -104,7 +107,7 @@ impl Status {
 }
 
 impl Api {
-    /// Runs `neighsteer` with these arguments and no shell. Fails as soon as standard output exceeds `max_mib` MiB.
+    /// Runs `neighsteer` directly, without a shell. Fails as soon as stdout exceeds `max_mib` MiB.
     pub(crate) async fn exec(
         &self,
         container: &Container,
@@ -144,17 +147,18 @@ impl Api {
                         let error = format!("the answer is larger than {max_mib} MiB");
                         return Err(Error::other(error));
                     }
-                    let written = stdout.write_all(bytes);
-                    written.map_err(|error| {
+                    let result = stdout.write_all(bytes);
+                    result.map_err(|error| {
                         Error::other(format!("cannot save the answer: {error}"))
                     })?;
                 }
                 Some((&STDERR, bytes)) => append(&mut stderr, bytes),
                 Some((&STATUS, bytes)) => {
                     append(&mut status, bytes);
-                    // The status follows all output.
+                    // The status is sent after all other output.
                     if let Ok(status) = serde_json::from_slice::<Status>(&status) {
-                        // Without this the API server logs an error. The answer is complete in any case.
+                        // Close cleanly so the API server doesn't log an error. We already have the
+                        // full response, so a failure here is harmless.
                         let _ = timeout(Duration::from_secs(1), socket.close(None)).await;
                         let code = status.code()?;
                         return Ok(Exit { code, stderr });

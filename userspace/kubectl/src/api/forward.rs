@@ -1,4 +1,5 @@
-//! One GET of an agent's HTTP port, as through `kubectl port-forward`.
+//! Sends a single GET request to an agent's HTTP port, tunnelled the same way as
+//! `kubectl port-forward`.
 
 use std::time::Duration;
 
@@ -8,12 +9,12 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 
 use super::{Api, Container, Error, websocket::connection_lost};
 
-// The channels of the port-forward protocol.
+// Channel numbers in the port-forward protocol.
 const DATA: u8 = 0;
 const ERROR: u8 = 1;
-/// The length in bytes of the port number with which each port-forward channel begins.
+/// Each port-forward channel starts with the port number, which takes this many bytes.
 const PORT_PREFIX_LEN: usize = 2;
-/// The most bytes of a response's status line and headers.
+/// Maximum combined size of the status line and headers, in bytes.
 const MAX_HEAD: usize = 8 << 10;
 
 impl Api {
@@ -51,7 +52,8 @@ impl Api {
                 return Err(Error::other(error));
             }
             if let Some((status, body)) = data.get(PORT_PREFIX_LEN..).and_then(parse_response) {
-                // Without this the API server logs an error. The answer is complete in any case.
+                // Close cleanly so the API server doesn't log an error. We already have the full
+                // response, so a failure here is harmless.
                 let _ = timeout(Duration::from_secs(1), socket.close(None)).await;
                 return Ok((status, body.to_vec()));
             }
@@ -60,7 +62,8 @@ impl Api {
     }
 }
 
-/// The HTTP status and the body; `None` while the response is incomplete. The agent always sends a `content-length`.
+/// Parses the HTTP status and body, or returns `None` if the response is still incomplete. Relies
+/// on the agent always sending `content-length`.
 fn parse_response(bytes: &[u8]) -> Option<(u16, &[u8])> {
     let mut windows = bytes.windows(4).take(MAX_HEAD);
     let (head, body) = bytes.split_at(windows.position(|window| window == b"\r\n\r\n")? + 4);

@@ -1,4 +1,5 @@
-//! Makes a client from the user's kubeconfig. That file holds secrets, so no error quotes its content.
+//! Builds a Kubernetes client from the user's kubeconfig and command-line flags. Errors never quote
+//! the file, since it contains secrets.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -23,9 +24,9 @@ use secrecy::ExposeSecret as _;
 
 use crate::args::Access;
 
-/// The size limit of a kubeconfig, in bytes: ample for keys and certificates.
+/// Maximum kubeconfig size in bytes. This leaves plenty of room for keys and certificates.
 const MAX_KUBECONFIG: u64 = 16 << 20;
-/// The most bytes that are read of a token file. No server accepts a longer header.
+/// Maximum number of bytes to read from a token file. No server would accept a longer header.
 const MAX_TOKEN: u64 = 1 << 20;
 
 pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
@@ -46,7 +47,7 @@ pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
     })
 }
 
-/// Prints a warning once, although each file or connection may cause it.
+/// Prints a warning only once, however many files or connections trigger it.
 fn warn(text: &'static str) {
     static PRINTED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     if PRINTED.lock().is_ok_and(|mut printed| printed.insert(text)) {
@@ -54,7 +55,8 @@ fn warn(text: &'static str) {
     }
 }
 
-/// Reads the file of `--kubeconfig`, or else the existing files of `$KUBECONFIG`, or else `~/.kube/config`.
+/// Loads the kubeconfig from `--kubeconfig`, `$KUBECONFIG` or `~/.kube/config`, in that order of
+/// preference. Missing files in `$KUBECONFIG` are skipped.
 pub(crate) fn read(access: &Access) -> Result<Kubeconfig, KubeconfigError> {
     if let Some(path) = &access.kubeconfig {
         return read_file(path);
@@ -72,7 +74,7 @@ pub(crate) fn read(access: &Access) -> Result<Kubeconfig, KubeconfigError> {
     neighsteer_kubeclient::merge(files.collect::<Result<Vec<_>, _>>()?)
 }
 
-/// Reads one kubeconfig, which may be a pipe. Every error names the file.
+/// Reads one kubeconfig, which may be a pipe. All errors include the path.
 fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     let read = || {
         let mut bytes = Vec::new();
@@ -91,19 +93,19 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     read().map_err(|error| KubeconfigError::ReadConfig(error, path.to_owned()))
 }
 
-/// The client configuration of the chosen context; flags override the kubeconfig. Without a context, `--cluster` or
-/// `--server`, it is the pod's in-cluster configuration.
+/// Builds the client configuration for the selected context, with flags overriding the kubeconfig.
+/// Falls back to the in-cluster configuration if there is no context, `--cluster` or `--server`.
 fn config(access: &Access) -> Result<Config, ClientError> {
     let file = read(access)?;
     let name = access.context.clone().or(file.current_context);
     let mut context = match name.filter(|name| !name.is_empty()) {
         Some(name) => {
-            let named = file.contexts.into_iter().find(|named| named.name == name);
-            let named = named.ok_or(KubeconfigError::LoadContext(name))?;
-            named.context.unwrap_or_default()
+            let item = file.contexts.into_iter().find(|item| item.name == name);
+            let item = item.ok_or(KubeconfigError::LoadContext(name))?;
+            item.context.unwrap_or_default()
         }
         None if access.cluster.is_some() || access.server.is_some() => Default::default(),
-        // In a pod, kubectl uses the service account.
+        // Like kubectl, use the service account when running in a pod.
         None => {
             let error = if file.clusters.is_empty() {
                 KubeconfigError::FindPath
@@ -116,26 +118,26 @@ fn config(access: &Access) -> Result<Config, ClientError> {
 
     context.cluster = access.cluster.clone().unwrap_or(context.cluster);
     let mut clusters = file.clusters.into_iter();
-    let cluster = clusters.find(|named| named.name == context.cluster);
+    let cluster = clusters.find(|item| item.name == context.cluster);
     if cluster.is_none() && (access.server.is_none() || access.cluster.is_some()) {
         return Err(KubeconfigError::LoadClusterOfContext(context.cluster).into());
     }
 
     let user_name = access.user.clone().or(context.user).unwrap_or_default();
     let mut users = file.auth_infos.into_iter();
-    let user = users.find(|named| named.name == user_name);
+    let user = users.find(|item| item.name == user_name);
     if user.is_none() && access.user.is_some() {
         warn(
             "the kubeconfig does not have the user of --user, so none of its credentials are used",
         );
     }
-    let mut cluster = cluster.and_then(|named| named.cluster).unwrap_or_default();
-    let mut user = user.and_then(|named| named.auth_info).unwrap_or_default();
+    let mut cluster = cluster.and_then(|item| item.cluster).unwrap_or_default();
+    let mut user = user.and_then(|item| item.auth_info).unwrap_or_default();
     apply_flags(access, &mut cluster, &mut user);
 
     context.user = Some(user_name.clone());
     let name = "chosen".to_owned();
-    let chosen = Kubeconfig {
+    let effective_config = Kubeconfig {
         clusters: vec![NamedCluster {
             name: context.cluster.clone(),
             cluster: Some(cluster),
@@ -154,7 +156,7 @@ fn config(access: &Access) -> Result<Config, ClientError> {
         }],
         ..Kubeconfig::default()
     };
-    neighsteer_kubeclient::config(chosen, warn)
+    neighsteer_kubeclient::config(effective_config, warn)
 }
 
 fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
@@ -172,7 +174,7 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
     if let Some(token) = &access.token {
         user.token = Some(token.as_str().into());
         user.token_file = None;
-        // kube would prefer the kubeconfig's login to the flag.
+        // Otherwise kube would prefer the kubeconfig's username and password over `--token`.
         user.username = None;
         user.password = None;
     }
@@ -190,7 +192,8 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
     }
 }
 
-/// Applies `--as`, `--as-group`, `--as-uid` and `--as-user-extra`. Each flag overrides only its own field of the kubeconfig.
+/// Applies `--as`, `--as-group`, `--as-uid` and `--as-user-extra`. Each flag overrides only the
+/// corresponding kubeconfig field.
 fn impersonate(access: &Access, user: &mut AuthInfo) -> anyhow::Result<()> {
     user.impersonate = access.as_user.clone().or(user.impersonate.take());
     user.impersonate_uid = access.as_uid.clone().or(user.impersonate_uid.take());
@@ -220,8 +223,8 @@ fn impersonate(access: &Access, user: &mut AuthInfo) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sets `user.token` to the trimmed token, read from the token file if none is inline. Fails if the token is no valid
-/// HTTP header value, at which kube would panic.
+/// Trims the token and stores it in `user.token`, loading it from the token file if it isn't
+/// inline. Rejects tokens that are not valid HTTP header values, because kube panics on them.
 fn trim_token(user: &mut AuthInfo) -> anyhow::Result<()> {
     let token = match (&user.token, &user.token_file) {
         (Some(token), _) => token.expose_secret().to_owned(),
@@ -266,7 +269,7 @@ mod tests {
     use crate::args::Args;
 
     #[test]
-    fn each_flag_for_impersonation_overrides_only_its_own_field() {
+    fn impersonation_flags_override_fields_independently() {
         let access = |flag| Args::parse_from(["", "status", flag]).access;
         for (flag, name, group) in [
             ("--as=admin", "admin", "ops"),

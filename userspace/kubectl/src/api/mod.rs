@@ -1,4 +1,5 @@
-//! The API server: lists of objects, commands in pods, and their ports.
+//! A small Kubernetes API client that fetches and lists objects, runs commands in pods and forwards
+//! ports.
 
 mod exec;
 mod forward;
@@ -18,19 +19,19 @@ use tokio::time::{sleep, timeout};
 pub(crate) use self::exec::{Container, Exit};
 use crate::{args::Access, text::Text};
 
-/// Objects in a page of a list.
+/// Number of objects to request per page.
 const PAGE_SIZE: &str = "100";
-/// The most pages of a list.
+/// Maximum number of pages to fetch for one list.
 const MAX_PAGES: usize = 2_000;
-/// The longest page, in bytes.
+/// Maximum page size in bytes.
 const MAX_PAGE_BYTES: usize = 64 << 20;
-/// The most bytes that are read of an error response.
+/// Maximum number of bytes to read from an error response.
 const MAX_ERROR_BYTES: usize = 64 << 10;
-/// The `Accept` header with which the API server sends only the objects' metadata.
+/// `Accept` header that requests object metadata only.
 const ONLY_METADATA: &str =
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
-/// Why a request or a command in a pod has failed.
+/// An error from an API request or from a command run in a pod.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     #[error(
@@ -61,22 +62,23 @@ impl Error {
         Self::Other(Text::new(text))
     }
 
-    /// Whether the user's credentials or rights are the cause, so that every other node would fail too.
+    /// Returns `true` for authentication and authorisation errors, which would affect every other
+    /// node too.
     pub(crate) const fn is_access_denied(&self) -> bool {
         matches!(self, Self::Forbidden { .. } | Self::Unauthorized)
     }
 
-    /// The error for an HTTP error response. A 403 is `Forbidden` only with RBAC's message: an admission webhook or a
-    /// kubelet may answer 403 too.
+    /// Converts an HTTP error response. A 403 only maps to `Forbidden` if it carries an RBAC
+    /// message, since admission webhooks and kubelets can return 403 too.
     fn from_response(status: StatusCode, body: &[u8]) -> Self {
         #[derive(Deserialize)]
-        struct Refusal {
+        struct ErrorBody {
             message: Text,
         }
 
-        let message = serde_json::from_slice(body).map(|refusal: Refusal| refusal.message);
+        let message = serde_json::from_slice(body).map(|error_body: ErrorBody| error_body.message);
         let message = message.unwrap_or_else(|_| Text::new(status.to_string()));
-        let missing_right = || {
+        let parse_rbac_denial = || {
             let (_, rest) = message.split_once("\" cannot ")?;
             let (verb, rest) = rest.split_once(" resource \"")?;
             let (resource, rest) = rest.split_once('"')?;
@@ -91,7 +93,7 @@ impl Error {
                 scope: Text::new(scope),
             })
         };
-        match (status, missing_right()) {
+        match (status, parse_rbac_denial()) {
             (StatusCode::UNAUTHORIZED, _) => Self::Unauthorized,
             (StatusCode::FORBIDDEN, Some(error)) => error,
             (StatusCode::NOT_FOUND, _) => Self::NotFound(message),
@@ -100,15 +102,15 @@ impl Error {
     }
 }
 
-/// The error for an agent's answer that cannot be parsed.
+/// Builds the error for an agent response that fails to parse.
 pub(crate) fn invalid(error: serde_json::Error) -> Error {
     Error::other(format!("the answer is invalid: {error}"))
 }
 
-/// A client with the user's credentials.
+/// An API client authenticated as the user.
 pub(crate) struct Api {
     client: Client,
-    /// The timeout of one request for objects.
+    /// Per-request timeout for fetching objects.
     timeout: Duration,
 }
 
@@ -133,13 +135,13 @@ struct PageMetadata {
 }
 
 impl Api {
-    /// Reads the kubeconfig, and may run its credential plugin.
+    /// Creates a client from the kubeconfig. This may run a credential plugin.
     pub(crate) fn new(access: &Access, timeout: Duration) -> anyhow::Result<Self> {
         let client = kubeconfig::client(access)?;
         Ok(Self { client, timeout })
     }
 
-    /// The namespace of the kubeconfig's context.
+    /// Returns the namespace set in the kubeconfig context.
     pub(crate) fn default_namespace(&self) -> &str {
         self.client.default_namespace()
     }
@@ -149,7 +151,7 @@ impl Api {
         self.fetch(path, "application/json").await
     }
 
-    /// Calls `each` with every object of a list. Only one page is in memory at a time.
+    /// Lists objects and calls `each` on every one. Only one page is held in memory at a time.
     pub(crate) async fn list<T: DeserializeOwned>(
         &self,
         query: Query<'_>,
@@ -194,12 +196,12 @@ impl Api {
                 Error::other(format!("the API server's answer is invalid: {error}"))
             })
         };
-        let fetched = timeout(self.timeout, fetch).await;
-        fetched.unwrap_or(Err(Error::Timeout(self.timeout)))
+        let result = timeout(self.timeout, fetch).await;
+        result.unwrap_or(Err(Error::Timeout(self.timeout)))
     }
 
-    /// Sends a GET, and repeats it while the API server answers 429; the caller sets the timeout. Any other status but
-    /// 2xx and 101 is an error.
+    /// Sends a GET request, retrying on 429. Any other status except 2xx or 101 is an error. The
+    /// caller is responsible for applying a timeout.
     async fn send(&self, target: &str, headers: &[(&str, &str)]) -> Result<Response<Body>, Error> {
         let mut backoff = Duration::from_millis(250);
         loop {
@@ -233,7 +235,8 @@ impl Api {
     }
 }
 
-/// The error for a request that got no response. It names only the innermost cause, which is the specific one.
+/// Builds the error for a request that received no response. Only the innermost cause is reported,
+/// as it is the most specific.
 fn no_response(error: &kube::Error) -> Error {
     let cause = redacted(error).unwrap_or_else(|| match TlsRefusal::of(error) {
         Some(TlsRefusal::ByClient(reason)) => format!(

@@ -1,4 +1,4 @@
-//! The fields of Kubernetes objects that the plugin reads.
+//! Minimal Kubernetes object definitions, containing only the fields the plugin uses.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,8 @@ pub(crate) struct Metadata {
     pub(crate) deletion_timestamp: Option<String>,
 }
 
-/// The annotations that the plugin reads: OVN-Kubernetes' JSON on a Node, and the chart's settings on an agent's pod.
+/// Annotations used by the plugin. OVN-Kubernetes sets the JSON ones on Nodes, and the chart puts
+/// the settings on agent pods.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Annotations {

@@ -1,4 +1,5 @@
-//! A WebSocket to a pod. Each message begins with the number of its channel.
+//! Opens the WebSocket connections used for exec and port-forward. In both protocols, each message
+//! starts with a channel number.
 
 use http::StatusCode;
 use hyper::upgrade::Upgraded;
@@ -10,7 +11,7 @@ use tokio_tungstenite::{
 
 use super::{Api, Error};
 
-/// The longest WebSocket message, in bytes. A kubelet sends 32 KiB at a time.
+/// Maximum WebSocket message size in bytes. The kubelet sends 32 KiB at a time.
 const MAX_MESSAGE: usize = 1 << 20;
 
 impl Api {

@@ -1,4 +1,5 @@
-//! `bundle`: saves each agent's archive in one folder. No archive is unpacked.
+//! Implements `bundle`, which downloads a support bundle from each agent into one directory. The
+//! archives are never extracted.
 
 use std::{
     fs::{self, DirBuilder},
@@ -23,9 +24,10 @@ use crate::{
     text::Text,
 };
 
-/// The size limit of a node's archive, or of all answers together of an agent that has no `bundle`.
+/// Per-node download limit. It applies to the archive, or to the combined output of the fallback
+/// commands.
 const MAX_ARCHIVE_MIB: usize = 64;
-/// The commands whose JSON is saved instead of an archive, if an agent has no `bundle`.
+/// Commands whose JSON output is saved instead when an agent doesn't support `bundle`.
 const FALLBACK_COMMANDS: [&[&str]; 10] = [
     &["status"],
     &["incidents", "--all"],
@@ -47,7 +49,7 @@ pub(super) async fn run(
     let is_default = folder.is_none();
     let folder = &folder.map_or_else(default, Path::to_owned);
     let name = Text::new(folder.to_string_lossy());
-    let entries = private_folder(folder).and_then(|()| fs::read_dir(folder));
+    let entries = create_private_dir(folder).and_then(|()| fs::read_dir(folder));
     let mut entries = entries.with_context(|| format!("cannot create the folder {name}"))?;
     ensure!(
         entries.next().is_none(),
@@ -64,7 +66,7 @@ pub(super) async fn run(
     };
     let coverage = fleet.each(fleet.agents(), query, merge).await;
     if is_default && report.nodes.is_empty() {
-        // Ignore a failure to remove the empty folder: it would hide why no node was saved.
+        // Best-effort cleanup. Reporting a failure here would mask the reason nothing was saved.
         let _ = fs::remove_dir(folder);
     }
     let coverage = coverage?;
@@ -75,9 +77,9 @@ pub(super) async fn run(
     Ok((report, coverage))
 }
 
-/// Creates a folder with mode 0700 on Unix: a bundle has addresses and the names of tenants' networks. An existing
-/// folder is accepted, and keeps its mode.
-fn private_folder(path: &Path) -> io::Result<()> {
+/// Creates a directory with mode 0700 on Unix, since bundles contain addresses and tenant network
+/// names. An existing directory is left as it is.
+fn create_private_dir(path: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
@@ -92,7 +94,7 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
     if !is_name(&agent.node) {
         return Err(Error::other("the node's name is not valid as a file name"));
     }
-    // The file is deleted unless the archive arrives whole and in time.
+    // Use a temporary file so that partial or timed-out downloads are deleted.
     let mut file = NamedTempFile::new_in(folder).map_err(save_error)?;
     let exec = fleet.api.exec(
         &agent.container,
@@ -105,7 +107,7 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
         drop(file);
         return match exit.error() {
             Error::Other(message) if message.starts_with("unrecognized subcommand") => {
-                save_answers(fleet, agent, folder).await
+                save_fallback_output(fleet, agent, folder).await
             }
             error => Err(error),
         };
@@ -113,10 +115,10 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
 
     fleet.add_caveats(agent, exit.caveats());
     let archive = BufReader::new(file.reopen().map_err(save_error)?);
-    let inspected = spawn_blocking(|| inspect(archive))
+    let validation = spawn_blocking(|| inspect(archive))
         .await
         .map_err(save_error)?;
-    inspected.map_err(|error| Error::other(format!("the archive is refused: {error}")))?;
+    validation.map_err(|error| Error::other(format!("the archive is refused: {error}")))?;
     let path = format!("{}.tar.gz", agent.node);
     let file = file
         .persist_noclobber(folder.join(&path))
@@ -128,17 +130,17 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
     })
 }
 
-async fn save_answers(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Error> {
-    let older = "the agent is too old for `bundle`: the JSON of its commands is saved instead";
+async fn save_fallback_output(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Error> {
+    let note = "the agent is too old for `bundle`: the JSON of its commands is saved instead";
     let mut saved = Saved {
         path: format!("{}.answers", agent.node),
         bytes: 0,
-        notes: vec![Text::new(older)],
+        notes: vec![Text::new(note)],
     };
-    let answers = tempfile::tempdir_in(folder).map_err(save_error)?;
+    let temp_dir = tempfile::tempdir_in(folder).map_err(save_error)?;
     for arguments in FALLBACK_COMMANDS {
         let name = arguments.first().unwrap_or(&"");
-        let mut file = NamedTempFile::new_in(&answers).map_err(save_error)?;
+        let mut file = NamedTempFile::new_in(&temp_dir).map_err(save_error)?;
         let arguments = [arguments, &["--output", "json"]].concat();
         let remaining_mib = MAX_ARCHIVE_MIB.saturating_sub(saved.bytes.div_ceil(1 << 20) as usize);
         let exit = fleet
@@ -151,7 +153,7 @@ async fn save_answers(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Sav
                     .push(Text::new(format!("{name}: {}", exit.error())));
             }
             Ok(_) => {
-                let file = file.persist(answers.path().join(format!("{name}.json")));
+                let file = file.persist(temp_dir.path().join(format!("{name}.json")));
                 saved.bytes += file
                     .map_err(save_error)?
                     .metadata()
@@ -161,6 +163,6 @@ async fn save_answers(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Sav
             Err(error) => saved.notes.push(Text::new(format!("{name}: {error}"))),
         }
     }
-    fs::rename(answers.keep(), folder.join(&saved.path)).map_err(save_error)?;
+    fs::rename(temp_dir.keep(), folder.join(&saved.path)).map_err(save_error)?;
     Ok(saved)
 }

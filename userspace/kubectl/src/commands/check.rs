@@ -1,4 +1,5 @@
-//! `check`: `doctor`, `audit` and a dry run on each node.
+//! Implements `check` for a live cluster by running `doctor`, `audit` and an agent dry run on each
+//! node.
 
 use neighsteer_contract::{List, audit::Audit, doctor::Check, dry_run::DryRun, status::Status};
 
@@ -11,13 +12,13 @@ use crate::{
     },
 };
 
-/// The flags that turn steering on, as `values-steer.yaml` does.
-const GATES: [&str; 2] = [
+/// Flags that enable steering, matching `values-steer.yaml`.
+const STEERING_FLAGS: [&str; 2] = [
     "--enable-network-segmentation",
     "--disable-udn-arp-ndp-flood",
 ];
-/// The size limit of a dry run's JSON, in MiB. An older agent lists every row that it would write, which takes half of
-/// this limit for 500 dual-stack networks on 500 nodes.
+/// Maximum size of the dry run output, in MiB. Older agents list every row they would write, which
+/// reaches half this limit with 500 dual-stack networks on 500 nodes.
 const MAX_DRY_RUN_MIB: usize = 256;
 
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)> {
@@ -32,7 +33,7 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)
     Ok((report, coverage?))
 }
 
-/// Checks one node. Its commands run one after the other, because they share the memory limit of the agent's pod.
+/// Checks one node. The commands run sequentially because they share the agent pod's memory limit.
 async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
     let mut check = NodeCheck::default();
     let (doctor, _): (List<Check>, _) = fleet.json(agent, &["doctor"]).await?;
@@ -40,7 +41,7 @@ async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
     if agent.is_dpu_host {
         return Ok(check);
     }
-    // If no agent answers, `doctor` has reported that.
+    // Errors can be ignored, since `doctor` has already reported an unresponsive agent.
     let status = fleet.json::<Status>(agent, &["status"]).await.ok();
     match fleet.json::<List<Audit>>(agent, &["audit"]).await {
         Ok((audits, _)) => check.add_audit(&audits, status.as_ref().map(|(status, _)| status)),
@@ -55,12 +56,12 @@ async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
 
 async fn dry_run(fleet: &Fleet, agent: &Agent) -> Result<(DryRun, u8), Error> {
     let run = async |flag: &str| {
-        let arguments = [["agent", flag], GATES].concat();
+        let arguments = [["agent", flag], STEERING_FLAGS].concat();
         fleet.long_json(agent, &arguments, MAX_DRY_RUN_MIB).await
     };
     match run("--dry-run=counts").await {
-        // An agent of release 0.1.0 or before refuses the value.
-        Err(Error::Other(refusal)) if refusal.contains("--dry-run") => run("--dry-run").await,
-        answer => answer,
+        // Versions up to 0.1.0 don't accept a value for `--dry-run`.
+        Err(Error::Other(message)) if message.contains("--dry-run") => run("--dry-run").await,
+        result => result,
     }
 }

@@ -1,4 +1,5 @@
-//! `check --from`: the verdict from a must-gather, a sosreport, database files or bundles.
+//! Implements `check --from`, which assesses nodes offline using a must-gather, a sosreport,
+//! database files or bundles.
 
 use std::{
     collections::BTreeMap,
@@ -20,14 +21,14 @@ use crate::{
     text::{Text, names},
 };
 
-/// The most paths that a warning lists without `-o wide`.
+/// Maximum number of paths listed in a warning, unless `-o wide` is used.
 const MAX_PATHS: usize = 5;
 
-/// Hands the files of one path to the collector, and shows on a terminal which is being read.
+/// Feeds the files under one input path to the collector, showing progress on the terminal.
 struct PathReader<'a> {
     collector: &'a mut Collector,
     root: &'a Path,
-    /// All paths that the user has named, without links.
+    /// All input paths, with symlinks resolved.
     roots: &'a [PathBuf],
     progress: &'a ProgressBar,
     has_files: bool,
@@ -44,8 +45,9 @@ impl PlainFiles for PathReader<'_> {
 
     fn failed(&mut self, path: &Path, error: Error) {
         self.has_files = true;
-        let is_read = |target: PathBuf| self.roots.iter().any(|root| target.starts_with(root));
-        if !(matches!(error, Error::Link) && path.canonicalize().is_ok_and(is_read)) {
+        let is_under_root =
+            |target: PathBuf| self.roots.iter().any(|root| target.starts_with(root));
+        if !(matches!(error, Error::Link) && path.canonicalize().is_ok_and(is_under_root)) {
             self.collector.failed(path, &error, path == self.root);
         }
     }
@@ -101,20 +103,25 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         );
     }
 
-    let chosen: Vec<_> = args.selection.nodes.iter().map(Text::new).collect();
-    if !chosen.is_empty() {
-        let missing = chosen.iter().filter(|node| !found.nodes.contains_key(node));
+    let selected_nodes: Vec<_> = args.selection.nodes.iter().map(Text::new).collect();
+    if !selected_nodes.is_empty() {
+        let missing = selected_nodes
+            .iter()
+            .filter(|node| !found.nodes.contains_key(node));
         let missing = names(missing, false);
         if !missing.is_empty() {
             warn("not read", &found.unread, args);
             bail!("the files have no readable database of {missing}");
         }
-        found.nodes.retain(|node, _| chosen.contains(node));
+        found.nodes.retain(|node, _| selected_nodes.contains(node));
         // Keep logs whose node is unknown: they may belong to a selected node.
-        found
-            .logs
-            .retain(|(node, ..)| node.as_ref().is_none_or(|node| chosen.contains(node)));
-        // A file that cannot be read does not name its node, but an archive with its databases may have had its log.
+        found.logs.retain(|(node, ..)| {
+            node.as_ref()
+                .is_none_or(|node| selected_nodes.contains(node))
+        });
+        // Unreadable files can't be attributed to a node. If the selected nodes are complete, only
+        // report the archives their databases came from, since those may also have contained their
+        // logs.
         if found.nodes.values().all(|node| node.gap().is_none()) {
             let sources = || found.nodes.values().flat_map(Node::sources);
             found
@@ -126,15 +133,15 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 }
 
 fn warn(label: &str, reasons: &BTreeMap<Text, Text>, args: &Args) {
-    let shown = if matches!(args.output, Some(Format::Wide)) {
+    let limit = if matches!(args.output, Some(Format::Wide)) {
         usize::MAX
     } else {
         MAX_PATHS
     };
-    for (path, reason) in reasons.iter().take(shown) {
+    for (path, reason) in reasons.iter().take(limit) {
         eprintln!("{label}: {path}: {reason}");
     }
-    let more = reasons.len().saturating_sub(shown);
+    let more = reasons.len().saturating_sub(limit);
     if more > 0 {
         eprintln!("{label}: {more} more, which `-o wide` lists");
     }

@@ -1,4 +1,5 @@
-//! The commands: which queries each one sends to which agents.
+//! Subcommand dispatch. Finds the agents, runs the subcommand's queries against them and prints the
+//! merged report.
 
 mod bundle;
 mod check;
@@ -26,11 +27,11 @@ use crate::{
     output::print,
 };
 
-/// The default of `--request-timeout` for commands that the agent answers from memory.
+/// Default `--request-timeout` for commands the agent serves from memory.
 const QUICK_TIMEOUT: Duration = Duration::from_secs(15);
-/// The default of `--request-timeout` for commands that read databases, trace frames or wait for a bridge.
+/// Default `--request-timeout` for commands that read databases, trace frames or wait for a bridge.
 const SLOW_TIMEOUT: Duration = Duration::from_mins(1);
-/// The largest answer of `bindings`, which lists every row that differs.
+/// Maximum response size for `bindings`, which lists every mismatched row.
 const MAX_BINDINGS_MIB: usize = 256;
 
 /// Runs the command, prints its report, and returns the exit code.
@@ -60,17 +61,17 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
         Command::Status | Command::Incidents { .. } | Command::Neighbors { .. } => QUICK_TIMEOUT,
         _ => SLOW_TIMEOUT,
     });
-    // A short timeout for nodes is not meant for listing pods and nodes.
+    // Don't let a short per-node timeout apply to listing pods and nodes.
     let api = Api::new(&args.access, timeout.max(QUICK_TIMEOUT))?;
-    let named = selection
+    let explicit_namespace = selection
         .agent_namespace
         .as_deref()
         .or(selection.namespace.as_deref());
-    let (pod, agents) = match (&args.command, named) {
+    let (pod, agents) = match (&args.command, explicit_namespace) {
         (Command::Why(why), _) => why::locate(&api, selection, &why.pod).await?,
-        (_, named) => {
-            let usual = || agents::usual_namespaces(&api, None);
-            let namespaces = named.map_or_else(usual, |namespace| vec![namespace]);
+        (_, explicit_namespace) => {
+            let defaults = || agents::usual_namespaces(&api, None);
+            let namespaces = explicit_namespace.map_or_else(defaults, |namespace| vec![namespace]);
             let agents = agents::find(&api, selection, &namespaces).await?;
             (String::new(), agents)
         }
@@ -93,16 +94,19 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
     }
 }
 
-async fn incidents(fleet: &Fleet, with_over: bool) -> anyhow::Result<(impl Report, Coverage)> {
+async fn incidents(
+    fleet: &Fleet,
+    include_resolved: bool,
+) -> anyhow::Result<(impl Report, Coverage)> {
     let mut arguments = vec!["incidents"];
-    if with_over {
+    if include_resolved {
         arguments.push("--all");
     }
     let query = async |agent: &Agent| {
-        let by_exec = async { Ok(fleet.json(agent, &arguments).await?.0) };
-        port_forward_or_exec(fleet.get(agent, "/incidents"), by_exec).await
+        let via_exec = async { Ok(fleet.json(agent, &arguments).await?.0) };
+        port_forward_or_exec(fleet.get(agent, "/incidents"), via_exec).await
     };
-    let mut merger = incidents::Merger::new(with_over);
+    let mut merger = incidents::Merger::new(include_resolved);
     let merge = |agent: &Agent, answer: Incidents| {
         fleet.add_caveats(agent, caveats::of_incidents(&answer));
         merger.add(&agent.node, answer);
@@ -146,7 +150,8 @@ async fn bindings(
     Ok((report, coverage))
 }
 
-/// Runs `verb`, which is `pause` or `resume`, on the selected nodes. The host of a DPU steers nothing, and is skipped.
+/// Runs `verb` (`pause` or `resume`) on the selected nodes. DPU hosts are skipped because they
+/// don't steer.
 async fn pause(fleet: &Fleet, verb: &str) -> anyhow::Result<(PauseReport, Coverage)> {
     let query = async |agent: &Agent| fleet.json(agent, &[verb]).await;
     let mut report = PauseReport::default();

@@ -1,4 +1,5 @@
-//! `neighbors`: the agents' entries for an address, and the objects that have it.
+//! Implements `neighbors`, which compares each agent's view of an address and looks up the
+//! Kubernetes objects that own it.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ use crate::{
     text::Text,
 };
 
-/// The most addresses of one MAC that are compared: each takes a command on every node.
+/// Maximum number of addresses to compare for one MAC. Each address costs a command on every node.
 pub(super) const MAX_ADDRESSES: usize = 4;
 
 pub(super) async fn run(
@@ -31,21 +32,22 @@ pub(super) async fn run(
 ) -> anyhow::Result<(NeighborsReport, Coverage)> {
     let entries = async |agent: &Agent, wanted: Wanted| {
         let text = wanted.to_string();
-        let by_port = async {
+        let via_port_forward = async {
             let route = format!("/neighbors?only={text}");
             let mut all: Vec<Neighbor> = fleet.get(agent, &route).await?;
-            // An older agent ignores the query.
+            // Older agents ignore the query string, so filter here too.
             all.retain(|entry| wanted.is(entry));
             Ok(all)
         };
-        let by_exec = async {
+        let via_exec = async {
             let (list, _): (List<Neighbor>, _) = fleet.json(agent, &["neighbors", &text]).await?;
             Ok(list.0)
         };
-        port_forward_or_exec(by_port, by_exec).await
+        port_forward_or_exec(via_port_forward, via_exec).await
     };
 
-    // A node that has another MAC for an address does not list it under this MAC. So the addresses come first.
+    // Resolve a MAC to its addresses first. Querying only by MAC would miss nodes that map the same
+    // address to a different MAC.
     let mut addresses = BTreeSet::new();
     let mut first_pass = Coverage::default();
     match wanted {
@@ -60,10 +62,10 @@ pub(super) async fn run(
     }
 
     let mut addresses = addresses.into_iter();
-    let compared: Vec<_> = addresses.by_ref().take(MAX_ADDRESSES).collect();
+    let targets: Vec<_> = addresses.by_ref().take(MAX_ADDRESSES).collect();
     let query = async |agent: &Agent| {
         let mut all = Vec::new();
-        for &address in &compared {
+        for &address in &targets {
             let entries = entries(agent, Wanted::Address(address)).await?;
             all.extend(entries.into_iter().filter(|entry| entry.address == address));
         }
@@ -81,8 +83,8 @@ pub(super) async fn run(
         coverage.add_caveats(&node, caveats);
     }
 
-    let printed = compared.into_iter().map(Wanted::Address).chain([wanted]);
-    let mut owners = Owners::of(printed.chain(merger.macs().map(Wanted::Mac)));
+    let owner_keys = targets.into_iter().map(Wanted::Address).chain([wanted]);
+    let mut owners = Owners::of(owner_keys.chain(merger.macs().map(Wanted::Mac)));
     let notes = find_owners(&fleet.api, &mut owners).await;
     let mut report = merger.finish(wanted, &owners, now_ms());
     report.more_addresses = addresses.collect();
@@ -113,7 +115,8 @@ async fn find_owners(api: &Api, owners: &mut Owners) -> Vec<Text> {
     let notes = results
         .into_iter()
         .filter_map(|(kind, result)| match result {
-            // A cluster without this kind has no such owner.
+            // `NotFound` means the cluster doesn't have this resource type, so there are no owners
+            // to find.
             Ok(()) | Err(Error::NotFound(_)) => None,
             Err(error) => Some(Text::new(format!("{kind} were not searched: {error}"))),
         });

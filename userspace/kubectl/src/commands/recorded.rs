@@ -1,4 +1,5 @@
-//! `--from`: the same commands on the bundles of a folder or an archive, without a cluster.
+//! Implements `--from`, which runs commands against saved bundles in a directory or archive instead
+//! of a live cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,11 +41,12 @@ use crate::{
     text::{Text, age, names},
 };
 
-/// The bundles that the user has selected, one for each node.
-struct Recorded {
+/// The selected bundles, one per node.
+struct BundleSet {
     input: Input,
     bundles: BTreeMap<Text, Found>,
-    /// Why a bundle is too damaged to name its node, by its path. Empty if the user has selected nodes.
+    /// Errors for bundles too damaged to identify their node, keyed by path. Empty if the user
+    /// selected specific nodes.
     lost: BTreeMap<Text, Text>,
 }
 
@@ -54,7 +56,7 @@ pub(super) fn run(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
         "a bundle has no labels: choose nodes with --node"
     );
     let open = || {
-        let recorded = Recorded::open(path, &args.selection.nodes);
+        let recorded = BundleSet::open(path, &args.selection.nodes);
         recorded.with_context(|| format!("cannot read {}", path.display()))
     };
     let format = args.output;
@@ -69,7 +71,7 @@ pub(super) fn run(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
     }
 }
 
-impl Recorded {
+impl BundleSet {
     fn open(path: &Path, nodes: &[String]) -> anyhow::Result<Self> {
         let input = Input::open(path)?;
         let search = input.search()?;
@@ -107,7 +109,8 @@ impl Recorded {
         })
     }
 
-    /// The coverage before any bundle is read: each lost bundle counts as a node that did not answer.
+    /// Returns the initial coverage, in which each unidentifiable bundle is treated as an
+    /// unresponsive node.
     fn coverage(&self) -> Coverage {
         Coverage {
             unanswered: self.lost.clone(),
@@ -115,13 +118,15 @@ impl Recorded {
         }
     }
 
-    /// The time of the latest recording, ms since the epoch. Ages count to that time.
+    /// Returns the newest bundle's timestamp in ms since the epoch. Ages are reported relative to
+    /// it.
     fn at_ms(&self) -> i64 {
         let times = self.bundles.values().map(|found| found.at_ms);
         times.max().unwrap_or_default()
     }
 
-    /// Calls `merge` with the parsed JSON file `part` of each node's bundle. `merge` returns that answer's caveats.
+    /// Parses the JSON file `part` from each bundle and passes it to `merge`, which returns any
+    /// caveats for that node.
     fn each<T: DeserializeOwned>(
         &self,
         part: &str,
@@ -149,9 +154,9 @@ impl Recorded {
             match bytes.and_then(|bytes| serde_json::from_slice(&bytes).map_err(invalid)) {
                 Ok(answer) => {
                     let recorded = age(now_ms, found.at_ms);
-                    let limit =
+                    let caveat =
                         format!("recorded {recorded}; a bundle cannot tell what has changed since");
-                    coverage.add_caveats(&node, [Text::new(limit)]);
+                    coverage.add_caveats(&node, [Text::new(caveat)]);
                     coverage.add_caveats(&node, merge(&node, answer));
                     coverage.unanswered.remove(&node);
                     coverage.answered += 1;
@@ -177,8 +182,8 @@ impl Recorded {
         (report, coverage)
     }
 
-    fn incidents(&self, with_over: bool) -> (impl Report + use<>, Coverage) {
-        let mut merger = incidents::Merger::new(with_over);
+    fn incidents(&self, include_resolved: bool) -> (impl Report + use<>, Coverage) {
+        let mut merger = incidents::Merger::new(include_resolved);
         let coverage = self.each("agent/incidents.json", |node, answer: Incidents| {
             let caveats = caveats::of_incidents(&answer);
             merger.add(node, answer);
@@ -196,10 +201,10 @@ impl Recorded {
             Vec::new()
         });
         let mut addresses = addresses.into_iter();
-        let compared: Vec<_> = addresses.by_ref().take(MAX_ADDRESSES).collect();
+        let targets: Vec<_> = addresses.by_ref().take(MAX_ADDRESSES).collect();
         let mut merger = neighbors::Merger::default();
         let coverage = self.each(PART, |node, mut entries: Vec<Neighbor>| {
-            entries.retain(|entry| compared.contains(&entry.address));
+            entries.retain(|entry| targets.contains(&entry.address));
             let caveats = entries.iter().filter_map(caveats::of_neighbor).collect();
             merger.add(node, entries);
             caveats
@@ -227,7 +232,7 @@ impl Recorded {
         Ok((report, coverage))
     }
 
-    /// Runs `neighsteer` on each bundle, and merges each node's answer and exit code.
+    /// Runs `neighsteer` on each bundle and passes the output and exit code to `merge`.
     fn run_on_each<T: DeserializeOwned>(
         &self,
         arguments: &[&str],
@@ -235,7 +240,7 @@ impl Recorded {
     ) -> anyhow::Result<Coverage> {
         let mut coverage = self.coverage();
         for (node, found) in &self.bundles {
-            let (stdout, exit) = neighsteer(arguments, &self.input, found)?;
+            let (stdout, exit) = run_neighsteer(arguments, &self.input, found)?;
             coverage.add_caveats(node, exit.caveats());
             match exit.answer(serde_json::from_slice(&stdout)) {
                 Ok((answer, code)) => {
@@ -260,7 +265,7 @@ impl Recorded {
             Some(namespace) if !args.pod.contains('/') => format!("{namespace}/{}", args.pod),
             _ => args.pod.clone(),
         };
-        let (stdout, exit) = neighsteer(
+        let (stdout, exit) = run_neighsteer(
             &["why", &pod, &args.address.to_string()],
             &self.input,
             found,
@@ -281,9 +286,9 @@ impl Recorded {
     }
 }
 
-/// Runs the local program `neighsteer` with `--from` on one bundle, and returns its JSON output and how it exited. The
-/// plugin itself cannot analyse rows and flows.
-fn neighsteer(
+/// Runs the local `neighsteer` binary with `--from` on one bundle and returns its JSON output and
+/// exit status. This is needed because the plugin cannot analyse rows and flows itself.
+fn run_neighsteer(
     arguments: &[&str],
     input: &Input,
     bundle: &Found,
@@ -294,7 +299,7 @@ fn neighsteer(
     let mut from = OsString::from("--from=");
     from.push(&bundle.path);
     command.args(arguments).args(["--output", "json"]).arg(from);
-    // The path may be /dev/stdin, with a file behind it.
+    // Inherit stdin, since the path may be /dev/stdin redirected from a file.
     command.stdin(
         input
             .piped_bytes()
@@ -308,7 +313,8 @@ fn neighsteer(
         "with --from, this command needs the program `neighsteer` in PATH, which runs on Linux",
     )?;
     if let Some((mut stdin, bytes)) = child.stdin.take().zip(input.piped_bytes()) {
-        // The program reads all input before it prints. If it ends earlier, its exit code and error say why.
+        // The child reads all its input before printing, so this can't deadlock. If it exits early,
+        // its exit code and stderr will explain why.
         drop(stdin.write_all(bytes));
     }
     let output = child.wait_with_output()?;

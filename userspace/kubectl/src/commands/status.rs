@@ -1,4 +1,4 @@
-//! `status`: each agent's status, with its problems.
+//! Implements `status`, which collects the state and problems reported by each agent.
 
 use neighsteer_contract::status::Status;
 
@@ -15,7 +15,11 @@ use crate::{
 
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage)> {
     let query = async |agent: &Agent| {
-        let status = port_forward_or_exec(by_port(fleet, agent), by_exec(fleet, agent)).await?;
+        let status = port_forward_or_exec(
+            fetch_via_port_forward(fleet, agent),
+            fetch_via_exec(fleet, agent),
+        )
+        .await?;
         fleet.add_caveats(agent, caveats::of_status(&status));
         let pod = Text::new(&agent.container.pod);
         let image = agent.image.clone();
@@ -31,24 +35,26 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage
     Ok((report, coverage?))
 }
 
-async fn by_port(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
+async fn fetch_via_port_forward(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
     let status: Status = fleet.get(agent, "/status").await?;
     if status.problems.is_some() {
         return Ok(status);
     }
-    Ok(by_exec(fleet, agent).await.unwrap_or(status))
+    Ok(fetch_via_exec(fleet, agent).await.unwrap_or(status))
 }
 
-/// Gets the status by exec. If the JSON lacks the problems (release 0.1.0 or before) and the exit code is not 0, runs
-/// `status` again and parses them from its text.
-async fn by_exec(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
+/// Fetches the status via exec.
+///
+/// Versions up to 0.1.0 don't include problems in their JSON. If such an agent exits with a
+/// non-zero code, this reruns `status` and parses the problems from the text output.
+async fn fetch_via_exec(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
     let (mut status, code): (Status, _) = fleet.json(agent, &["status"]).await?;
     if status.problems.is_none() {
         let mut text = Vec::new();
         let mut code = code;
         if code != 0 {
-            let (printed, exit) = fleet.output(agent, &["status"]).await?;
-            text = printed;
+            let (stdout, exit) = fleet.output(agent, &["status"]).await?;
+            text = stdout;
             code = exit.code;
         }
         let text = String::from_utf8_lossy(&text);

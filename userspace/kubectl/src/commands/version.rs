@@ -1,4 +1,4 @@
-//! `version`: the plugin's own version. It needs no cluster.
+//! Implements `version`, which prints the plugin version without contacting the cluster.
 
 use std::process::ExitCode;
 
@@ -6,7 +6,7 @@ use crate::{args::Format, output::write};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What `--version` prints after the program's name.
+/// Returns the string that `--version` prints after the program name.
 pub(crate) fn short(commit: Option<&str>) -> String {
     let commit = commit.map(|commit| format!(" (commit {commit})"));
     format!("{VERSION}{}", commit.unwrap_or_default())

@@ -1,4 +1,5 @@
-//! `why`: the agent's `why` on the pod's node, and on a few others.
+//! Implements `why`, which diagnoses a pod's path to an address on its own node and then on a few
+//! other nodes for comparison.
 
 use std::collections::BTreeMap;
 
@@ -18,45 +19,55 @@ use crate::{
 
 const DEFAULT_NETWORK: &str = "default";
 
-/// Returns the pod of `why` as `NAMESPACE/NAME`, and the cluster's agents.
+/// Resolves the pod argument to `NAMESPACE/NAME` and finds the cluster's agents.
 ///
-/// `-n` names the pod's namespace. In release 0.1.0, `-n` named the agents' namespace; command lines that worked there keep that meaning.
+/// `-n` selects the pod's namespace. In 0.1.0 it selected the agents' namespace, so invocations
+/// that worked in that version are still interpreted the old way.
 pub(super) async fn locate(
     api: &Api,
     selection: &Selection,
     pod: &str,
 ) -> anyhow::Result<(String, Vec<Agent>)> {
     let pod = match pod.split_once('/') {
-        // `kubectl get -o name` prints this form. A namespace may have that name too.
+        // Accept `pod/NAME` as printed by `kubectl get -o name`, unless the prefix turns out to be
+        // the pod's namespace.
         Some((kind @ ("pod" | "pods"), name)) if !exists(api, kind, name).await => name,
         _ => pod,
     };
     let context_namespace = api.default_namespace();
-    let named = selection.namespace.as_deref();
+    let flag_namespace = selection.namespace.as_deref();
     let pod_namespace = pod.split_once('/').map(|(namespace, _)| namespace);
-    let namespaces = match (selection.agent_namespace.as_deref(), named, pod_namespace) {
+    let namespaces = match (
+        selection.agent_namespace.as_deref(),
+        flag_namespace,
+        pod_namespace,
+    ) {
         (Some(agent_namespace), ..) => vec![agent_namespace],
-        (None, Some(named), Some(pod_namespace)) if named != pod_namespace => vec![named],
-        (None, Some(named), None) if named != context_namespace && is_name(context_namespace) => {
+        (None, Some(flag_namespace), Some(pod_namespace)) if flag_namespace != pod_namespace => {
+            vec![flag_namespace]
+        }
+        (None, Some(flag_namespace), None)
+            if flag_namespace != context_namespace && is_name(context_namespace) =>
+        {
             if exists(api, context_namespace, pod).await
-                && let Ok(agents) = agents::find(api, selection, &[named]).await
+                && let Ok(agents) = agents::find(api, selection, &[flag_namespace]).await
             {
                 return Ok((format!("{context_namespace}/{pod}"), agents));
             }
-            agents::usual_namespaces(api, Some(named))
+            agents::usual_namespaces(api, Some(flag_namespace))
         }
-        _ => agents::usual_namespaces(api, named),
+        _ => agents::usual_namespaces(api, flag_namespace),
     };
     let agents = agents::find(api, selection, &namespaces).await?;
     if pod_namespace.is_some() {
         return Ok((pod.to_owned(), agents));
     }
-    let namespace = named.unwrap_or(context_namespace);
+    let namespace = flag_namespace.unwrap_or(context_namespace);
     ensure!(is_name(namespace), "give the pod as NAMESPACE/POD");
     Ok((format!("{namespace}/{pod}"), agents))
 }
 
-/// Whether the user can get this pod.
+/// Returns `true` if the pod exists and the user can read it.
 async fn exists(api: &Api, namespace: &str, name: &str) -> bool {
     let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
     api.get::<Pod>(&path).await.is_ok()
@@ -97,21 +108,21 @@ pub(super) async fn run(
         _ => path.with_context(|| node.to_string())?,
     };
 
-    // Each probe is a broadcast, so only a few nodes take part, spread over all of them.
+    // Every probe is a broadcast, so only query a small, evenly spaced sample of nodes.
     let candidates: Vec<_> = fleet
         .agents_with_ovn()
         .filter(|other| other.node != node && other.is_ready)
         .collect();
     let step = (candidates.len() / args.others.max(1)).max(1);
     let sample = candidates.into_iter().step_by(step).take(args.others);
-    // The name comes from a node, and must not be read as a flag on another one.
+    // This name was supplied by a node, so make sure other nodes can't parse it as a flag.
     let network = path
         .network
         .as_deref()
         .filter(|name| !name.starts_with('-'));
     let network = network.unwrap_or(DEFAULT_NETWORK);
     let query = async |agent: &Agent| match query_path(fleet, agent, network, args).await {
-        // The network is not on every node, and an older agent does not know it by this name.
+        // The network may not exist on this node, or an older agent may not recognise the name.
         Err(_) if network != DEFAULT_NETWORK => {
             query_path(fleet, agent, DEFAULT_NETWORK, args).await
         }
@@ -132,14 +143,14 @@ async fn query_path(fleet: &Fleet, agent: &Agent, from: &str, args: &Why) -> Res
     if args.passive {
         arguments.push("--passive");
     }
-    let by_exec = async { Ok(fleet.json::<contract::Why>(agent, &arguments).await?.0) };
+    let via_exec = async { Ok(fleet.json::<contract::Why>(agent, &arguments).await?.0) };
     let why = if args.passive {
         let query = form_urlencoded::Serializer::new(String::new())
             .extend_pairs([("from", from), ("address", &address)])
             .finish();
-        port_forward_or_exec(fleet.get(agent, &format!("/why?{query}")), by_exec).await?
+        port_forward_or_exec(fleet.get(agent, &format!("/why?{query}")), via_exec).await?
     } else {
-        by_exec.await?
+        via_exec.await?
     };
     Ok(why.into())
 }

@@ -1,4 +1,5 @@
-//! Collects the parts of one of our bundles, which arrive one by one and in any order.
+//! Reassembles a neighsteer bundle from its files ("parts"), which arrive one at a time in
+//! arbitrary order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +20,7 @@ use super::{Node, Source, names::Names, northbound, southbound, text};
 const NORTHBOUND: &str = "rows/northbound.jsonl";
 const BINDINGS: &str = "rows/mac-bindings.jsonl";
 const METERS: &str = "rows/meters.jsonl";
-/// Up to 0.4.0, only this part shows the gateway mode.
+/// In bundles from 0.4.0 and earlier, this is the only part that reveals the gateway mode.
 const ROUTING: &str = "rows/routing.jsonl";
 const STATUS: &str = "agent/status.json";
 const ROWS: [&str; 6] = [
@@ -31,7 +32,7 @@ const ROWS: [&str; 6] = [
     "rows/static-mac-bindings.jsonl",
 ];
 
-/// The parts of a bundle that have been read.
+/// The bundle parts read so far.
 #[derive(Default)]
 pub(super) struct Parts {
     manifest: Option<Manifest>,
@@ -66,18 +67,19 @@ fn is_needed(part: &str) -> bool {
     ROWS.contains(&part) || part == STATUS || bridge(part).is_some()
 }
 
-/// The bundle's folder and the part's name, if `path` is named like a part that a verdict needs.
+/// Splits `path` into the bundle directory and part name, if it looks like a part needed for the
+/// verdict.
 pub(super) fn part(path: &Path) -> Option<(&Path, String)> {
-    let folder = path.parent()?;
+    let dir = path.parent()?;
     let name = path.file_name()?.to_str()?;
     if name == MANIFEST {
-        return Some((folder, name.to_owned()));
+        return Some((dir, name.to_owned()));
     }
-    let part = format!("{}/{name}", folder.file_name()?.to_str()?);
+    let part = format!("{}/{name}", dir.file_name()?.to_str()?);
     if !is_needed(&part) {
         return None;
     }
-    Some((folder.parent()?, part))
+    Some((dir.parent()?, part))
 }
 
 impl Parts {
@@ -119,12 +121,13 @@ impl Parts {
         self.manifest.is_none() && self.names.is_empty()
     }
 
-    /// Whether this is a bundle at all: other programs write a `manifest.json` or a `status.json` too.
+    /// Returns `true` if these files really belong to a bundle. Other programs also write files
+    /// called `manifest.json` or `status.json`.
     pub(super) fn is_bundle(&self) -> bool {
         self.manifest.is_some() || self.names.iter().any(|name| name != STATUS)
     }
 
-    /// Whether the manifest and all needed parts that it lists have arrived.
+    /// Returns `true` once the manifest and every required part it lists have been read.
     pub(super) fn is_complete(&self) -> bool {
         self.manifest.as_ref().is_some_and(|manifest| {
             let mut needed = manifest.parts.keys().filter(|part| is_needed(part));
@@ -132,7 +135,7 @@ impl Parts {
         })
     }
 
-    /// The node's name, and what the bundle at `path` shows of it.
+    /// Returns the node name and the data extracted from the bundle at `path`.
     pub(super) fn finish(
         mut self,
         path: &Path,
@@ -157,12 +160,16 @@ impl Parts {
         let chassis = ids.remove(SYSTEM_ID_KEY);
         self.meters.are_assumed = !self.names.contains(METERS);
         let mut nodes = northbound::by_node(&self.rows, &self.meters, names).into_iter();
-        let own =
-            nodes.find(|(_, routers)| chassis.as_ref().is_none_or(|own| *own == routers.chassis));
-        let (name, routers) = own.context("this bundle has no gateway router")?;
+        let local = nodes.find(|(_, routers)| {
+            chassis
+                .as_ref()
+                .is_none_or(|local| *local == routers.chassis)
+        });
+        let (name, routers) = local.context("this bundle has no gateway router")?;
         let bindings = southbound::by_node(&self.rows, names).remove(&name);
         let mut bindings = bindings.unwrap_or_default();
-        // A bundle has only some datapaths, so it cannot show that the databases disagree.
+        // A bundle only includes some datapaths, so it can't be used to detect a mismatch between
+        // the databases. Reuse the northbound routers.
         bindings.routers = routers.clone();
         let mappings = ids.remove("ovn-bridge-mappings");
         let mappings = mappings.map(|mappings| (Arc::clone(&routers.chassis), mappings));

@@ -1,7 +1,9 @@
-//! `check --from`: finds OVN's databases, logs, flows and our bundles among the files of a must-gather or a sosreport.
+//! Scans a must-gather or sosreport for the inputs to `check --from`: OVN databases, logs, flow
+//! dumps and neighsteer bundles.
 //!
-//! The files arrive one by one, in any order. Each is reduced at once to the little that a verdict needs. A database is
-//! recognised by its content, and its gateway routers name its node.
+//! Files are streamed in arbitrary order, and only the data needed for the verdict is kept from
+//! each. Databases are detected by content and attributed to a node using their gateway router
+//! names.
 
 mod bundle;
 mod names;
@@ -33,43 +35,45 @@ use self::{
 };
 use crate::text::Text;
 
-/// The most nodes, and the most entries of each other list: twice the nodes that Kubernetes supports.
+/// Cap on the number of nodes and on every other collection. This is twice the node count
+/// Kubernetes supports.
 const MAX_ITEMS: usize = 10_000;
-/// The bytes by which a file is recognised.
+/// Number of leading bytes used to detect the file type.
 const HEAD_BYTES: u64 = 512;
 
 /// The data collected from all files.
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) nodes: BTreeMap<Text, Node>,
-    /// The lines about the resubmit limit, each with its node or host if that is known, and its file.
+    /// Resubmit limit log messages, as `(node or host if known, log file, messages)`.
     pub(crate) logs: Vec<(Option<Text>, PathBuf, Logged)>,
-    /// Why a database, bundle or archive was not read, by its path.
+    /// Errors for databases, bundles and archives that could not be read, keyed by path.
     pub(crate) unread: BTreeMap<Text, Text>,
-    /// Why any other file was not searched, by its path.
+    /// Errors for all other files that could not be searched, keyed by path.
     pub(crate) unsearched: BTreeMap<Text, Text>,
 }
 
-/// Reads files, and keeps what they show.
+/// Accumulates node data from a stream of files.
 #[derive(Default)]
 pub(crate) struct Collector {
     found: Found,
     names: Names,
-    /// The bundles of which parts are still to come, by folder.
+    /// Partially read bundles, keyed by directory.
     bundles: BTreeMap<PathBuf, bundle::Parts>,
-    /// Each dump of flows in a sosreport, with its bridge and whether that is steered.
+    /// Flow dumps found in sosreports, as `(path, bridge, is_steered)`.
     dumps: Vec<(PathBuf, String, bool)>,
-    /// The nodes whose Node object a must-gather has.
-    listed: BTreeSet<Text>,
-    /// The last database that was found obfuscated. The archives around it are broken by that too.
-    obfuscated: PathBuf,
-    /// The unread archives that the user has not named.
+    /// Nodes that have a Node object in a must-gather.
+    listed_nodes: BTreeSet<Text>,
+    /// The most recent obfuscated database. Obfuscation also corrupts any archives that contain it.
+    last_obfuscated: PathBuf,
+    /// Unreadable archives, excluding any passed directly on the command line.
     archives: BTreeSet<Text>,
 }
 
 impl Collector {
-    /// Reads a file that is no archive. `is_named` says that the user has named this very file.
-    pub(crate) fn read(&mut self, path: &Path, content: &mut dyn Read, is_named: bool) {
+    /// Reads a non-archive file. `is_explicit` is set if the file was passed directly on the
+    /// command line.
+    pub(crate) fn read(&mut self, path: &Path, content: &mut dyn Read, is_explicit: bool) {
         // PowerShell's `>` writes UTF-16.
         let mut content = DecodeReaderBytesBuilder::new()
             .utf8_passthru(true)
@@ -77,23 +81,23 @@ impl Collector {
             .build(content);
         let mut head = Vec::new();
         if let Err(error) = content.by_ref().take(HEAD_BYTES).read_to_end(&mut head) {
-            return self.failed(path, &error.into(), is_named);
+            return self.failed(path, &error.into(), is_explicit);
         }
 
         let mut content = head.as_slice().chain(content);
-        if is_database(&head) || is_named_like_database(path) || (is_named && head.is_empty()) {
-            self.add_database(path, &mut content, is_named);
+        if is_database(&head) || is_named_like_database(path) || (is_explicit && head.is_empty()) {
+            self.add_database(path, &mut content, is_explicit);
         } else if let Some(node) = paths::listed_node(path) {
-            if self.listed.len() < MAX_ITEMS && !text::is_windows_node(content) {
-                self.listed.insert(Text::new(node));
+            if self.listed_nodes.len() < MAX_ITEMS && !text::is_windows_node(content) {
+                self.listed_nodes.insert(Text::new(node));
             }
-        } else if let Some((folder, part)) = bundle::part(path) {
-            let mut parts = self.bundles.remove(folder).unwrap_or_default();
+        } else if let Some((dir, part)) = bundle::part(path) {
+            let mut parts = self.bundles.remove(dir).unwrap_or_default();
             parts.add(part, content);
             if parts.is_complete() {
-                self.finish_bundle(folder, parts);
+                self.finish_bundle(dir, parts);
             } else if !parts.is_empty() && self.bundles.len() < MAX_ITEMS {
-                self.bundles.insert(folder.to_owned(), parts);
+                self.bundles.insert(dir.to_owned(), parts);
             }
         } else if let Some(bridge) = dumped_bridge(path) {
             if let Ok(Some(is_steered)) = text::is_steered(content)
@@ -109,11 +113,11 @@ impl Collector {
                 "it is no archive: a download has failed, or a shell's `>` has changed it; copy \
                  it with `kubectl cp` or scp"
             };
-            self.add_unread_archive(path, reason, is_named);
+            self.add_unread_archive(path, reason, is_explicit);
         } else {
             let mut hosts = BTreeMap::new();
             if let Err(error) = text::read_log(content, &mut hosts) {
-                self.failed(path, &error.into(), is_named);
+                self.failed(path, &error.into(), is_explicit);
             }
             let logs = hosts
                 .into_iter()
@@ -124,25 +128,25 @@ impl Collector {
         }
     }
 
-    /// Notes a file, folder or archive that could not be read to its end.
-    pub(crate) fn failed(&mut self, path: &Path, error: &Error, is_named: bool) {
-        // A sosreport has many links to the machine that it is unpacked on.
-        let is_sosreport = |folder: &Path| folder.join(SOS_COMMANDS).is_dir();
+    /// Records a file, directory or archive that could not be read completely.
+    pub(crate) fn failed(&mut self, path: &Path, error: &Error, is_explicit: bool) {
+        // Sosreports contain many symlinks that point into whichever machine they are extracted on.
+        let is_sosreport = |dir: &Path| dir.join(SOS_COMMANDS).is_dir();
         if matches!(error, Error::Link) && path.ancestors().skip(1).any(is_sosreport) {
             return;
         }
         let is_archive = matches!(error, Error::CutOff | Error::NoEndMarker | Error::LargeZip);
         let sources = || self.found.nodes.values().flat_map(Node::sources);
-        if self.obfuscated.starts_with(path) {
+        if self.last_obfuscated.starts_with(path) {
             add_reason(&mut self.found.unread, path, obfuscation::REASON);
         } else if is_named_like_archive(path) || is_archive {
-            // A terminal changes line breaks, which cannot be told from other damage.
+            // Copying through a TTY rewrites line endings, which looks like any other corruption.
             let advice = match error {
                 Error::Damaged | Error::CutOff => ", and give `kubectl exec` or ssh no -t",
                 _ => "",
             };
-            self.add_unread_archive(path, format_args!("{error}{advice}"), is_named);
-        } else if is_named
+            self.add_unread_archive(path, format_args!("{error}{advice}"), is_explicit);
+        } else if is_explicit
             || is_named_like_database(path)
             || matches!(error, Error::Link)
                 && (path.is_dir() || !path.exists() && paths::may_have_databases(path))
@@ -154,20 +158,20 @@ impl Collector {
         }
     }
 
-    fn add_unread_archive(&mut self, path: &Path, reason: impl Display, is_named: bool) {
+    fn add_unread_archive(&mut self, path: &Path, reason: impl Display, is_explicit: bool) {
         add_reason(&mut self.found.unread, path, reason);
-        if !is_named && self.archives.len() < MAX_ITEMS {
+        if !is_explicit && self.archives.len() < MAX_ITEMS {
             self.archives.insert(Text::new(path.to_string_lossy()));
         }
     }
 
-    /// Notes a folder or archive that the user has named, and that has no file.
+    /// Records that a directory or archive passed on the command line is empty.
     pub(crate) fn record_empty(&mut self, path: &Path) {
         add_reason(&mut self.found.unread, path, "it has no files");
     }
 
-    fn add_database(&mut self, path: &Path, content: &mut dyn Read, is_named: bool) {
-        let is_needed = is_named
+    fn add_database(&mut self, path: &Path, content: &mut dyn Read, is_explicit: bool) {
+        let is_needed = is_explicit
             || is_named_like_database(path)
             || !(paths::is_named_like_leftover(path) || paths::is_named_like_other_database(path));
         let start = match obfuscation::read_start(content) {
@@ -184,7 +188,7 @@ impl Collector {
         if !is_needed {
             add_reason(&mut self.found.unsearched, path, error);
         } else if obfuscation::is_in(&start) {
-            path.clone_into(&mut self.obfuscated);
+            path.clone_into(&mut self.last_obfuscated);
             add_reason(&mut self.found.unread, path, obfuscation::REASON);
         } else {
             add_reason(&mut self.found.unread, path, error);
@@ -240,23 +244,23 @@ impl Collector {
         Ok(())
     }
 
-    fn finish_bundle(&mut self, folder: &Path, parts: bundle::Parts) {
-        let node = parts.finish(folder, &mut self.names);
+    fn finish_bundle(&mut self, dir: &Path, parts: bundle::Parts) {
+        let node = parts.finish(dir, &mut self.names);
         if let Err(error) = node.and_then(|(name, node)| self.add_node(&name, node)) {
-            add_reason(&mut self.found.unread, folder, error);
+            add_reason(&mut self.found.unread, dir, error);
         }
     }
 
-    /// Gives each log and dump of flows to its node.
+    /// Attributes each log and flow dump to a node and returns the results.
     pub(crate) fn finish(mut self) -> Found {
-        for (folder, parts) in std::mem::take(&mut self.bundles) {
+        for (dir, parts) in std::mem::take(&mut self.bundles) {
             if parts.is_bundle() {
-                self.finish_bundle(&folder, parts);
+                self.finish_bundle(&dir, parts);
             }
         }
         self.found.ignore_unrelated(&self.archives);
         if !self.found.nodes.is_empty() {
-            for node in self.listed {
+            for node in self.listed_nodes {
                 self.found.nodes.entry(node).or_default();
             }
         }
@@ -269,7 +273,7 @@ impl Collector {
         }
 
         for (host, path, _) in logs.iter_mut() {
-            // A journal has the host's name with or without its domain.
+            // Hostnames in the journal may or may not be fully qualified.
             let is_host = |node: &&Text| {
                 host.as_ref().is_some_and(|host| {
                     node.split('.').next() == Some(host) || host.split('.').next() == Some(node)
@@ -277,12 +281,12 @@ impl Collector {
             };
             let exact = host.clone().filter(|host| nodes.contains_key(host));
             let node = exact.or_else(|| exactly_one(nodes.keys().filter(is_host)).cloned());
-            let in_sosreport = || sosreport(path).and_then(|_| owner(nodes, path));
+            let in_sosreport = || sosreport_root(path).and_then(|_| owner(nodes, path));
             *host = node
                 .or_else(in_sosreport)
                 .or(host.take())
                 .or_else(|| owner(nodes, path))
-                .or_else(|| nearest(nodes, path));
+                .or_else(|| nearest_node(nodes, path));
         }
         logs.sort_by(|one, other| one.1.cmp(&other.1));
         self.found
@@ -290,7 +294,8 @@ impl Collector {
 }
 
 impl Found {
-    /// Moves other programs' archives and obsolete databases from `unread` to `unsearched`: they hold no node's data.
+    /// Moves unrelated archives and obsolete databases from `unread` to `unsearched`, since they
+    /// don't contain node data.
     fn ignore_unrelated(&mut self, archives: &BTreeSet<Text>) {
         let sources = || {
             self.nodes
@@ -305,7 +310,7 @@ impl Found {
             if !is_archive {
                 return sources().any(|source| paths::is_replaced_by(path, source));
             }
-            let is_in_report = path.ancestors().any(|folder| reports.contains(folder));
+            let is_in_report = path.ancestors().any(|dir| reports.contains(dir));
             (is_in_report || paths::is_named_like_attachment(path))
                 && !paths::may_have_databases(path)
                 && !sources().any(|source| source.starts_with(path))
@@ -322,20 +327,21 @@ fn exactly_one<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     Some(first)
 }
 
-/// The top folder of the sosreport that has this log or output of a command.
-fn sosreport(path: &Path) -> Option<&Path> {
-    path.ancestors().find_map(|folder| match folder.parent() {
-        Some(top) if folder.ends_with(SOS_COMMANDS) => Some(top),
-        Some(var) if folder.ends_with("var/log") => var.parent(),
+/// Returns the root of the sosreport containing this log or command output.
+fn sosreport_root(path: &Path) -> Option<&Path> {
+    path.ancestors().find_map(|dir| match dir.parent() {
+        Some(root) if dir.ends_with(SOS_COMMANDS) => Some(root),
+        Some(var) if dir.ends_with("var/log") => var.parent(),
         _ => None,
     })
 }
 
-/// The one node whose databases are in the same sosreport as `path`, or else in the same folder.
+/// Returns the node whose databases are in the same sosreport as `path` (or, outside a sosreport,
+/// the same directory), provided there is exactly one.
 fn owner(nodes: &BTreeMap<Text, Node>, path: &Path) -> Option<Text> {
-    let top = sosreport(path);
-    let is_in_same_place = |source: &Source| match top {
-        Some(top) => source.path.starts_with(top),
+    let root = sosreport_root(path);
+    let is_in_same_place = |source: &Source| match root {
+        Some(root) => source.path.starts_with(root),
         None => source.path.parent() == path.parent(),
     };
     let owners = nodes
@@ -344,17 +350,17 @@ fn owner(nodes: &BTreeMap<Text, Node>, path: &Path) -> Option<Text> {
     exactly_one(owners).map(|(name, _)| name.clone())
 }
 
-/// The node of a log outside a sosreport. The nearest folder that has a node's name or any databases decides.
-fn nearest(nodes: &BTreeMap<Text, Node>, log: &Path) -> Option<Text> {
-    if sosreport(log).is_some() {
+/// Attributes a log outside a sosreport to a node, using the closest ancestor directory that is
+/// named after a node or contains databases.
+fn nearest_node(nodes: &BTreeMap<Text, Node>, log: &Path) -> Option<Text> {
+    if sosreport_root(log).is_some() {
         return None;
     }
-    for folder in log.ancestors() {
+    for dir in log.ancestors() {
         let mut owners = nodes
             .iter()
             .filter(|(name, node)| {
-                folder.ends_with(&***name)
-                    || node.sources().any(|source| source.path.starts_with(folder))
+                dir.ends_with(&***name) || node.sources().any(|source| source.path.starts_with(dir))
             })
             .peekable();
         if owners.peek().is_some() {
@@ -364,7 +370,7 @@ fn nearest(nodes: &BTreeMap<Text, Node>, log: &Path) -> Option<Text> {
     None
 }
 
-/// Keeps the first reason for each path.
+/// Records `reason` for `path` unless it already has one.
 fn add_reason(reasons: &mut BTreeMap<Text, Text>, path: &Path, reason: impl Display) {
     if reasons.len() < MAX_ITEMS {
         let entry = reasons.entry(Text::new(path.to_string_lossy()));

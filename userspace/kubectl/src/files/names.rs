@@ -1,8 +1,9 @@
-//! The names of routers and ports, in a form that all nodes share.
+//! Interns router and port names so that they can be shared between nodes.
 
 use std::{collections::HashSet, sync::Arc};
 
-/// One copy of each name. Every node has a router for each network, so further nodes take little memory.
+/// A string interner. Every node has a router for each network, so interning makes additional nodes
+/// cheap.
 #[derive(Default)]
 pub(super) struct Names(HashSet<Arc<str>>);
 
@@ -13,8 +14,8 @@ impl Names {
         shared
     }
 
-    /// Splits the name of a gateway router's port, such as `rtoe-GR_blue_net_worker-1`, into its stem and its node. No
-    /// name in Kubernetes has an underscore.
+    /// Splits a gateway router port name such as `rtoe-GR_blue_net_worker-1` into its stem and node
+    /// name. Splitting at the last underscore is safe because Kubernetes names cannot contain one.
     pub(super) fn split<'a>(&mut self, port: &'a str) -> Option<(Arc<str>, &'a str)> {
         let (stem, node) = port.rsplit_once('_')?;
         Some((self.share(stem), node))

@@ -1,4 +1,5 @@
-//! What the files show of one node, and whether that is all of it.
+//! Merges the data found for a node across input files, and checks that it is complete and
+//! consistent.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -7,37 +8,37 @@ use neighsteer_contract::need::Observed;
 use super::{northbound::Routers, southbound::Bindings};
 use crate::text::Text;
 
-/// The most notes of one node.
+/// Maximum number of notes per node.
 const MAX_NOTES: usize = 20;
 
 /// The subject of a note.
 #[derive(PartialEq, Eq)]
 pub(crate) enum NoteKind {
-    /// A copy of a database is ignored, because another copy is newer.
+    /// A database was ignored in favour of a newer copy.
     OlderCopy,
     Other,
 }
 
-/// The file that a node's rows are from.
+/// The file a node's rows were read from.
 #[derive(Clone)]
 pub(crate) struct Source {
     pub(crate) path: PathBuf,
-    /// The time of the last change, ms since the epoch.
+    /// Time of the last change, in ms since the epoch.
     pub(crate) at_ms: Option<i64>,
     pub(crate) is_cut_off: bool,
 }
 
-/// What the files show of one node.
+/// Everything collected about one node.
 #[derive(Default)]
 pub(crate) struct Node {
     pub(crate) routers: Option<(Source, Routers)>,
     pub(crate) bindings: Option<(Source, Bindings)>,
-    /// Whether each bridge is steered, if there is a dump of its flows.
+    /// Whether each bridge is steered. Only covers bridges with a flow dump.
     pub(crate) steered: BTreeMap<String, bool>,
     pub(crate) notes: BTreeMap<Text, NoteKind>,
-    /// What the agent in a bundle has seen go wrong, by bridge.
+    /// Failures the agent recorded in a bundle, keyed by bridge.
     pub(crate) observed: BTreeMap<String, Observed>,
-    /// The files of two different nodes with this name.
+    /// The conflicting files, if two different nodes share this name.
     pub(super) name_clash: Option<[PathBuf; 2]>,
 }
 
@@ -59,15 +60,15 @@ impl Node {
 
     /// Explains why the node's databases are incomplete or inconsistent; `None` if they are fine.
     pub(crate) fn gap(&self) -> Option<String> {
-        let name_clash_message = |one: &PathBuf, other: &PathBuf| {
+        let name_clash_message = |first: &PathBuf, other: &PathBuf| {
             format!(
                 "two nodes have this name, in {} and {}: check their files separately",
-                one.display(),
+                first.display(),
                 other.display()
             )
         };
-        if let Some([one, other]) = &self.name_clash {
-            return Some(name_clash_message(one, other));
+        if let Some([first, other]) = &self.name_clash {
+            return Some(name_clash_message(first, other));
         }
         let (Some((north, routers)), Some((south, bindings))) = (&self.routers, &self.bindings)
         else {
@@ -84,14 +85,14 @@ impl Node {
             return Some(name_clash_message(&north.path, &south.path));
         }
 
-        // A lost last record may have added or deleted one router.
-        let tolerated = usize::from(north.is_cut_off || south.is_cut_off);
+        // If a database is truncated, its missing last record may have added or deleted one router.
+        let tolerance = usize::from(north.is_cut_off || south.is_cut_off);
         let northbound_stems = routers.stems();
         let southbound_stems = bindings.routers.stems();
         if northbound_stems
             .symmetric_difference(&southbound_stems)
             .count()
-            <= tolerated
+            <= tolerance
         {
             return None;
         }
@@ -113,24 +114,25 @@ impl Node {
         ))
     }
 
-    /// Adds what another file shows of this node. Of two copies of a database, the newer one counts.
+    /// Merges in data for this node from another file. If both contain the same database, the newer
+    /// copy wins.
     pub(super) fn merge(&mut self, other: Self) {
-        if let (Some((one, kept)), Some((another, new))) = (&self.routers, &other.routers)
-            && (kept.chassis != new.chassis
-                || one.at_ms == another.at_ms && kept.stems() != new.stems())
+        if let (Some((first, current)), Some((second, new))) = (&self.routers, &other.routers)
+            && (current.chassis != new.chassis
+                || first.at_ms == second.at_ms && current.stems() != new.stems())
         {
-            self.name_clash = Some(sorted_paths(one, another));
+            self.name_clash = Some(sorted_paths(first, second));
         }
-        if let (Some((one, kept)), Some((another, new))) = (&self.bindings, &other.bindings)
+        if let (Some((first, current)), Some((second, new))) = (&self.bindings, &other.bindings)
             && self.name_clash.is_none()
-            && !kept.mappings.is_empty()
+            && !current.mappings.is_empty()
             && !new.mappings.is_empty()
-            && !kept
+            && !current
                 .mappings
                 .keys()
                 .any(|chassis| new.mappings.contains_key(chassis))
         {
-            self.name_clash = Some(sorted_paths(one, another));
+            self.name_clash = Some(sorted_paths(first, second));
         }
 
         let newest = |node: &Self| node.sources().map(|source| source.at_ms).max();
@@ -155,22 +157,23 @@ impl Node {
     }
 }
 
-fn sorted_paths(one: &Source, other: &Source) -> [PathBuf; 2] {
-    let mut paths = [one.path.clone(), other.path.clone()];
+fn sorted_paths(first: &Source, other: &Source) -> [PathBuf; 2] {
+    let mut paths = [first.path.clone(), other.path.clone()];
     paths.sort();
     paths
 }
 
-/// Keeps the newer copy in `kept`. Returns the dropped copy's path, unless both have the same time.
+/// Stores the newer copy in `current`. Returns the path of the discarded copy, or `None` if the
+/// timestamps are equal.
 fn keep_newer<T>(
-    kept: &mut Option<(Source, T)>,
+    current: &mut Option<(Source, T)>,
     mut other: Option<(Source, T)>,
 ) -> Option<PathBuf> {
     let time = |copy: &Option<(Source, T)>| copy.as_ref().map(|(source, _)| source.at_ms);
-    if time(&other) > time(kept) {
-        std::mem::swap(kept, &mut other);
+    if time(&other) > time(current) {
+        std::mem::swap(current, &mut other);
     }
-    if time(&other) == time(kept) {
+    if time(&other) == time(current) {
         return None;
     }
     other.map(|(source, _)| source.path)

@@ -1,4 +1,5 @@
-//! What a verdict needs of a northbound database: each node's gateway routers, next hops and meter. Pure.
+//! Extracts each node's gateway routers, next hops and meter from a northbound database snapshot.
+//! This module does no I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +36,7 @@ pub(crate) struct Routers {
     pub(crate) setup: Setup,
     /// The subnets of the external ports, each with its VLAN.
     pub(crate) subnets: BTreeSet<(Prefix, Option<u16>)>,
-    /// The number of ports of localnet networks, by physical network and VLAN.
+    /// Localnet port counts, keyed by physical network and VLAN.
     pub(crate) localnet_ports: BTreeMap<(Arc<str>, Option<u16>), usize>,
 }
 
@@ -50,7 +51,7 @@ impl Routers {
 /// A gateway router's external port.
 #[derive(Clone)]
 pub(crate) struct Port {
-    /// The port's name without the node.
+    /// The port name without the node suffix.
     pub(crate) stem: Arc<str>,
     /// The network's name in Kubernetes.
     pub(crate) network: Arc<str>,
@@ -73,14 +74,14 @@ pub(super) fn request() -> MonitorRequest {
     tables.into_iter().fold(request, MonitorRequest::table)
 }
 
-/// The gateway routers by node.
+/// Groups the gateway routers in `snapshot` by node.
 pub(super) fn by_node(
     snapshot: &Snapshot,
     meters: &Meters,
     names: &mut Names,
 ) -> BTreeMap<String, Routers> {
     let mut rows = Rows::default();
-    // Most ports and routes of a large zone are those of other nodes.
+    // In a large zone most ports and routes belong to other nodes, so filter them out early.
     let is_needed = |table, row: &Row| match table {
         Table::LogicalSwitchPort => {
             matches!(row.string("type").as_deref(), Ok("router" | "localnet"))
@@ -140,7 +141,7 @@ pub(super) fn by_node(
         }
     }
 
-    // The database of a zone with several nodes does not say which node has a port.
+    // In a multi-node zone, the database doesn't record which node a port is on.
     let is_single_node_zone = nodes.len() == 1;
     for (routers, router_names) in nodes.values_mut().zip(router_names.into_values()) {
         let addresses: Vec<_> = routers
@@ -156,7 +157,8 @@ pub(super) fn by_node(
     nodes
 }
 
-/// Whether an address is in a usual masquerade subnet, which each node has for itself.
+/// Returns `true` if `address` is in one of the usual masquerade subnets, which are local to each
+/// node.
 const fn is_masquerade(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => address.is_link_local(),

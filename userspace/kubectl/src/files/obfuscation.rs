@@ -1,4 +1,5 @@
-//! Notices that must-gather-clean has replaced the addresses in a file, which breaks its lengths and checksums.
+//! Detects files obfuscated by must-gather-clean. The tool rewrites addresses, which invalidates
+//! the lengths and checksums in the file.
 
 use std::io::{self, Read};
 
@@ -6,26 +7,27 @@ use memchr::memmem;
 
 pub(super) const REASON: &str =
     "it is obfuscated, as by must-gather-clean; run this command on the original";
-/// The starts of that tool's consistent and static replacements.
-const MARKS: [&str; 5] = [
+/// Prefixes of the placeholders that must-gather-clean writes in its consistent and static modes.
+const PLACEHOLDERS: [&str; 5] = [
     "x-ipv4-",
     "x-ipv6-",
     "x-mac-",
     "xxx.xxx.xxx.xxx",
     "xx:xx:xx:xx:xx:xx",
 ];
-/// Every node has addresses in its first rows.
-const SEARCHED_BYTES: u64 = 1 << 20;
+/// How much of a file to scan. The start is enough, because addresses always appear in a node's
+/// first rows.
+const SCAN_BYTES: u64 = 1 << 20;
 
-/// The start of a file, which is kept to explain an error.
+/// Reads the start of a file so that it can be checked for obfuscation if parsing fails.
 pub(super) fn read_start(file: &mut dyn Read) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
-    file.take(SEARCHED_BYTES).read_to_end(&mut start)?;
+    file.take(SCAN_BYTES).read_to_end(&mut start)?;
     Ok(start)
 }
 
 pub(super) fn is_in(start: &[u8]) -> bool {
-    MARKS
+    PLACEHOLDERS
         .iter()
-        .any(|mark| memmem::find(start, mark.as_bytes()).is_some())
+        .any(|placeholder| memmem::find(start, placeholder.as_bytes()).is_some())
 }

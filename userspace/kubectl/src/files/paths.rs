@@ -1,14 +1,16 @@
-//! Classifies files by their paths.
+//! Heuristics that guess what an input file contains from its path, based on common file names and
+//! the must-gather and sosreport layouts.
 
 use std::path::Path;
 
-/// The folder of a sosreport with the output of commands. Its files are named after the commands' arguments.
+/// The sosreport directory for command output. Files in it are named after the command's arguments.
 pub(super) const SOS_COMMANDS: &str = "sos_commands";
 
-/// The folder of a must-gather with the databases.
+/// The must-gather directory that contains the databases.
 const NETWORK_LOGS: &str = "network_logs";
 
-/// The name of a file in lower case, without a browser's number for a second download, such as ` (1)`.
+/// Returns the lowercased file name, stripping the ` (1)` style counter that browsers add to repeat
+/// downloads.
 fn name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let plain = name.rsplit_once('(').and_then(|(start, rest)| {
@@ -20,10 +22,11 @@ fn name(path: &Path) -> String {
     plain.as_deref().unwrap_or(&name).to_lowercase()
 }
 
-/// Whether the name of the file has one of these endings, apart from that of a compression or an unfinished download.
-fn has_ending(path: &Path, endings: &[&str]) -> bool {
+/// Returns `true` if the file name ends with one of `suffixes`, ignoring compression and partial
+/// download extensions.
+fn has_suffix(path: &Path, suffixes: &[&str]) -> bool {
     let name = name(path);
-    let added = [
+    let ignored_extensions = [
         ".part",
         ".crdownload",
         ".tailed",
@@ -32,29 +35,29 @@ fn has_ending(path: &Path, endings: &[&str]) -> bool {
         ".zst",
         ".bz2",
     ];
-    let name = added
+    let name = ignored_extensions
         .iter()
-        .fold(&*name, |name, ending| name.trim_end_matches(ending));
-    let is_output = path.iter().any(|folder| folder == SOS_COMMANDS);
-    !is_output && endings.iter().any(|ending| name.ends_with(ending))
+        .fold(&*name, |name, suffix| name.trim_end_matches(suffix));
+    let is_output = path.iter().any(|dir| dir == SOS_COMMANDS);
+    !is_output && suffixes.iter().any(|suffix| name.ends_with(suffix))
 }
 
 pub(super) fn is_named_like_database(path: &Path) -> bool {
     let words = ["nb", "sb", "nbdb", "sbdb", "ovnnb", "ovnsb"];
-    let endings = ["_nbdb", "_sbdb", "nb_db.db", "sb_db.db", "nb.db", "sb.db"];
+    let suffixes = ["_nbdb", "_sbdb", "nb_db.db", "sb_db.db", "nb.db", "sb.db"];
     let is_renamed_copy =
-        has_ending(path, &[".db"]) && has_whole_word(path, &words) && !is_named_like_leftover(path);
-    (has_ending(path, &endings) || is_renamed_copy) && !is_named_like_other_database(path)
+        has_suffix(path, &[".db"]) && has_whole_word(path, &words) && !is_named_like_leftover(path);
+    (has_suffix(path, &suffixes) || is_renamed_copy) && !is_named_like_other_database(path)
 }
 
-/// Whether a file is named like a database that has no gateway routers.
+/// Returns `true` if the name suggests a database that doesn't contain gateway routers.
 pub(super) fn is_named_like_other_database(path: &Path) -> bool {
     name_contains(path, &["usb.db", "ic_nb_db", "ic_sb_db"])
         || has_whole_word(path, &["conf", "vtep"])
 }
 
 pub(super) fn is_named_like_archive(path: &Path) -> bool {
-    has_ending(
+    has_suffix(
         path,
         &[
             ".tar", ".tgz", ".txz", ".tbz", ".tbz2", ".tzst", ".zip", ".7z", ".rar",
@@ -62,11 +65,12 @@ pub(super) fn is_named_like_archive(path: &Path) -> bool {
     )
 }
 
-/// The bridge of a sosreport's file such as `ovs-ofctl_-O_OpenFlow13_dump-flows_br-ex`.
+/// Extracts the bridge from a sosreport file name such as
+/// `ovs-ofctl_-O_OpenFlow13_dump-flows_br-ex`.
 pub(super) fn dumped_bridge(path: &Path) -> Option<&str> {
     let command = path.file_name()?.to_str()?.strip_prefix("ovs-ofctl_")?;
     let (_, bridge) = command.split_once("dump-flows_")?;
-    // The flows of OVN are many, and say nothing of steering.
+    // Skip OVN's integration bridge. Its flow table is large and irrelevant to steering.
     if bridge != neighsteer_ovn::constants::DEFAULT_INTEGRATION_BRIDGE {
         Some(bridge)
     } else {
@@ -74,12 +78,12 @@ pub(super) fn dumped_bridge(path: &Path) -> Option<&str> {
     }
 }
 
-/// Whether a file is named like a backup, or like the temporary file of a compaction.
+/// Returns `true` if the name suggests a backup or a temporary file from compaction.
 pub(super) fn is_named_like_leftover(path: &Path) -> bool {
     name_contains(path, &[".tmp", ".bak", ".backup", ".old", ".orig"])
 }
 
-/// Whether an archive or a link may have a node's databases, by its path.
+/// Returns `true` if the path suggests that an archive or symlink may contain node databases.
 pub(super) fn may_have_databases(path: &Path) -> bool {
     name_contains(
         path,
@@ -95,10 +99,10 @@ pub(super) fn may_have_databases(path: &Path) -> bool {
             "master",
         ],
     ) || has_whole_word(path, &["db", "dbs", "nbdb", "sbdb"])
-        || path.iter().any(|folder| folder == NETWORK_LOGS)
+        || path.iter().any(|dir| dir == NETWORK_LOGS)
 }
 
-/// Whether the name of an archive says that it has something else than a node's files.
+/// Returns `true` if the name suggests an unrelated attachment rather than files from a node.
 pub(super) fn is_named_like_attachment(path: &Path) -> bool {
     name_contains(
         path,
@@ -117,9 +121,9 @@ pub(super) fn is_named_like_attachment(path: &Path) -> bool {
 
 /// Whether `path` is a leftover central database on a node that now has the interconnect database `current`.
 pub(super) fn is_replaced_by(path: &Path, current: &Path) -> bool {
-    current.ancestors().any(|folder| {
-        folder.ends_with("var/lib/ovn-ic") && path.starts_with(folder.with_file_name("ovn"))
-    })
+    current
+        .ancestors()
+        .any(|dir| dir.ends_with("var/lib/ovn-ic") && path.starts_with(dir.with_file_name("ovn")))
 }
 
 fn has_whole_word(path: &Path, words: &[&str]) -> bool {
@@ -133,18 +137,16 @@ fn name_contains(path: &Path, words: &[&str]) -> bool {
     words.iter().any(|word| name.contains(word))
 }
 
-/// The top folder of the must-gather or sosreport that has this database.
+/// Returns the root of the must-gather or sosreport containing this database.
 pub(super) fn report_of(database: &Path) -> Option<&Path> {
-    let mut folders = database.ancestors();
-    folders
-        .find(|folder| {
-            folder.ends_with(NETWORK_LOGS)
-                || folder.ends_with("var") && database.starts_with(folder.join("lib"))
-        })?
-        .parent()
+    let mut dirs = database.ancestors();
+    dirs.find(|dir| {
+        dir.ends_with(NETWORK_LOGS) || dir.ends_with("var") && database.starts_with(dir.join("lib"))
+    })?
+    .parent()
 }
 
-/// The node whose object a must-gather has in this file.
+/// Returns the node name if `path` is a Node object in a must-gather.
 pub(super) fn listed_node(path: &Path) -> Option<&str> {
     if !path
         .parent()?

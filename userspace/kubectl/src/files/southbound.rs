@@ -1,4 +1,5 @@
-//! What a verdict needs of a southbound database: the addresses on which routers disagree, and the bridges' names. Pure.
+//! Extracts bridge names from a southbound database snapshot and finds the addresses for which
+//! routers have conflicting MACs. This module does no I/O.
 
 use std::{
     cmp::Reverse,
@@ -16,34 +17,35 @@ use super::{
     northbound::{Port, Routers},
 };
 
-/// The most addresses with several MACs that are kept of a node.
+/// Maximum number of disputed addresses to keep per node.
 const MAX_DISPUTES: usize = 32;
-/// OVN-Kubernetes' name for the physical network of the default network.
+/// The physical network name that OVN-Kubernetes uses for the default network.
 const PHYSICAL: &str = "physnet";
-/// The most addresses with one MAC that are kept of a node.
+/// Maximum number of undisputed addresses to keep per node.
 const MAX_AGREED: usize = 256;
 
 /// The MAC bindings of one node.
 #[derive(Default)]
 pub(crate) struct Bindings {
-    /// The addresses with several MACs. Sorted by descending number of rows, which puts next hops first.
+    /// Addresses bound to more than one MAC, sorted by descending row count so that next hops come
+    /// first.
     pub(crate) disputes: Vec<(IpAddr, Vec<Binding>)>,
-    /// How many more addresses have several MACs.
+    /// Number of addresses omitted from `disputes`.
     pub(crate) left_out: usize,
-    /// The addresses with one MAC, in the same order.
+    /// Addresses bound to a single MAC, sorted the same way.
     pub(crate) agreed: Vec<(IpAddr, Mac)>,
     /// `ovn-bridge-mappings`, by chassis.
     pub(crate) mappings: Arc<BTreeMap<Arc<str>, Arc<str>>>,
-    /// The routers as far as this database shows them, for a node whose northbound database is missing.
+    /// Partial router information from this database, used if the northbound database is missing.
     pub(crate) routers: Routers,
 }
 
 /// One router's `MAC_Binding` row.
 pub(crate) struct Binding {
-    /// The name of the router's port without the node.
+    /// The router port name without the node suffix.
     pub(crate) stem: Arc<str>,
     pub(crate) mac: Mac,
-    /// When OVN wrote the row last, ms since the epoch; 0 if unknown.
+    /// When OVN last wrote the row, in ms since the epoch, or 0 if unknown.
     pub(crate) at_ms: i64,
 }
 
@@ -57,7 +59,7 @@ pub(super) fn request() -> MonitorRequest {
         .table(dynamic.optional_column("timestamp"))
 }
 
-/// The bindings by node.
+/// Groups the MAC bindings in `snapshot` by node.
 pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String, Bindings> {
     let rows = |table| snapshot.rows(table).map(|(_, row)| row);
     let value = |row: &Row, column, key| row.string_map(column).ok()?.remove(key);
@@ -87,7 +89,7 @@ pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String
     let mappings = Arc::new(mappings.collect::<BTreeMap<_, _>>());
     let mut addresses = addresses(snapshot, names);
     for node in addresses.keys() {
-        // A bundle has no datapaths of routers with a name.
+        // Bundles don't include named router datapaths, so the node may not have an entry yet.
         nodes.entry(node.clone()).or_default();
     }
 
@@ -115,7 +117,7 @@ pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String
     nodes
 }
 
-/// The rows of each address, by node. A row that a static binding overrides does not count.
+/// Groups `MAC_Binding` rows by node and address, skipping any that a static binding overrides.
 fn addresses(
     snapshot: &Snapshot,
     names: &mut Names,

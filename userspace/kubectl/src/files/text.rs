@@ -1,4 +1,5 @@
-//! What text files add: the log of ovs-vswitchd, and the flows of a bridge.
+//! Scans text files line by line: ovs-vswitchd logs for resubmit limit errors, flow dumps for
+//! steering flows, and Node objects for the OS label.
 
 use std::{
     collections::BTreeMap,
@@ -11,20 +12,20 @@ use neighsteer_ovn::plan::is_steering;
 
 use crate::text::Text;
 
-/// A longer line is searched in pieces.
+/// Lines longer than this are searched in chunks.
 const MAX_LINE_BYTES: u64 = 1 << 20;
-/// The most hosts of one journal: twice the nodes that Kubernetes supports.
+/// Maximum number of hosts tracked per journal. This is twice the node count Kubernetes supports.
 const MAX_HOSTS: usize = 10_000;
-const OVER_LIMIT: &str = "over 4096 resubmit actions on bridge";
+const RESUBMIT_LIMIT_MESSAGE: &str = "over 4096 resubmit actions on bridge";
 
-/// The lines about the resubmit limit that one host has in one file.
+/// Summary of the resubmit limit messages logged by one host in one file.
 #[derive(Default)]
 pub(crate) struct Logged {
-    /// The lines about an ARP or NDP frame.
+    /// Number of messages about ARP or NDP frames.
     pub(crate) neighbour: usize,
-    /// The lines about any other frame.
+    /// Number of messages about other frames.
     pub(crate) other: usize,
-    /// The time of the last line, as the log has it.
+    /// Timestamp of the last message, exactly as it appears in the log.
     pub(crate) last: Text,
 }
 
@@ -39,7 +40,7 @@ fn each_line_with(file: impl Read, text: &str, mut take: impl FnMut(&str)) -> io
         .read_until(b'\n', &mut line)?
         > 0
     {
-        // UTF-16 without a byte order mark.
+        // Strip NUL bytes to handle UTF-16 without a byte order mark.
         if line.iter().take(4).any(|byte| *byte == 0) {
             line.retain(|byte| *byte != 0);
         }
@@ -51,12 +52,12 @@ fn each_line_with(file: impl Read, text: &str, mut take: impl FnMut(&str)) -> io
     Ok(())
 }
 
-/// Adds the lines about the resubmit limit to `hosts`. Only a journal names the host.
+/// Tallies resubmit limit messages in `hosts`. Only journal lines include a hostname.
 pub(super) fn read_log(
     file: impl Read,
     hosts: &mut BTreeMap<Option<Text>, Logged>,
 ) -> io::Result<()> {
-    each_line_with(file, OVER_LIMIT, |line| {
+    each_line_with(file, RESUBMIT_LIMIT_MESSAGE, |line| {
         let journal = line.split_once(" ovs-vswitchd[");
         let (time, host) = match journal.and_then(|(start, _)| start.rsplit_once(' ')) {
             Some((time, host)) => (time, Some(Text::new(host))),
@@ -64,7 +65,7 @@ pub(super) fn read_log(
         };
         let host =
             host.filter(|host| hosts.len() < MAX_HOSTS || hosts.contains_key(&Some(host.clone())));
-        let logged = hosts.entry(host).or_default();
+        let summary = hosts.entry(host).or_default();
         let frame = line.split_once("while processing ").unwrap_or_default().1;
         let is_neighbour = |field| {
             matches!(
@@ -73,15 +74,16 @@ pub(super) fn read_log(
             )
         };
         if frame.trim_end().split(',').any(is_neighbour) {
-            logged.neighbour += 1;
+            summary.neighbour += 1;
         } else {
-            logged.other += 1;
+            summary.other += 1;
         }
-        logged.last = Text::new(time.trim());
+        summary.last = Text::new(time.trim());
     })
 }
 
-/// Whether a dump of a bridge's flows has a steering flow; `None` if it has no flow, as after an error of `ovs-ofctl`.
+/// Checks whether a flow dump contains a steering flow. Returns `None` if it contains no flows at
+/// all, for example because `ovs-ofctl` failed.
 pub(super) fn is_steered(dump: impl Read) -> io::Result<Option<bool>> {
     let mut is_steered = None;
     each_line_with(dump, "actions=", |line| {
@@ -91,7 +93,7 @@ pub(super) fn is_steered(dump: impl Read) -> io::Result<Option<bool>> {
     Ok(is_steered)
 }
 
-/// Whether a Node object is that of a Windows node, which runs no OVN.
+/// Returns `true` if the object describes a Windows node. These don't run OVN.
 pub(super) fn is_windows_node(object: impl Read) -> bool {
     let mut is_windows = false;
     each_line_with(object, "kubernetes.io/os: windows", |_| is_windows = true).ok();

@@ -1,4 +1,5 @@
-//! Finds the agents: one pod for each node.
+//! Discovers agent pods through the API server, picks one per node and applies the user's node
+//! selection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,23 +14,25 @@ use crate::{
     text::{Text, names},
 };
 
-/// The namespaces in which OVN-Kubernetes runs. There is no cluster-wide search: any tenant can give a pod our label.
+/// Namespaces that OVN-Kubernetes runs in. We deliberately don't search the whole cluster, because
+/// any tenant could put our label on a pod.
 const NAMESPACES: [&str; 2] = ["ovn-kubernetes", "openshift-ovn-kubernetes"];
-/// The name that the chart gives to the agent's container.
+/// Name of the agent container in the chart.
 const CONTAINER: &str = "agent";
 
-/// The agent of a node.
+/// The agent pod on one node.
 #[derive(Clone, Debug)]
 pub(crate) struct Agent {
     pub(crate) node: Text,
     pub(crate) container: Container,
     pub(crate) image: Text,
-    /// Whether the node is the host of a DPU, which has no Open vSwitch, and so no neighbours or incidents.
+    /// Whether the node is a DPU host. These don't run Open vSwitch, so they report no neighbours
+    /// or incidents.
     pub(crate) is_dpu_host: bool,
     pub(crate) is_ready: bool,
-    /// The agent's HTTP port on the node's loopback; `None` if the pod's settings annotation names none.
+    /// The agent's loopback HTTP port, if the pod's settings annotation specifies one.
     pub(super) port: Option<u16>,
-    /// Why the agent's pod cannot be queried, by exec or by port-forward; `None` if it can.
+    /// Set if the pod can't be reached by either exec or port-forward.
     pub(super) obstacle: Option<Error>,
     is_terminating: bool,
 }
@@ -87,13 +90,14 @@ impl Agent {
         }
     }
 
-    /// Ranks the pod by: running, not terminating, ready. Of the pods that a node has during an update, the highest rank is queried.
+    /// Returns a sort key of `[running, not terminating, ready]`. When a node has several pods
+    /// during an update, the highest-ranked one is queried.
     const fn rank(&self) -> [bool; 3] {
         [self.obstacle.is_none(), !self.is_terminating, self.is_ready]
     }
 }
 
-/// The port in the line `http = "127.0.0.1:PORT"` that the chart writes.
+/// Parses the port from the `http = "127.0.0.1:PORT"` line written by the chart.
 fn http_port(settings: &str) -> Option<u16> {
     let mut pairs = settings.lines().filter_map(|line| line.split_once('='));
     let (_, address) = pairs.find(|(key, _)| key.trim() == "http")?;
@@ -101,8 +105,8 @@ fn http_port(settings: &str) -> Option<u16> {
     port.parse().ok()
 }
 
-/// The namespaces that are searched for agents unless the user names one: OVN-Kubernetes', the context's, `last`,
-/// then the one that the manual creates on OpenShift.
+/// Returns the default namespaces to search for agents, in order: the OVN-Kubernetes namespaces,
+/// the context namespace, `last`, and the namespace created by the OpenShift instructions.
 pub(crate) fn usual_namespaces<'a>(api: &'a Api, last: Option<&'a str>) -> Vec<&'a str> {
     let mut namespaces = Vec::from(NAMESPACES);
     for namespace in [api.default_namespace()]
@@ -117,8 +121,10 @@ pub(crate) fn usual_namespaces<'a>(api: &'a Api, last: Option<&'a str>) -> Vec<&
     namespaces
 }
 
-/// The agents of the first namespace that has any, one for each node and sorted by node; fails if there are none.
-/// Only the pod selector of `selection` applies, not its choice of nodes.
+/// Returns the agents from the first namespace that has any, one per node and sorted by node name.
+/// Fails if none are found.
+///
+/// Only the pod selector in `selection` is applied here, not the node filters.
 pub(crate) async fn find(
     api: &Api,
     selection: &Selection,
@@ -133,16 +139,16 @@ pub(crate) async fn find(
             selector: Some(&selection.selector),
             ..Query::default()
         };
-        let listed = api.list(query, |pod: Pod| {
+        let request = api.list(query, |pod: Pod| {
             let agent = Agent::from_pod(&pod, namespace);
             if agents
                 .get(&agent.node)
-                .is_none_or(|known| known.rank() < agent.rank())
+                .is_none_or(|existing| existing.rank() < agent.rank())
             {
                 agents.insert(agent.node.clone(), agent);
             }
         });
-        match listed.await {
+        match request.await {
             Ok(()) if agents.is_empty() => {}
             Ok(()) => return Ok(agents.into_values().collect()),
             Err(error @ Error::Forbidden { .. }) => forbidden = forbidden.or(Some(error)),
@@ -161,7 +167,7 @@ pub(crate) async fn find(
     }
 }
 
-/// The names of the nodes that have these labels.
+/// Lists the names of nodes matching `selector`.
 pub(super) async fn nodes(api: &Api, selector: Option<&str>) -> Result<BTreeSet<Text>, Error> {
     let query = Query {
         path: NODES,
@@ -169,33 +175,39 @@ pub(super) async fn nodes(api: &Api, selector: Option<&str>) -> Result<BTreeSet<
         only_metadata: true,
     };
     let mut nodes = BTreeSet::new();
-    let listed = api.list(query, |node: Object| {
+    let request = api.list(query, |node: Object| {
         nodes.insert(node.metadata.name);
     });
-    listed.await.map(|()| nodes)
+    request.await.map(|()| nodes)
 }
 
-/// The nodes that match both `--node` and `--node-selector`; `None` without either flag, which means all nodes.
-/// Fails if a node of `--node` has no agent, or if no selected node has one.
+/// Returns the nodes matching both `--node` and `--node-selector`, or `None` (meaning all nodes) if
+/// neither flag is set.
+///
+/// Fails if any `--node` is missing an agent, or if none of the selected nodes has one.
 pub(super) async fn selected(
     api: &Api,
     selection: &Selection,
     agents: &[Agent],
 ) -> anyhow::Result<Option<BTreeSet<Text>>> {
-    let named: BTreeSet<_> = selection.nodes.iter().map(Text::new).collect();
+    let explicit_nodes: BTreeSet<_> = selection.nodes.iter().map(Text::new).collect();
     let has_agent = |node: &Text| {
         agents
             .binary_search_by(|agent| agent.node.cmp(node))
             .is_ok()
     };
-    let missing = names(named.iter().filter(|node| !has_agent(node)), false);
+    let missing = names(explicit_nodes.iter().filter(|node| !has_agent(node)), false);
     ensure!(missing.is_empty(), "no agent's pod is on {missing}");
     let Some(selector) = &selection.node_selector else {
-        return Ok(if named.is_empty() { None } else { Some(named) });
+        return Ok(if explicit_nodes.is_empty() {
+            None
+        } else {
+            Some(explicit_nodes)
+        });
     };
     let nodes = nodes(api, Some(selector)).await;
     let mut nodes = nodes.context("cannot apply --node-selector")?;
-    nodes.retain(|node| named.is_empty() || named.contains(node));
+    nodes.retain(|node| explicit_nodes.is_empty() || explicit_nodes.contains(node));
     ensure!(
         nodes.iter().any(has_agent),
         "no agent's pod is on a selected node with the labels {selector}"

@@ -1,4 +1,4 @@
-//! Gets one answer of one agent: from its HTTP port, or by a command in its pod.
+//! Queries a single agent, either through its HTTP port or by running a command in its pod.
 
 use std::io::{self, BufReader};
 
@@ -8,13 +8,14 @@ use tokio::task::spawn_blocking;
 use super::{Agent, Fleet};
 use crate::api::{Error, Exit, invalid};
 
-/// The largest JSON answer of an agent. The status of a node with 500 networks and 200 incidents has a tenth of that.
+/// Maximum size of a JSON response. This is ten times the status size for a node with 500 networks
+/// and 200 incidents.
 const MAX_ANSWER_MIB: usize = 4;
-const JSON: [&str; 2] = ["--output", "json"];
+const JSON_FLAGS: [&str; 2] = ["--output", "json"];
 
 impl Fleet {
-    /// Runs `neighsteer` in the agent's pod, and returns standard output whatever the exit code. Records the notes and
-    /// warnings on standard error as caveats.
+    /// Runs `neighsteer` in the agent's pod and returns stdout regardless of the exit code. Notes
+    /// and warnings from stderr are recorded as caveats.
     pub(crate) async fn output(
         &self,
         agent: &Agent,
@@ -35,11 +36,14 @@ impl Fleet {
         agent: &Agent,
         arguments: &[&str],
     ) -> Result<(T, u8), Error> {
-        let (stdout, exit) = self.output(agent, &[arguments, &JSON].concat()).await?;
+        let (stdout, exit) = self
+            .output(agent, &[arguments, &JSON_FLAGS].concat())
+            .await?;
         exit.answer(serde_json::from_slice(&stdout))
     }
 
-    /// Like [`Fleet::json`], for up to `max_mib` MiB of JSON of which `T` keeps little. The JSON is parsed as it arrives.
+    /// Like [`Fleet::json`], but parses up to `max_mib` MiB as a stream. Intended for large
+    /// responses that `T` mostly discards.
     pub(crate) async fn long_json<T: DeserializeOwned + Send + 'static>(
         &self,
         agent: &Agent,
@@ -55,7 +59,7 @@ impl Fleet {
             // Drain the output even if the JSON is invalid: the exit code follows it and explains the failure.
             io::copy(&mut reader, &mut io::sink()).map(|_| parsed)
         });
-        let arguments = [arguments, &JSON].concat();
+        let arguments = [arguments, &JSON_FLAGS].concat();
         let exit = self
             .api
             .exec(&agent.container, &arguments, &mut writer, max_mib);
@@ -66,7 +70,7 @@ impl Fleet {
         exit.answer(parsed.map_err(read_error)?)
     }
 
-    /// Fetches the JSON of a route of the agent's HTTP port, by port-forward.
+    /// Fetches JSON from `route` on the agent's HTTP port using port-forward.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         agent: &Agent,
@@ -93,17 +97,20 @@ impl Fleet {
     }
 }
 
-/// Tries `by_port`, which needs only the right to port-forward, and runs `by_exec` if that fails for any reason.
-/// If exec is forbidden, the error is that of `by_port`, unless the agent has no HTTP port.
+/// Tries `via_port` first, since it only needs port-forward permission, and falls back to
+/// `via_exec` on any error.
+///
+/// If exec is forbidden, the port-forward error is returned instead, unless the agent has no HTTP
+/// port.
 pub(crate) async fn port_forward_or_exec<T>(
-    by_port: impl Future<Output = Result<T, Error>>,
-    by_exec: impl Future<Output = Result<T, Error>>,
+    via_port: impl Future<Output = Result<T, Error>>,
+    via_exec: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    let port_error = match by_port.await {
+    let port_error = match via_port.await {
         Ok(answer) => return Ok(answer),
         Err(error) => error,
     };
-    match by_exec.await {
+    match via_exec.await {
         Err(Error::Forbidden { .. }) if port_error != Error::NoPort => Err(port_error),
         answer => answer,
     }

@@ -1,4 +1,5 @@
-//! Queries many agents at once, within a deadline.
+//! Queries agents concurrently, enforcing a per-node timeout and an overall deadline, and tracks
+//! which nodes failed to respond.
 
 pub(crate) mod agents;
 mod calls;
@@ -21,7 +22,7 @@ use crate::{
     text::Text,
 };
 
-/// The agents of a cluster.
+/// A handle for querying the agents in a cluster.
 pub(crate) struct Fleet {
     pub(crate) api: Api,
     /// All agents, sorted by node.
@@ -31,14 +32,15 @@ pub(crate) struct Fleet {
     parallel: usize,
     node_timeout: Duration,
     deadline: Instant,
-    /// The API server's first refusal of a port-forward. The missing right applies to all nodes, so none is tried again.
+    /// The first port-forward permission error. It would apply to every node, so no further
+    /// port-forwards are attempted once this is set.
     forward_refusal: OnceCell<Error>,
-    /// The caveats that are not in a report yet.
+    /// Caveats that haven't been added to a report yet.
     pending: RefCell<Coverage>,
 }
 
 impl Fleet {
-    /// Applies the selection of nodes to these agents, and starts the deadline.
+    /// Creates a fleet with the node selection applied. The overall timeout starts now.
     pub(crate) async fn new(
         api: Api,
         agents: Vec<Agent>,
@@ -61,12 +63,13 @@ impl Fleet {
         })
     }
 
-    /// Records caveats of a node's answer. The next [`Fleet::each`] that ends returns them in its coverage.
+    /// Records caveats for a node. They are returned in the coverage of the next [`Fleet::each`]
+    /// call to complete.
     pub(crate) fn add_caveats(&self, agent: &Agent, caveats: impl IntoIterator<Item = Text>) {
         self.pending.borrow_mut().add_caveats(&agent.node, caveats);
     }
 
-    /// The agents of the selected nodes.
+    /// Returns the agents on the selected nodes.
     pub(crate) fn agents(&self) -> impl Iterator<Item = &Agent> {
         let is_selected = |node| {
             self.selected
@@ -78,18 +81,19 @@ impl Fleet {
             .filter(move |agent| is_selected(&agent.node))
     }
 
-    /// The agents of the selected nodes, without those on the hosts of DPUs.
+    /// Returns the agents on the selected nodes, excluding DPU hosts.
     pub(crate) fn agents_with_ovn(&self) -> impl Iterator<Item = &Agent> {
         self.agents().filter(|agent| !agent.is_dpu_host)
     }
 
-    /// The agent of a node, selected or not.
+    /// Looks up the agent on `node`, ignoring the selection.
     pub(crate) fn agent(&self, node: &Text) -> Option<&Agent> {
         let index = self.agents.binary_search_by(|agent| agent.node.cmp(node));
         self.agents.get(index.ok()?)
     }
 
-    /// The selected nodes that have no agent; `None` if the nodes cannot be listed, which needs a right of its own.
+    /// Returns the selected nodes that have no agent, or `None` if listing nodes fails (it requires
+    /// a separate permission).
     pub(crate) async fn nodes_without_agent(&self) -> Option<Vec<Text>> {
         let nodes = match &self.selected {
             Some(nodes) => nodes.clone(),
@@ -99,8 +103,8 @@ impl Fleet {
         Some(nodes.filter(|node| self.agent(node).is_none()).collect())
     }
 
-    /// Runs `query` within the per-node timeout and the overall deadline. Fails at once if the agent's container is not
-    /// running.
+    /// Runs `query` subject to the per-node timeout and the overall deadline. Fails immediately if
+    /// the agent container isn't running.
     pub(crate) async fn one<T>(
         &self,
         agent: &Agent,
@@ -123,8 +127,10 @@ impl Fleet {
         timeout_at(end, query).await.unwrap_or(Err(timeout_error))
     }
 
-    /// Runs `query` for each agent, and passes each answer to `merge` as it arrives. Fails, at once, only on refused
-    /// credentials or a missing right; other errors go into the coverage.
+    /// Runs `query` for each agent and passes the responses to `merge` as they arrive.
+    ///
+    /// Authentication and authorisation errors abort the whole run. Other errors are recorded in
+    /// the returned coverage.
     pub(crate) async fn each<'a, T>(
         &self,
         agents: impl IntoIterator<Item = &'a Agent>,
@@ -132,7 +138,7 @@ impl Fleet {
         mut merge: impl FnMut(&Agent, T),
     ) -> Result<Coverage, Error> {
         let mut agents: Vec<_> = agents.into_iter().collect();
-        // Dead nodes must not use up the time of the others.
+        // Query ready agents first so that dead nodes don't eat up the time budget.
         agents.sort_by_key(|agent| !agent.is_ready);
         // The bar is drawn only on a terminal.
         let bar = ProgressBar::new(agents.len() as u64).with_finish(ProgressFinish::AndClear);
@@ -143,16 +149,16 @@ impl Fleet {
         bar.enable_steady_tick(Duration::from_millis(200));
 
         let query = &query;
-        let answers = stream::iter(agents)
+        let responses = stream::iter(agents)
             .map(|agent| async move { (agent, self.one(agent, query(agent)).await) });
-        let mut answers = answers.buffer_unordered(self.parallel);
+        let mut responses = responses.buffer_unordered(self.parallel);
         let mut coverage = Coverage::default();
-        while let Some((agent, answer)) = answers.next().await {
+        while let Some((agent, response)) = responses.next().await {
             bar.inc(1);
-            match answer {
-                Ok(answer) => {
+            match response {
+                Ok(response) => {
                     coverage.answered += 1;
-                    merge(agent, answer);
+                    merge(agent, response);
                 }
                 Err(error) if error.is_access_denied() => return Err(error),
                 Err(error) => {

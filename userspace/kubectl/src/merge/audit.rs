@@ -1,4 +1,4 @@
-//! `audit`: each bridge's findings, and which nodes have the same one.
+//! Builds the `audit` report, which lists each bridge and groups identical findings across nodes.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,8 @@ pub(crate) struct AuditReport {
 
 #[derive(Debug, Serialize)]
 struct NodeAudit {
-    /// Whether `neighsteer audit` reported a fault by its exit code. The fan-out on an observing node is no fault.
+    /// Whether `neighsteer audit` exited with a non-zero code. Fan-out is not considered a fault if
+    /// the agent is only observing.
     has_fault: bool,
     bridges: Vec<Bridge>,
 }
@@ -27,12 +28,12 @@ struct NodeAudit {
 struct Bridge {
     bridge: Text,
     steered: bool,
-    /// The resubmits of the most expensive frame; `None` if no frame was traced.
+    /// Resubmit count for the most expensive frame, or `None` if no frame was traced.
     resubmits: Option<u32>,
-    /// The first findings; `findings_left_out` counts the rest.
+    /// The findings, truncated. `findings_left_out` is the number omitted.
     findings: Vec<Text>,
     findings_left_out: usize,
-    /// `None` from an agent of release 0.3.0 or before.
+    /// Not reported by 0.3.0 and earlier.
     need: Option<Need>,
 }
 
@@ -45,10 +46,10 @@ impl From<Audit> for Bridge {
             resubmits: audit.lookups.iter().map(|frame| frame.lookups).max(),
             findings_left_out: audit.findings.left_out,
             need: audit.verdict.and_then(|verdict| verdict.need),
-            // An older agent has only a finding's name in its JSON.
+            // Older agents don't send descriptions, so fall back to the finding names.
             findings: audit
                 .descriptions
-                .map_or_else(|| names.collect(), |texts| texts.kept),
+                .map_or_else(|| names.collect(), |messages| messages.kept),
         }
     }
 }
@@ -106,7 +107,7 @@ impl Report for AuditReport {
                 Some(true),
             ),
         ] {
-            let mut texts = Vec::new();
+            let mut messages = Vec::new();
             for (node, audit, bridge) in self.bridges() {
                 if audit.has_fault != has_fault
                     || is_steered.is_some_and(|steered| steered != bridge.steered)
@@ -114,13 +115,13 @@ impl Report for AuditReport {
                     continue;
                 }
                 for finding in &bridge.findings {
-                    texts.push((node, Text::new(format!("{}: {finding}", bridge.bridge))));
+                    messages.push((node, Text::new(format!("{}: {finding}", bridge.bridge))));
                 }
             }
-            texts.sort();
-            texts.dedup();
-            let texts = texts.iter().map(|(node, text)| (*node, text));
-            lines.extend(section(heading, grouped(texts, is_wide)));
+            messages.sort();
+            messages.dedup();
+            let messages = messages.iter().map(|(node, text)| (*node, text));
+            lines.extend(section(heading, grouped(messages, is_wide)));
         }
         lines
     }

@@ -1,4 +1,5 @@
-//! `bindings`: how many of the followers' rows differ from the source's, on each bridge.
+//! Builds the `bindings` report, which shows how many follower rows are out of sync with the source
+//! on each bridge.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +9,9 @@ use serde::Serialize;
 use super::{Coverage, Report, section, table};
 use crate::text::{Text, names};
 
+/// Number of columns shown without `-o wide`.
+const DEFAULT_COLUMNS: usize = 9;
+
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct BindingsReport {
     nodes: BTreeMap<Text, NodeBindings>,
@@ -15,7 +19,8 @@ pub(crate) struct BindingsReport {
 
 #[derive(Debug, Serialize)]
 struct NodeBindings {
-    /// Whether `neighsteer bindings` reported a fault by its exit code. A row in flight is no fault.
+    /// Whether `neighsteer bindings` exited with a non-zero code. Rows still in flight are not
+    /// considered faults.
     has_fault: bool,
     bridges: Vec<Bindings>,
 }
@@ -43,8 +48,8 @@ impl Report for BindingsReport {
             "EXPIRING",
             "OTHER-DATAPATH",
         ];
-        let rows = self.nodes.iter().flat_map(|(node, answer)| {
-            answer.bridges.iter().map(move |bridge| {
+        let rows = self.nodes.iter().flat_map(|(node, result)| {
+            result.bridges.iter().map(move |bridge| {
                 let rows = &bridge.total;
                 let states = [
                     rows.right,
@@ -62,12 +67,17 @@ impl Report for BindingsReport {
                 cells
             })
         });
-        let mut lines = table(&header, if is_wide { header.len() } else { 9 }, rows);
+        let columns = if is_wide {
+            header.len()
+        } else {
+            DEFAULT_COLUMNS
+        };
+        let mut lines = table(&header, columns, rows);
 
         let faulty: Vec<_> = self
             .nodes
             .iter()
-            .filter(|(_, answer)| answer.has_fault)
+            .filter(|(_, result)| result.has_fault)
             .map(|(node, _)| node)
             .collect();
         if !faulty.is_empty() {
@@ -79,6 +89,6 @@ impl Report for BindingsReport {
     }
 
     fn has_findings(&self) -> bool {
-        self.nodes.values().any(|answer| answer.has_fault)
+        self.nodes.values().any(|result| result.has_fault)
     }
 }

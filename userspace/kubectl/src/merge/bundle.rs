@@ -1,4 +1,4 @@
-//! `bundle`: what was saved of each node, and which archives are accepted.
+//! Builds the `bundle` report and validates the archives downloaded from agents.
 
 use std::{
     collections::BTreeMap,
@@ -12,8 +12,8 @@ use serde::Serialize;
 use super::{Coverage, Report, grouped, section};
 use crate::text::{Text, count};
 
-/// The size limit of a GNU long-name entry, in bytes: it is read into memory whole.
-const MAX_EXTENSION: u64 = 4_096;
+/// Maximum size of a GNU long-name entry in bytes, since it is read entirely into memory.
+const MAX_LONG_NAME_BYTES: u64 = 4_096;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct BundleReport {
@@ -21,13 +21,13 @@ pub(crate) struct BundleReport {
     pub(crate) nodes: BTreeMap<Text, Saved>,
 }
 
-/// What was saved of one node.
+/// The output saved for one node.
 #[derive(Debug, Serialize)]
 pub(crate) struct Saved {
-    /// The node's archive or folder of answers, relative to the report's folder.
+    /// Path to the archive or fallback output directory, relative to the report's `folder`.
     pub(crate) path: String,
     pub(crate) bytes: u64,
-    /// What could not be saved of the node, and why.
+    /// Explanations for anything that could not be saved.
     pub(crate) notes: Vec<Text>,
 }
 
@@ -49,30 +49,31 @@ impl Report for BundleReport {
     }
 }
 
-/// Accepts only a complete .tar.gz that any `tar` can unpack safely: plain files and folders below the current folder,
-/// of limited size. Nothing is written.
+/// Checks that `archive` is a complete .tar.gz that any `tar` can extract safely. It must be within
+/// the size limits and contain only regular files and directories that stay inside the current
+/// directory. Nothing is written to disk.
 pub(crate) fn inspect(archive: impl Read) -> io::Result<()> {
-    let refuse = |reason: String| Err(io::Error::other(reason));
-    let mut unpacked = MultiGzDecoder::new(archive).take(MAX_UNPACKED_BYTES + 1);
+    let reject = |reason: String| Err(io::Error::other(reason));
+    let mut decoder = MultiGzDecoder::new(archive).take(MAX_UNPACKED_BYTES + 1);
     let too_large = format!(
         "it is larger than {} MiB when unpacked",
         MAX_UNPACKED_BYTES >> 20
     );
     let mut entries = 0;
     let mut bytes = 0_u64;
-    let mut tar = tar::Archive::new(&mut unpacked);
-    // Some programs go on after the end marker.
+    let mut tar = tar::Archive::new(&mut decoder);
+    // Some extractors keep reading past the end marker, so check that data too.
     tar.set_ignore_zeros(true);
     for entry in tar.entries()?.raw(true) {
         let mut entry = entry?;
         let kind = entry.header().entry_type();
         let mut path = entry.path_bytes().into_owned();
-        if kind.is_gnu_longname() && entry.size() <= MAX_EXTENSION {
+        if kind.is_gnu_longname() && entry.size() <= MAX_LONG_NAME_BYTES {
             path.clear();
             entry.read_to_end(&mut path)?;
         } else if !(kind.is_file() || (kind.is_dir() && entry.size() == 0)) {
             let path = String::from_utf8_lossy(&path);
-            return refuse(format!("its entry {path} is neither a file nor a folder"));
+            return reject(format!("its entry {path} is neither a file nor a folder"));
         }
         let path = String::from_utf8_lossy(&path);
         let mut parts = path.split(['/', '\\', '\0']);
@@ -80,21 +81,21 @@ pub(crate) fn inspect(archive: impl Read) -> io::Result<()> {
             || path.get(1..2) == Some(":")
             || parts.any(|part| part == "..")
         {
-            return refuse(format!("its path {path} leads out of its folder"));
+            return reject(format!("its path {path} leads out of its folder"));
         }
 
         entries += 1;
         bytes = bytes.saturating_add(entry.size());
         if entries > MAX_ENTRIES {
-            return refuse(format!("it has more than {MAX_ENTRIES} entries"));
+            return reject(format!("it has more than {MAX_ENTRIES} entries"));
         }
         if bytes > MAX_UNPACKED_BYTES {
-            return refuse(too_large);
+            return reject(too_large);
         }
     }
-    match (unpacked.limit(), entries) {
-        (0, _) => refuse(too_large),
-        (_, 0) => refuse("it is empty".to_owned()),
+    match (decoder.limit(), entries) {
+        (0, _) => reject(too_large),
+        (_, 0) => reject("it is empty".to_owned()),
         _ => Ok(()),
     }
 }

@@ -1,4 +1,5 @@
-//! What makes a node's answer incomplete or uncertain. A caveat is printed, and is no finding.
+//! Derives caveats, which warn that a node's response is incomplete or uncertain. Caveats are
+//! printed but are not treated as findings.
 
 use neighsteer_contract::{
     audit::Audit,
@@ -9,14 +10,15 @@ use neighsteer_contract::{
 
 use crate::text::{Text, count};
 
-/// The caveats of a status: an agent too old to list problems, bridges whose frames are not counted, warnings about the
-/// mirror's mode and the shared lookup, and objects left out of the topology.
+/// Returns caveats for a status response. These cover agents too old to list problems, bridges
+/// without frame counters, mirror and shared lookup warnings, and objects excluded from the
+/// topology.
 pub(crate) fn of_status(status: &Status) -> Vec<Text> {
     let mut caveats = Vec::new();
     if status.problems.is_none() {
-        let older = "its problems are unknown: such an old agent lists them only in `neighsteer status` \
+        let message = "its problems are unknown: such an old agent lists them only in `neighsteer status` \
              on the node";
-        caveats.push(older.to_owned());
+        caveats.push(message.to_owned());
     }
     for group in status.groups.iter() {
         let bridge = &group.bridge;
@@ -40,7 +42,7 @@ pub(crate) fn of_status(status: &Status) -> Vec<Text> {
     caveats.into_iter().map(Text::new).collect()
 }
 
-/// A caveat for each bridge on which the agent cannot find all incidents.
+/// Returns a caveat for each bridge where incident detection is limited.
 pub(crate) fn of_incidents(incidents: &Incidents) -> Vec<Text> {
     let reasons = incidents.not_seen.iter();
     reasons
@@ -48,7 +50,7 @@ pub(crate) fn of_incidents(incidents: &Incidents) -> Vec<Text> {
         .collect()
 }
 
-/// A caveat if the agent has not read the rows of all gateway routers.
+/// Returns a caveat if the agent hasn't read the rows for every gateway router.
 pub(crate) fn of_neighbor(neighbor: &Neighbor) -> Option<Text> {
     let bridge = &neighbor.bridge;
     let routers = neighbor.routers_not_read;
@@ -58,7 +60,7 @@ pub(crate) fn of_neighbor(neighbor: &Neighbor) -> Option<Text> {
     (routers > 0).then(|| Text::new(text))
 }
 
-/// A caveat if the bridge has the resolver's flows, and no agent holds the lease.
+/// Returns a caveat if the resolver flows are installed but no agent holds the lease.
 pub(crate) fn of_audit(audit: &Audit) -> Option<Text> {
     let text = "no agent holds the resolver's lease, so each follower sends its own requests";
     (audit.resolver_lease == Some(false)).then(|| Text::new(format!("{}: {text}", audit.bridge)))

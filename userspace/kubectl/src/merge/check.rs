@@ -1,4 +1,5 @@
-//! `check`: which nodes need steering, and what stands in the way of steering.
+//! Builds the `check` report for a live cluster, showing which nodes need steering and any problems
+//! that would prevent it.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +20,9 @@ use super::{
 use crate::text::{Text, count};
 
 const LIMIT: u64 = RESUBMIT_LIMIT as u64;
-/// The percentage of the resubmit limit from which a bridge counts as near the limit.
+/// Percentage of the resubmit limit at which a bridge is considered close to it.
 const NEAR_PERCENT: u64 = 80;
-/// The most errors, and the most warnings, that are kept of a node.
+/// Per-node cap, applied separately to errors and warnings.
 const MAX_FINDINGS: usize = 50;
 
 #[derive(Debug, Default, Serialize)]
@@ -34,11 +35,11 @@ pub(crate) struct CheckReport {
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct NodeCheck {
     bridges: Vec<Bridge>,
-    /// How many flows steering would add or delete, and how many rows it would write; `None` without a dry run.
+    /// Flow changes and row writes that steering would make, or `None` if there was no dry run.
     writes: Option<Writes>,
     errors: Vec<Text>,
     warnings: Vec<Text>,
-    /// The entries of `warnings` that repeat the verdict.
+    /// Entries in `warnings` that just repeat the verdict.
     #[serde(skip)]
     verdict_warnings: Vec<Text>,
 }
@@ -53,12 +54,13 @@ struct Writes {
 struct Bridge {
     bridge: Text,
     networks: Option<usize>,
-    /// The resubmits of the most expensive frame; `None` if no frame was traced.
+    /// Resubmit count for the most expensive frame, or `None` if no frame was traced.
     resubmits: Option<u32>,
     limit: Limit,
-    /// How many more networks fit below the limit; `None` if the bridge is steered, or if that is unknown.
+    /// Number of networks that can be added before hitting the limit. `None` if unknown or if the
+    /// bridge is steered.
     room: Option<u64>,
-    /// The verdict by all limits; `None` from an agent of release 0.3.0 or before, which does not know OVN's meter.
+    /// The overall verdict. Not reported by 0.3.0 and earlier, which don't account for OVN's meter.
     need: Option<Need>,
 }
 
@@ -79,7 +81,7 @@ impl Bridge {
         self.need.as_ref().map(|need| need.answer)
     }
 
-    /// How many more networks fit below all limits that the agent knows.
+    /// Returns how many networks can be added before hitting any limit the agent checks.
     fn room(&self) -> Option<u64> {
         match &self.need {
             Some(need) => need.room.and_then(|room| room.try_into().ok()),
@@ -87,12 +89,12 @@ impl Bridge {
         }
     }
 
-    /// Estimates the limit and the room for agents up to 0.2.0, whose audit has no verdict.
+    /// Estimates the limit status and headroom for 0.2.0 and earlier, which don't report a verdict.
     fn estimated(audit: &Audit, networks: Option<usize>) -> Self {
         let frames = audit.lookups.iter();
         let resubmits = frames.clone().map(|frame| frame.lookups).max();
-        // Each further router costs what one costs on average now. That includes the fixed part, so the room is not
-        // overstated.
+        // Assume each new router adds the current average cost. The average includes fixed
+        // overhead, so the estimate is conservative.
         let fan_outs = frames
             .clone()
             .filter(|frame| frame.routers > u32::from(audit.steered));
@@ -181,7 +183,7 @@ impl NodeCheck {
             if bridge.waits_for_manager {
                 warn("the agent would wait for the flows of ovnkube-node");
             }
-            // With `auto`, only 0.3.0 leaves neighbours out, which is normal on a large segment.
+            // In `auto` mode only 0.3.0 skips neighbours, and that is expected on a large segment.
             let is_auto = bridge.mirror.iter().any(|mode| &*mode.setting == "auto");
             if bridge.neighbours_left_out > 0 && !is_auto {
                 let neighbours = count(bridge.neighbours_left_out, "neighbour");
@@ -204,7 +206,7 @@ impl NodeCheck {
         }
     }
 
-    /// The warnings that the table and the verdicts do not already give.
+    /// Returns the warnings not already covered by the table and verdicts.
     fn other_warnings(&self) -> impl Iterator<Item = &Text> {
         let has_verdict = self
             .bridges
@@ -221,8 +223,8 @@ impl NodeCheck {
 
     fn row(&self, node: &Text, bridge: Option<&Bridge>) -> Vec<String> {
         let need = bridge.and_then(|bridge| bridge.need.as_ref());
-        // An agent up to 0.3.0 knows only the resubmit limit.
-        let by_limit = bridge.and_then(|bridge| match bridge.limit {
+        // Versions up to 0.3.0 only check the resubmit limit, so derive the step from that.
+        let fallback_step = bridge.and_then(|bridge| match bridge.limit {
             Limit::Over => Some("steer"),
             Limit::Near => Some("steer-soon"),
             Limit::Steered => Some("steered"),
@@ -237,7 +239,7 @@ impl NodeCheck {
             node.to_string(),
             cell(bridge.map(|bridge| &bridge.bridge)),
             cell(bridge.and_then(|bridge| bridge.networks)),
-            cell(need.map(verdicts::step).or(by_limit)),
+            cell(need.map(verdicts::step).or(fallback_step)),
             cell(need.and_then(|need| need.addresses_at_once)),
             verdicts::resubmits(resubmits, false),
             cell(bridge.and_then(Bridge::room)),
@@ -250,8 +252,8 @@ impl NodeCheck {
 }
 
 impl CheckReport {
-    /// How many of `all` nodes need steering.
-    fn need_line(&self, all: &str) -> String {
+    /// Formats the summary line showing how many nodes need steering.
+    fn need_line(&self, total: &str) -> String {
         let count_nodes = |answer| {
             let has_answer =
                 |check: &&NodeCheck| check.bridges.iter().any(|bridge| bridge.answer() == answer);
@@ -263,7 +265,7 @@ impl CheckReport {
             0 => String::new(),
             older => format!("; {older} not judged, with an agent that does not know OVN's meter"),
         };
-        format!("{yes} of {all} in need of steering, {soon} soon{older}")
+        format!("{yes} of {total} in need of steering, {soon} soon{older}")
     }
 }
 
@@ -289,10 +291,10 @@ impl Report for CheckReport {
         };
         let over = count_nodes(Limit::Over);
         let near = count_nodes(Limit::Near);
-        let all = count(coverage.answered, "node");
-        lines.push(format!("\n{}", self.need_line(&all)));
+        let total = count(coverage.answered, "node");
+        lines.push(format!("\n{}", self.need_line(&total)));
         lines.push(format!(
-            "{over} of {all} over the limit of 4,096 resubmits, {near} near it"
+            "{over} of {total} over the limit of 4,096 resubmits, {near} near it"
         ));
         let bridges = self.nodes.iter().flat_map(|(node, check)| {
             check

@@ -1,4 +1,5 @@
-//! `check --from`: addresses for which the routers of one node, or the nodes of one subnet, have different MACs.
+//! Finds MAC conflicts for `check --from`. An address is reported if it resolves differently across
+//! the routers on one node, or across the nodes in one subnet.
 
 use std::{
     cmp::Reverse,
@@ -14,11 +15,11 @@ use crate::{
     text::{Text, count, names},
 };
 
-/// The most MACs of one address that are listed.
+/// Maximum number of MACs listed per address.
 const MAX_MACS: usize = 8;
-/// Up to this many networks of a MAC are all named.
+/// A MAC's networks are listed in full if there are at most this many.
 const FEW_NETWORKS: usize = 10;
-/// The most addresses that are listed because nodes disagree on them.
+/// Maximum number of cross-node conflicts to report.
 const MAX_ADDRESSES: usize = 32;
 
 #[derive(Serialize)]
@@ -26,21 +27,22 @@ pub(super) struct Disagreement {
     pub(super) bridge: Text,
     pub(super) address: IpAddr,
     pub(super) is_next_hop: bool,
-    /// The MAC that OVN has written last comes first. It may be the wrong one: OVN renews each row that is in use.
+    /// Most recently written first. The newest MAC isn't necessarily correct, because OVN refreshes
+    /// any row that is in use.
     pub(super) macs: Vec<Holders>,
 }
 
-/// The networks that have one MAC for an address.
+/// A MAC and the networks that resolve the address to it.
 #[derive(Serialize)]
 pub(super) struct Holders {
     mac: Mac,
-    /// When OVN last wrote a row with this MAC, ms since the epoch; 0 if unknown.
+    /// When OVN last wrote a row with this MAC, in ms since the epoch, or 0 if unknown.
     at_ms: i64,
     networks: Vec<Text>,
 }
 
 impl Disagreement {
-    /// The MACs that these ports have for an address, if they are several.
+    /// Groups the `rows` belonging to `ports` by MAC. Returns `None` unless they conflict.
     pub(super) fn macs(ports: &BTreeMap<&str, &Port>, rows: &[Binding]) -> Option<Vec<Holders>> {
         let mut macs = BTreeMap::new();
         for row in rows {
@@ -62,7 +64,8 @@ impl Disagreement {
         if macs.len() > 1 { Some(macs) } else { None }
     }
 
-    /// The sentence without the networks, which is the same for all nodes that have missed one failover.
+    /// Formats the message without network names, so that nodes that missed the same failover
+    /// produce identical text.
     pub(super) fn short_sentence(&self) -> Text {
         let macs: BTreeSet<_> = self.macs.iter().map(|holders| holders.mac).collect();
         self.with_macs(&format!(
@@ -73,14 +76,14 @@ impl Disagreement {
 
     pub(super) fn sentence(&self, is_wide: bool) -> Text {
         let mut macs: Vec<_> = self.macs.iter().collect();
-        // A long text is cut at its end.
+        // Long messages are truncated, so put the smallest groups first.
         macs.sort_by_key(|holders| holders.networks.len());
         let macs = macs
             .iter()
             .take(MAX_MACS)
             .map(|Holders { mac, networks, .. }| {
-                let listed = names(networks, is_wide || networks.len() <= FEW_NETWORKS);
-                format!("{mac} on {} ({listed})", count(networks.len(), "network"))
+                let list = names(networks, is_wide || networks.len() <= FEW_NETWORKS);
+                format!("{mac} on {} ({list})", count(networks.len(), "network"))
             });
         self.with_macs(&macs.collect::<Vec<_>>().join("; "))
     }
@@ -99,7 +102,8 @@ const fn kind(is_next_hop: bool) -> &'static str {
     if is_next_hop { "next hop" } else { "neighbour" }
 }
 
-/// A warning for each node and each address for which other nodes of its subnet have another MAC.
+/// Returns a warning for every address that a node resolves differently from other nodes in its
+/// subnet.
 pub(super) fn between_nodes(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, Text)> {
     let mut addresses = BTreeMap::<_, BTreeMap<Mac, Vec<&Text>>>::new();
     for (name, node) in nodes {
@@ -132,7 +136,7 @@ pub(super) fn between_nodes(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, Text)> 
     addresses.retain(|_, macs| macs.len() > 1);
     let mut warnings = Vec::new();
     for ((Reverse(is_next_hop), address, _), macs) in addresses.into_iter().take(MAX_ADDRESSES) {
-        let listed: Vec<_> = macs
+        let list: Vec<_> = macs
             .iter()
             .take(MAX_MACS)
             .map(|(mac, nodes)| format!("{mac} on {}", names(nodes, false)))
@@ -140,7 +144,7 @@ pub(super) fn between_nodes(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, Text)> 
         let text = Text::new(format!(
             "nodes disagree on the {} {address}: {}; that is load sharing, or a missed failover",
             kind(is_next_hop),
-            listed.join("; ")
+            list.join("; ")
         ));
         warnings.extend(
             macs.into_values()

@@ -1,4 +1,5 @@
-//! `doctor`: each node's checks, and which nodes have the same error or warning.
+//! Builds the `doctor` report, which summarises each node's checks and groups identical errors and
+//! warnings across nodes.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,8 @@ pub(crate) struct DoctorReport {
 }
 
 impl DoctorReport {
-    fn texts(&self, verdict: Verdict, is_wide: bool) -> Vec<String> {
-        let texts: Vec<_> = self
+    fn messages(&self, verdict: Verdict, is_wide: bool) -> Vec<String> {
+        let messages: Vec<_> = self
             .nodes
             .iter()
             .flat_map(|(node, checks)| {
@@ -26,7 +27,7 @@ impl DoctorReport {
                 checks.map(move |check| (node, Text::new(check.to_string())))
             })
             .collect();
-        grouped(texts.iter().map(|(node, text)| (*node, text)), is_wide).collect()
+        grouped(messages.iter().map(|(node, text)| (*node, text)), is_wide).collect()
     }
 }
 
@@ -46,9 +47,9 @@ impl Report for DoctorReport {
             [node.to_string()].into_iter().chain(numbers).collect()
         });
         let mut lines = table(&header, header.len(), rows);
-        let errors = self.texts(Verdict::Error, is_wide);
+        let errors = self.messages(Verdict::Error, is_wide);
         lines.extend(section("errors:", errors.into_iter()));
-        let warnings = self.texts(Verdict::Warning, is_wide);
+        let warnings = self.messages(Verdict::Warning, is_wide);
         lines.extend(section("warnings:", warnings.into_iter()));
         lines
     }

@@ -1,4 +1,5 @@
-//! `check --from`: each node's verdict from its databases, what is already wrong, and what files cannot show.
+//! Builds the `check --from` report. It derives each node's verdict from its databases, lists
+//! existing faults, and notes what can't be determined offline.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -22,9 +23,9 @@ use crate::{
 #[derive(Default, Serialize)]
 pub(crate) struct FilesReport {
     nodes: BTreeMap<Text, NodeReport>,
-    /// The lines about the resubmit limit in logs that belong to no judged node.
+    /// Resubmit limit messages from logs that don't belong to any assessed node.
     other_logs: Vec<Text>,
-    /// Why a database, bundle or archive was not read, by its path.
+    /// Errors for databases, bundles and archives that could not be read, keyed by path.
     unread: BTreeMap<Text, Text>,
     #[serde(skip)]
     has_logged_loss: bool,
@@ -35,10 +36,10 @@ struct NodeReport {
     bridges: Vec<Bridge>,
     errors: Vec<Text>,
     warnings: Vec<Text>,
-    /// The addresses on which routers disagree. `errors` has a sentence for each.
+    /// Addresses that routers disagree on. Each also has a message in `errors`.
     disagreements: Vec<Disagreement>,
     cannot_show: Vec<Text>,
-    /// The time of the last change in the node's files, ms since the epoch.
+    /// Time of the latest change in the node's files, in ms since the epoch.
     at_ms: Option<i64>,
 }
 
@@ -46,11 +47,13 @@ struct NodeReport {
 struct Bridge {
     bridge: Text,
     networks: usize,
-    /// The resubmits of the most expensive frame that routers must get, at most the limit; `None` if steered.
+    /// Resubmit count for the most expensive frame that must reach the routers, capped at the
+    /// limit. `None` if steered.
     resubmits: Option<usize>,
     is_estimate: bool,
     limit: Limit,
-    /// How many more networks fit below the resubmit limit. `need` has the room below all limits.
+    /// Number of networks that can be added before hitting the resubmit limit. See `need` for the
+    /// headroom across all limits.
     room: Option<usize>,
     need: Need<String>,
 }
@@ -74,7 +77,8 @@ impl Bridge {
     }
 }
 
-/// The bridge of a physical network in `ovn-bridge-mappings`, or else that network's own name.
+/// Looks up the bridge for a physical network in `ovn-bridge-mappings`, falling back to the network
+/// name.
 fn bridge_name<'a>(mappings: Option<&'a Arc<str>>, physical: &'a str) -> &'a str {
     let pairs = mappings.into_iter().flat_map(|pairs| pairs.split(','));
     let mut pairs = pairs.filter_map(|pair| pair.trim().split_once(':'));
@@ -110,13 +114,13 @@ impl NodeReport {
                 .extend(ports);
         }
         if gap.is_some() {
-            // The northbound file may be the incomplete one.
-            let known = routers.stems();
+            // The northbound file may be the incomplete one, so add routers that only appear in the
+            // southbound database.
+            let known_stems = routers.stems();
             for (physical, ports) in bindings.iter().flat_map(|bindings| &bindings.routers.ports) {
-                for port in ports
-                    .iter()
-                    .filter(|port| ports.len() > known.len() && !known.contains(&*port.stem))
-                {
+                for port in ports.iter().filter(|port| {
+                    ports.len() > known_stems.len() && !known_stems.contains(&*port.stem)
+                }) {
                     bridges
                         .entry(bridge_name(mappings, physical))
                         .or_default()
@@ -134,7 +138,8 @@ impl NodeReport {
                 ));
             }
 
-            // The same address may be another host's on another VLAN.
+            // Compare within each VLAN, since an address can belong to different hosts on different
+            // VLANs.
             let mut vlans = BTreeMap::<_, BTreeMap<_, _>>::new();
             for port in ports {
                 vlans
@@ -154,7 +159,7 @@ impl NodeReport {
                 }));
             }
 
-            // The number of routers and of localnet ports on each VLAN.
+            // Maps each VLAN to `(router count, localnet port count)`.
             let mut sizes: BTreeMap<_, _> = vlans
                 .iter()
                 .map(|(vlan, ports)| (*vlan, (ports.len(), 0)))
@@ -172,7 +177,7 @@ impl NodeReport {
                 .disagreements
                 .iter()
                 .any(|found| found.bridge == bridge);
-            load.observed.resubmit_limit |= logs.iter().any(|(_, logged)| logged.neighbour > 0);
+            load.observed.resubmit_limit |= logs.iter().any(|(_, summary)| summary.neighbour > 0);
             report.bridges.push(Bridge::new(bridge, &load));
         }
 
@@ -239,8 +244,8 @@ impl NodeReport {
     }
 
     fn add_logs(&mut self, logs: &[(&Path, &Logged)]) {
-        for (path, logged) in logs {
-            self.add_log(path, logged);
+        for (path, summary) in logs {
+            self.add_log(path, summary);
         }
         if logs.is_empty() {
             self.cannot_show(
@@ -250,11 +255,11 @@ impl NodeReport {
         }
     }
 
-    fn add_log(&mut self, path: &Path, logged: &Logged) {
+    fn add_log(&mut self, path: &Path, summary: &Logged) {
         let is_expected = self.has_answer(Answer::Yes)
             || self.has_answer(Answer::Soon)
             || self.has_answer(Answer::NoCure);
-        let [neighbour, other] = log_sentences(path, logged);
+        let [neighbour, other] = log_messages(path, summary);
         match neighbour {
             Some(sentence) if is_expected => self.errors.push(sentence),
             Some(sentence) => self.errors.push(Text::new(format!(
@@ -273,10 +278,10 @@ impl NodeReport {
     }
 }
 
-/// A sentence for the lines about ARP or NDP, and one for those about other frames.
-fn log_sentences(path: &Path, logged: &Logged) -> [Option<Text>; 2] {
+/// Summarises a log as two optional messages: one for ARP or NDP, and one for other frames.
+fn log_messages(path: &Path, summary: &Logged) -> [Option<Text>; 2] {
     let path = path.display();
-    let last = &logged.last;
+    let last = &summary.last;
     let sentence = |lines: usize, kind: &str| {
         if lines == 0 {
             return None;
@@ -287,8 +292,8 @@ fn log_sentences(path: &Path, logged: &Logged) -> [Option<Text>; 2] {
         )))
     };
     [
-        sentence(logged.neighbour, "ARP or NDP"),
-        sentence(logged.other, "other frames"),
+        sentence(summary.neighbour, "ARP or NDP"),
+        sentence(summary.other, "other frames"),
     ]
 }
 
@@ -303,13 +308,13 @@ impl FilesReport {
             ..Coverage::default()
         };
         let mut logs = BTreeMap::<_, Vec<_>>::new();
-        for (host, path, logged) in &found.logs {
-            report.has_logged_loss |= logged.neighbour > 0;
+        for (host, path, summary) in &found.logs {
+            report.has_logged_loss |= summary.neighbour > 0;
             if let Some(node) = host.as_ref().filter(|host| found.nodes.contains_key(host)) {
-                logs.entry(node).or_default().push((&**path, logged));
+                logs.entry(node).or_default().push((&**path, summary));
                 continue;
             }
-            let sentences = log_sentences(path, logged).into_iter().flatten();
+            let sentences = log_messages(path, summary).into_iter().flatten();
             report
                 .other_logs
                 .extend(sentences.map(|sentence| match host {
@@ -340,7 +345,7 @@ impl FilesReport {
         (report, coverage)
     }
 
-    /// The sections that do not depend on any node's verdict.
+    /// Renders the sections that don't depend on a node's verdict.
     pub(crate) fn without_verdicts(&self, is_wide: bool) -> Vec<String> {
         let unread = self.unread.iter();
         let unread = unread.map(|(path, reason)| format!("{path}: {reason}"));
@@ -394,22 +399,22 @@ impl FilesReport {
         rows
     }
 
-    /// A section with the texts of all nodes; equal texts share a line.
+    /// Renders a section with messages from all nodes, merging identical messages into one line.
     fn section(
         &self,
         heading: &str,
         is_wide: bool,
-        texts: impl Fn(&NodeReport) -> Vec<Text>,
+        messages: impl Fn(&NodeReport) -> Vec<Text>,
     ) -> Vec<String> {
         let nodes: Vec<_> = self
             .nodes
             .iter()
-            .map(|(name, node)| (name, texts(node)))
+            .map(|(name, node)| (name, messages(node)))
             .collect();
-        let texts = nodes
+        let messages = nodes
             .iter()
-            .flat_map(|(name, texts)| texts.iter().map(|text| (*name, text)));
-        short_section(heading, grouped(texts, is_wide), is_wide)
+            .flat_map(|(name, messages)| messages.iter().map(|text| (*name, text)));
+        short_section(heading, grouped(messages, is_wide), is_wide)
     }
 }
 
@@ -445,14 +450,14 @@ impl Report for FilesReport {
         });
         lines.extend(verdicts::lines(bridges, is_wide));
 
-        let disagreeing = self
+        let conflicting_nodes = self
             .nodes
             .values()
             .filter(|node| !node.disagreements.is_empty());
-        let names_networks = is_wide || disagreeing.count() == 1;
+        let show_networks = is_wide || conflicting_nodes.count() == 1;
         lines.extend(self.section("errors:", is_wide, |node| {
             let sentences = node.disagreements.iter().map(|found| {
-                if names_networks {
+                if show_networks {
                     found.sentence(is_wide)
                 } else {
                     found.short_sentence()
@@ -477,7 +482,7 @@ impl Report for FilesReport {
     }
 
     fn has_findings(&self) -> bool {
-        let needs_care = |node: &NodeReport| {
+        let needs_attention = |node: &NodeReport| {
             node.has_answer(Answer::Yes)
                 || node.has_answer(Answer::Soon)
                 || node
@@ -486,6 +491,6 @@ impl Report for FilesReport {
                     .any(|bridge| bridge.limit == Limit::Over)
                 || !node.errors.is_empty()
         };
-        self.nodes.values().any(needs_care) || self.has_logged_loss || !self.unread.is_empty()
+        self.nodes.values().any(needs_attention) || self.has_logged_loss || !self.unread.is_empty()
     }
 }

@@ -1,4 +1,5 @@
-//! `incidents`: what many nodes report of one fault is one incident.
+//! Builds the `incidents` report. When several nodes report the same fault, their reports are
+//! merged into a single incident.
 
 use std::{
     cmp::Reverse,
@@ -11,30 +12,31 @@ use serde::Serialize;
 use super::{Coverage, Report};
 use crate::text::{Text, age, count, names};
 
-/// The causes under which nodes report one duplicate address, the most specific first: from the node that owns the address,
-/// from nodes that see both hosts, and from nodes that see only one.
-const DUPLICATE: [&str; 3] = ["node-address-taken", DISPUTED, OLD_MAC];
+/// The causes a duplicate address can be reported under, most specific first. They come,
+/// respectively, from the node that owns the address, nodes that see both hosts, and nodes that see
+/// only one.
+const DUPLICATE_ADDRESS_CAUSES: [&str; 3] = ["node-address-taken", DISPUTED, OLD_MAC];
 const DISPUTED: &str = "address-disputed";
 const OLD_MAC: &str = "old-mac";
 
-/// What identifies an incident across nodes: cause, bridge and subject.
+/// Identifies an incident across nodes: `(cause, bridge, subject)`.
 type Key = (Text, Option<Text>, Text);
 
-/// Collects the nodes' incidents as the answers arrive.
+/// Accumulates incidents as node responses arrive.
 #[derive(Debug, Default)]
 pub(crate) struct Merger {
     open: Incidents,
-    /// The incidents that are over; `None` without `--all`.
+    /// Resolved incidents. Only collected with `--all`.
     over: Option<Incidents>,
     left_out: BTreeMap<Text, u64>,
 }
 
 #[derive(Debug, Default)]
-struct Incidents(BTreeMap<Key, Merged>);
+struct Incidents(BTreeMap<Key, MergedIncident>);
 
-/// One incident of one or more nodes, with the texts of one of them.
+/// An incident reported by one or more nodes.
 #[derive(Debug, Serialize)]
-struct Merged {
+struct MergedIncident {
     cause: Text,
     bridge: Option<Text>,
     subject: Text,
@@ -42,21 +44,22 @@ struct Merged {
     effect: Text,
     advice: Text,
     runbook: Option<Text>,
-    /// The node that the texts are from.
+    /// The node whose description is shown.
     reported_by: Text,
-    /// When the incident began on the earliest node, ms since the epoch.
+    /// Earliest start time on any node, in ms since the epoch.
     since_ms: i64,
-    /// The latest time at which a node found the incident, ms since the epoch; `None` for an open incident.
+    /// When any node last detected the incident, in ms since the epoch. `None` while it is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_ms: Option<i64>,
     nodes: BTreeSet<Text>,
 }
 
-impl Merged {
+impl MergedIncident {
     fn absorb(&mut self, mut other: Self) {
-        // Prefer the most specific cause, then a newer agent's texts, which have a runbook link and more detail.
+        // Prefer the most specific cause, then reports from newer agents, which include a runbook
+        // link and more detail.
         let rank = |incident: &Self| {
-            let cause = DUPLICATE
+            let cause = DUPLICATE_ADDRESS_CAUSES
                 .iter()
                 .position(|cause| **cause == *incident.cause);
             (
@@ -97,7 +100,7 @@ impl Merged {
     }
 }
 
-/// The key that is equal on all nodes that report one fault.
+/// Returns a key that is the same on every node reporting this fault.
 fn key(incident: &Incident) -> Key {
     let network = incident
         .figures
@@ -105,7 +108,7 @@ fn key(incident: &Incident) -> Key {
         .and_then(|figures| figures.networks.as_ref()?.kept.first());
     let (cause, subject) = match (&*incident.cause, network) {
         ("node-address-taken", _) => (Text::new(DISPUTED), &incident.subject),
-        // The subject is a router's port, whose name contains the node's name.
+        // The subject is a router port, whose name is node-specific, so key on the network instead.
         ("scan", Some(network)) => (incident.cause.clone(), network),
         _ => (incident.cause.clone(), &incident.subject),
     };
@@ -113,9 +116,9 @@ fn key(incident: &Incident) -> Key {
 }
 
 impl Merger {
-    pub(crate) fn new(with_over: bool) -> Self {
+    pub(crate) fn new(include_resolved: bool) -> Self {
         Self {
-            over: with_over.then(Incidents::default),
+            over: include_resolved.then(Incidents::default),
             ..Self::default()
         }
     }
@@ -141,10 +144,10 @@ impl Merger {
 }
 
 impl Incidents {
-    fn add(&mut self, node: &Text, incidents: Vec<Incident>, are_over: bool) {
+    fn add(&mut self, node: &Text, incidents: Vec<Incident>, is_resolved: bool) {
         for incident in incidents {
             let key = key(&incident);
-            let merged = Merged {
+            let merged = MergedIncident {
                 cause: incident.cause,
                 bridge: incident.bridge,
                 subject: incident.subject,
@@ -154,7 +157,7 @@ impl Incidents {
                 runbook: Some(incident.runbook).filter(|url| !url.is_empty()),
                 reported_by: node.clone(),
                 since_ms: incident.since_ms,
-                last_ms: if are_over {
+                last_ms: if is_resolved {
                     Some(incident.last_ms)
                 } else {
                     None
@@ -165,7 +168,7 @@ impl Incidents {
         }
     }
 
-    fn insert(&mut self, key: Key, merged: Merged) {
+    fn insert(&mut self, key: Key, merged: MergedIncident) {
         match self.0.entry(key) {
             Entry::Occupied(mut entry) => entry.get_mut().absorb(merged),
             Entry::Vacant(entry) => {
@@ -174,8 +177,9 @@ impl Incidents {
         }
     }
 
-    fn finish(mut self) -> Vec<Merged> {
-        // An old MAC is part of a duplicate address only if some node reports one.
+    fn finish(mut self) -> Vec<MergedIncident> {
+        // Fold `old-mac` incidents into a duplicate address incident, but only if some node
+        // reported the duplicate.
         let duplicates = self.0.keys().filter(|key| *key.0 == *DISPUTED);
         for key in duplicates.cloned().collect::<Vec<_>>() {
             let old_mac = (Text::new(OLD_MAC), key.1.clone(), key.2.clone());
@@ -191,11 +195,11 @@ impl Incidents {
 
 #[derive(Debug, Serialize)]
 pub(crate) struct IncidentsReport {
-    /// The open incidents, sorted by their number of nodes, the highest first.
-    open: Vec<Merged>,
+    /// Open incidents, most widespread first.
+    open: Vec<MergedIncident>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    over: Option<Vec<Merged>>,
-    /// How many incidents an agent does not track because too many are open, by node.
+    over: Option<Vec<MergedIncident>>,
+    /// Per-node count of incidents that aren't tracked because too many are open.
     left_out: BTreeMap<Text, u64>,
     #[serde(skip)]
     now_ms: i64,

@@ -1,6 +1,7 @@
-//! From the answers of many nodes to one report. Pure: answers and the time go in, lines and JSON come out.
+//! Merges responses from many nodes into a single report and renders it. These modules do no I/O,
+//! and the current time is passed in.
 //!
-//! No report depends on the order in which the nodes answer.
+//! Reports are independent of the order in which nodes respond.
 
 pub(crate) mod audit;
 pub(crate) mod bindings;
@@ -27,17 +28,18 @@ use serde::Serialize;
 
 use crate::text::{Text, count, names};
 
-/// The most caveats that are kept of a node.
+/// Maximum number of caveats kept per node.
 const MAX_CAVEATS: usize = 20;
-/// The most lines of a short section without `-o wide`.
+/// Maximum number of lines in a short section, unless `-o wide` is used.
 const MAX_LINES: usize = 6;
 
 /// The merged result of a command, which is printed as text, JSON or YAML.
 pub(crate) trait Report: Serialize {
-    /// The report as text. [`Coverage::lines`] adds the caveats and the nodes that did not answer.
+    /// Renders the report as text. Caveats and unresponsive nodes are rendered separately by
+    /// [`Coverage::lines`].
     fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String>;
 
-    /// Whether something is wrong on the nodes that answered.
+    /// Returns `true` if any node that responded has a problem.
     fn has_findings(&self) -> bool;
 
     fn exit_code(&self, coverage: &Coverage) -> u8 {
@@ -45,13 +47,13 @@ pub(crate) trait Report: Serialize {
     }
 }
 
-/// How many of the queried nodes answered, which did not, and the caveats of the answers.
+/// Tracks how many nodes responded, which ones didn't, and any caveats.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Coverage {
     pub(crate) answered: usize,
-    /// Why a node did not answer, by node.
+    /// The error for each node that didn't respond.
     pub(crate) unanswered: BTreeMap<Text, Text>,
-    /// What makes a node's answer incomplete or uncertain, by node.
+    /// Reasons a response is incomplete or uncertain, keyed by node.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) caveats: BTreeMap<Text, BTreeSet<Text>>,
 }
@@ -59,17 +61,18 @@ pub(crate) struct Coverage {
 impl Coverage {
     pub(crate) fn add_caveats(&mut self, node: &Text, caveats: impl IntoIterator<Item = Text>) {
         for caveat in caveats {
-            let kept = self.caveats.entry(node.clone()).or_default();
-            if kept.len() < MAX_CAVEATS {
-                kept.insert(caveat);
+            let node_caveats = self.caveats.entry(node.clone()).or_default();
+            if node_caveats.len() < MAX_CAVEATS {
+                node_caveats.insert(caveat);
             }
         }
     }
 
-    /// The text that lists the caveats, and every node that did not answer.
+    /// Renders the caveats and the full list of unresponsive nodes.
     pub(crate) fn lines(&self, is_wide: bool) -> Vec<String> {
         let caveats = self.caveats.iter();
-        let caveats = caveats.flat_map(|(node, texts)| texts.iter().map(move |text| (node, text)));
+        let caveats =
+            caveats.flat_map(|(node, messages)| messages.iter().map(move |text| (node, text)));
         let mut lines = short_section("caveats:", grouped(caveats, is_wide), is_wide);
         let all = count(self.answered + self.unanswered.len(), "node");
         let heading = format!("{} of {all} did not answer:", self.unanswered.len());
@@ -77,7 +80,7 @@ impl Coverage {
         lines
     }
 
-    /// One line that says why no node answered; `None` if one did.
+    /// Returns a one-line explanation if no node responded.
     pub(crate) fn failure(&self) -> Option<String> {
         let mut reasons = grouped(self.unanswered.iter(), false);
         match reasons.next() {
@@ -88,13 +91,13 @@ impl Coverage {
     }
 }
 
-/// A line for each distinct text of the (node, text) pairs, with its nodes. The text of the most nodes comes first.
+/// Groups `(node, message)` pairs into one line per distinct message, most widespread first.
 fn grouped<'a>(
-    texts: impl Iterator<Item = (&'a Text, &'a Text)>,
+    messages: impl Iterator<Item = (&'a Text, &'a Text)>,
     is_wide: bool,
 ) -> impl Iterator<Item = String> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for (node, text) in texts {
+    for (node, text) in messages {
         groups.entry(text).or_default().push(node);
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
@@ -103,7 +106,7 @@ fn grouped<'a>(
     groups.map(move |(text, nodes)| format!("{}: {text}", names(nodes, is_wide)))
 }
 
-/// Lines under a heading, after an empty line; nothing without lines.
+/// Renders a blank line, a heading and the indented `lines`. Returns nothing if `lines` is empty.
 fn section(heading: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
     let mut section = vec![String::new(), heading.to_owned()];
     section.extend(lines.map(|line| format!("  {line}")));
@@ -113,7 +116,7 @@ fn section(heading: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
     section
 }
 
-/// Like [`section`], but without `is_wide` the last of many lines are only counted.
+/// Like [`section`], but replaces excess lines with a count unless `is_wide` is set.
 fn short_section(heading: &str, lines: impl Iterator<Item = String>, is_wide: bool) -> Vec<String> {
     let mut lines: Vec<_> = lines.collect();
     if !is_wide && lines.len() > MAX_LINES {
@@ -123,14 +126,14 @@ fn short_section(heading: &str, lines: impl Iterator<Item = String>, is_wide: bo
     section(heading, lines.into_iter())
 }
 
-/// The section that lists the nodes without an agent; empty if there are none, or if they are unknown.
+/// Renders the list of nodes without an agent, or nothing if that list is empty or unknown.
 fn without_agent(nodes: Option<&[Text]>, is_wide: bool) -> Vec<String> {
     let nodes = nodes.filter(|nodes| !nodes.is_empty());
     let nodes = nodes.map(|nodes| names(nodes, is_wide));
     section("nodes without an agent:", nodes.into_iter())
 }
 
-/// A table as kubectl prints it, with the first `columns` of each row.
+/// Renders a kubectl-style table, limited to the first `columns` columns.
 fn table(header: &[&str], columns: usize, rows: impl Iterator<Item = Vec<String>>) -> Vec<String> {
     let mut table = Table::new();
     table.load_style(NOTHING);
@@ -145,7 +148,7 @@ fn table(header: &[&str], columns: usize, rows: impl Iterator<Item = Vec<String>
         .collect()
 }
 
-/// A table cell; `-` for `None`.
+/// Formats a table cell, using `-` for `None`.
 fn cell(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

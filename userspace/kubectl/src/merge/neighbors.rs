@@ -1,4 +1,5 @@
-//! `neighbors`: which MAC has an address, and which nodes have another one for it.
+//! Builds the `neighbors` report, which determines the current MAC for an address and lists the
+//! nodes that disagree.
 
 use std::{
     cmp::Reverse,
@@ -18,15 +19,16 @@ use super::{
 };
 use crate::text::{Text, age, count, names};
 
-/// How far in the future a frame's time may be. A later time comes from a wrong clock, and never counts as the latest.
+/// Maximum tolerated clock skew. Frames timestamped further in the future are ignored when picking
+/// the latest one.
 const MAX_SKEW_MS: i64 = 60_000;
 
-/// What identifies a neighbour across nodes: address, bridge and VLAN.
-type Place = (IpAddr, Text, u16);
+/// Identifies a neighbour across nodes: `(address, bridge, VLAN)`.
+type NeighborKey = (IpAddr, Text, u16);
 
-/// Collects each node's view of each neighbour as the answers arrive.
+/// Accumulates each node's view of its neighbours as responses arrive.
 #[derive(Debug, Default)]
-pub(crate) struct Merger(BTreeMap<Place, BTreeMap<Text, Neighbor>>);
+pub(crate) struct Merger(BTreeMap<NeighborKey, BTreeMap<Text, Neighbor>>);
 
 impl Merger {
     pub(crate) fn add(&mut self, node: &Text, neighbors: Vec<Neighbor>) {
@@ -38,7 +40,7 @@ impl Merger {
         }
     }
 
-    /// All MACs that the report may name, so that their owners can be looked up.
+    /// Returns every MAC that may appear in the report, so that its owner can be looked up.
     pub(crate) fn macs(&self) -> impl Iterator<Item = Mac> {
         let views = self.0.values().flat_map(BTreeMap::values);
         views.flat_map(|view| view.claims.iter().map(|claim| claim.mac).chain(view.source))
@@ -46,7 +48,8 @@ impl Merger {
 
     pub(crate) fn finish(self, wanted: Wanted, owners: &Owners, now_ms: i64) -> NeighborsReport {
         let places = self.0.into_iter();
-        let neighbors = places.map(|(place, views)| Merged::new(place, &views, owners, now_ms));
+        let neighbors =
+            places.map(|(place, views)| MergedNeighbor::new(place, &views, owners, now_ms));
         NeighborsReport {
             wanted,
             belongs_to: owners.get(wanted),
@@ -58,25 +61,27 @@ impl Merger {
     }
 }
 
-/// One address on one bridge and VLAN, merged from the entries of all nodes.
+/// The cluster-wide view of one address on one bridge and VLAN.
 #[derive(Debug, Serialize)]
-struct Merged {
+struct MergedNeighbor {
     address: IpAddr,
     bridge: Text,
     vlan: u16,
-    /// The MAC of the latest frame on any node; without a frame, the MAC that most nodes have.
+    /// The MAC from the latest frame seen by any node or, failing that, the most common MAC across
+    /// nodes.
     mac: Option<Mac>,
     last_seen_ms: Option<i64>,
     last_seen_by: Option<Text>,
     is_next_hop: bool,
     belongs_to: Vec<Owner>,
     mac_belongs_to: Vec<Owner>,
-    /// The MACs that have claimed the address on the nodes that report it as disputed; empty if no node does.
+    /// All claimants seen by nodes that report the address as disputed. Empty if it is undisputed.
     claimed_by: Vec<Claimant>,
-    /// The MACs that some node has seen serve the address together with `mac`, including `mac`; otherwise empty.
+    /// If any node has seen `mac` share the address with other MACs, the whole set including `mac`.
+    /// Otherwise empty.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     shared_by: BTreeSet<Mac>,
-    /// The nodes that know the address only at `mac` or at a MAC of `shared_by`.
+    /// Nodes that only map the address to `mac` or a MAC in `shared_by`.
     agreeing: Vec<Text>,
     differing: BTreeMap<Text, Difference>,
 }
@@ -90,21 +95,24 @@ struct Claimant {
 #[derive(Debug, Serialize)]
 struct Difference {
     what: Text,
-    /// Whether gateway routers have another MAC; false if only the last frame or the host's kernel differs.
+    /// Whether gateway routers use a different MAC, as opposed to just the last frame or the host
+    /// kernel.
     affects_routers: bool,
 }
 
 impl Difference {
-    /// How a node's view differs from `mac`; `None` if it agrees. The MACs in `shared_by` count as agreeing.
+    /// Compares a node's view against `mac`, returning `None` if they agree. MACs in `shared_by`
+    /// are treated as equivalent.
     fn of(view: &Neighbor, mac: Mac, shared_by: &BTreeSet<Mac>) -> Option<Self> {
         let if_different =
             |found: Option<Mac>| found.filter(|found| *found != mac && !shared_by.contains(found));
-        let seen = view.claims.first().map(|claim| claim.mac);
+        let frame_mac = view.claims.first().map(|claim| claim.mac);
         let routers = |mac| format!("gateway routers have {mac}");
-        let router_difference = match (if_different(view.source), if_different(seen)) {
+        let router_difference = match (if_different(view.source), if_different(frame_mac)) {
             (Some(source), _) => Some(routers(source)),
-            (None, Some(seen)) if view.routers > 0 => Some(routers(seen)),
-            // `others` counts against the last frame, so if that frame had another MAC, these routers may have the right one.
+            (None, Some(frame_mac)) if view.routers > 0 => Some(routers(frame_mac)),
+            // `others` is relative to the last frame, so it only indicates a problem if that frame
+            // matched. Otherwise those routers may well have the correct MAC.
             (None, None) if view.others > 0 && shared_by.is_empty() => {
                 Some("gateway routers have another MAC".to_owned())
             }
@@ -114,7 +122,7 @@ impl Difference {
         let parts = [
             router_difference,
             if_different(view.host).map(|mac| format!("the host's kernel has {mac}")),
-            if_different(seen).map(|mac| format!("the last frame came from {mac}")),
+            if_different(frame_mac).map(|mac| format!("the last frame came from {mac}")),
         ];
         let what = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
         (!what.is_empty()).then(|| Self {
@@ -124,8 +132,13 @@ impl Difference {
     }
 }
 
-impl Merged {
-    fn new(place: Place, views: &BTreeMap<Text, Neighbor>, owners: &Owners, now_ms: i64) -> Self {
+impl MergedNeighbor {
+    fn new(
+        place: NeighborKey,
+        views: &BTreeMap<Text, Neighbor>,
+        owners: &Owners,
+        now_ms: i64,
+    ) -> Self {
         let (address, bridge, vlan) = place;
         let claims = views
             .iter()
@@ -136,8 +149,8 @@ impl Merged {
             .min_by_key(|(_, claim)| Reverse(claim.last_ms));
         let most_common = || {
             let mut votes = BTreeMap::<Mac, usize>::new();
-            let bound = views.values().filter_map(|view| view.source.or(view.host));
-            for mac in bound.chain(claims.map(|(_, claim)| claim.mac)) {
+            let binding_macs = views.values().filter_map(|view| view.source.or(view.host));
+            for mac in binding_macs.chain(claims.map(|(_, claim)| claim.mac)) {
                 *votes.entry(mac).or_default() += 1;
             }
             votes
@@ -191,7 +204,7 @@ impl Merged {
     }
 
     fn lines(&self, answered: usize, now_ms: i64, is_wide: bool) -> Vec<String> {
-        let named = |mac: Mac, owners: &[Owner]| match owners {
+        let format_mac = |mac: Mac, owners: &[Owner]| match owners {
             [] => mac.to_string(),
             owners => format!("{mac} ({})", names(owners, is_wide)),
         };
@@ -199,7 +212,7 @@ impl Merged {
             0 => format!("{} on {}", self.address, self.bridge),
             vlan => format!("{} on {}, VLAN {vlan},", self.address, self.bridge),
         };
-        let mac = self.mac.map(|mac| named(mac, &self.mac_belongs_to));
+        let mac = self.mac.map(|mac| format_mac(mac, &self.mac_belongs_to));
         let mut lines = vec![
             match (mac, self.last_seen_ms.zip(self.last_seen_by.as_ref())) {
                 (Some(mac), Some((ms, node))) => {
@@ -222,7 +235,8 @@ impl Merged {
         }
         if !self.claimed_by.is_empty() {
             let claimants = self.claimed_by.iter();
-            let claimants = claimants.map(|claimant| named(claimant.mac, &claimant.belongs_to));
+            let claimants =
+                claimants.map(|claimant| format_mac(claimant.mac, &claimant.belongs_to));
             add(
                 "duplicate:",
                 format!("claimed by {}", names(claimants, is_wide)),
@@ -252,10 +266,11 @@ impl Merged {
 pub(crate) struct NeighborsReport {
     wanted: Wanted,
     belongs_to: Vec<Owner>,
-    neighbors: Vec<Merged>,
-    /// The queried MAC's addresses beyond `MAX_ADDRESSES`. They are listed, but not compared across nodes.
+    neighbors: Vec<MergedNeighbor>,
+    /// Addresses for the queried MAC that exceed `MAX_ADDRESSES`. These are listed but not compared
+    /// across nodes.
     pub(crate) more_addresses: Vec<IpAddr>,
-    /// Which of Nodes, `EgressIP` objects and services could not be searched for owners, and why.
+    /// Errors encountered while searching Nodes, `EgressIP` objects and services for owners.
     pub(crate) notes: Vec<Text>,
     #[serde(skip)]
     now_ms: i64,

@@ -1,4 +1,4 @@
-//! Which Node, EgressIP or service an address or a MAC belongs to.
+//! Maps IP addresses and MACs to the Nodes, EgressIPs and services that own them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,15 +14,17 @@ use crate::{
     text::Text,
 };
 
-/// The most owners of each kind that are kept for one address: any tenant can name any address in a service.
+/// Maximum number of owners per kind for one address. The cap is needed because any tenant can put
+/// any address in a service.
 const MAX_OWNERS: usize = 10;
 
-/// A Kubernetes object that has an address or a MAC.
+/// A Kubernetes object that owns an address or MAC.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct Owner {
     kind: &'static str,
     name: Text,
-    /// A service address's type, such as `external IP`, or an `EgressIP`'s assignment; `None` for a Node.
+    /// The address type for a service (such as `external IP`) or the assignment for an `EgressIP`.
+    /// `None` for a Node.
     detail: Option<Text>,
 }
 
@@ -36,7 +38,8 @@ impl fmt::Display for Owner {
     }
 }
 
-/// The owners of the addresses and MACs given to `of`. The `add_*` methods ignore all other addresses and MACs.
+/// An owner index for the addresses and MACs passed to `of`. The `add_*` methods ignore anything
+/// else.
 #[derive(Debug, Default)]
 pub(crate) struct Owners(BTreeMap<Wanted, BTreeSet<Owner>>);
 

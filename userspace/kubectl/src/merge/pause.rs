@@ -1,4 +1,5 @@
-//! `pause` and `resume`: which nodes have changed, and which are not done.
+//! Builds the report for `pause` and `resume`, showing which nodes changed state and which are
+//! still applying the change.
 
 use std::collections::BTreeMap;
 
@@ -13,22 +14,22 @@ pub(crate) struct PauseReport {
     pub(crate) nodes: BTreeMap<Text, Pause>,
 }
 
-fn describe(answer: &Pause) -> String {
-    let state = match (answer.paused, answer.changed) {
+fn describe(response: &Pause) -> String {
+    let state = match (response.paused, response.changed) {
         (true, true) => "paused",
         (true, false) => "was paused already",
         (false, true) => "resumed",
         (false, false) => "was not paused",
     };
-    if answer.is_done() {
+    if response.is_done() {
         return state.to_owned();
     }
-    if !answer.settled {
+    if !response.settled {
         return format!("{state}, but a bridge has not converged yet");
     }
-    let bindings = count(answer.static_bindings_left, "static binding");
-    let limits = count(answer.scan_limits_left, "scan limit");
-    let cause = match &answer.northbound_error {
+    let bindings = count(response.static_bindings_left, "static binding");
+    let limits = count(response.scan_limits_left, "scan limit");
+    let cause = match &response.northbound_error {
         Some(error) => format!("; the northbound database fails: {error}"),
         None => String::new(),
     };
@@ -37,8 +38,8 @@ fn describe(answer: &Pause) -> String {
 
 impl Report for PauseReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
-        let texts: Vec<_> = self.nodes.values().map(describe).map(Text::new).collect();
-        grouped(self.nodes.keys().zip(&texts), is_wide).collect()
+        let messages: Vec<_> = self.nodes.values().map(describe).map(Text::new).collect();
+        grouped(self.nodes.keys().zip(&messages), is_wide).collect()
     }
 
     fn has_findings(&self) -> bool {

@@ -1,4 +1,4 @@
-//! `status`: a line for each node.
+//! Builds the `status` report: a table with one row per node, followed by any problems.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,9 @@ use serde::Serialize;
 
 use super::{Coverage, Report, cell, grouped, section, table, without_agent};
 use crate::text::{Text, names};
+
+/// Number of columns shown without `-o wide`.
+const DEFAULT_COLUMNS: usize = 7;
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct StatusReport {
@@ -18,15 +21,16 @@ pub(crate) struct StatusReport {
 #[derive(Debug, Serialize)]
 pub(crate) struct NodeStatus {
     version: Text,
-    /// The version of OVN; `None` if the agent does not report one.
+    /// The OVN version, if the agent reports it.
     ovn_version: Option<Text>,
     mode: Text,
     networks: usize,
     state: &'static str,
     incidents: usize,
-    /// The node's problems that are not incidents.
+    /// Problems on the node, excluding incidents.
     problems: Vec<Text>,
-    /// False if an older agent's JSON lacks the problems, and the text of its `neighsteer status` is not available.
+    /// `false` if the agent is too old to include problems in its JSON and its text output was
+    /// unavailable.
     are_problems_known: bool,
     bridges: Vec<Text>,
     pod: Text,
@@ -66,11 +70,11 @@ fn state(status: &Status) -> &'static str {
     } else if !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down) {
         "steered-by-other"
     } else if !status.steering_gate {
-        let heals = status
+        let is_healing = status
             .healing
             .values()
             .any(|bridge| &*bridge.state == "active");
-        if heals { "healing" } else { "observing" }
+        if is_healing { "healing" } else { "observing" }
     } else if status.groups.is_empty() {
         "idle"
     } else if bridges.iter().any(|bridge| bridge.waits_for_manager) {
@@ -120,7 +124,12 @@ impl Report for StatusReport {
                 status.image.to_string(),
             ]
         });
-        let mut lines = table(&header, if is_wide { header.len() } else { 7 }, rows);
+        let columns = if is_wide {
+            header.len()
+        } else {
+            DEFAULT_COLUMNS
+        };
+        let mut lines = table(&header, columns, rows);
         let nodes = self.nodes.iter();
         let problems = nodes
             .flat_map(|(node, status)| status.problems.iter().map(move |problem| (node, problem)));

@@ -1,4 +1,4 @@
-//! Rules of merging that no single answer shows.
+//! Tests for merging incidents and neighbours across multiple nodes.
 
 use neighsteer_contract::neighbors::Wanted;
 use serde_json::{Value, from_value, json, to_value};
@@ -13,8 +13,8 @@ fn incident(cause: &str, bridge: &str, subject: &str) -> Value {
     })
 }
 
-/// The merged incidents of nodes that have one each.
-fn merged<'a>(nodes: impl Iterator<Item = (usize, &'a Value)>) -> Value {
+/// Merges one incident per node and returns the open incidents as JSON.
+fn merge_incidents<'a>(nodes: impl Iterator<Item = (usize, &'a Value)>) -> Value {
     let mut merger = incidents::Merger::default();
     for (node, incident) in nodes {
         let answer = from_value(json!({"open": [incident], "left_out": 0})).unwrap();
@@ -24,19 +24,20 @@ fn merged<'a>(nodes: impl Iterator<Item = (usize, &'a Value)>) -> Value {
 }
 
 #[test]
-fn one_fault_is_one_incident_in_any_order_of_the_answers() {
+fn incidents_merge_regardless_of_response_order() {
     let nodes = [
         incident("old-mac", "br-ex", "10.0.0.9"),
         incident("address-disputed", "br-ex", "10.0.0.9"),
         incident("node-address-taken", "br-ex", "10.0.0.9"),
         incident("scan", "br-ex", "rtoe-GR_blue_3"),
         incident("scan", "br-ex", "rtoe-GR_blue_four"),
-        // Another segment, and an old MAC without a duplicate.
+        // These two stay separate: one is on another segment, and the other has no matching
+        // duplicate address.
         incident("address-disputed", "br-ex1", "10.0.0.9"),
         incident("old-mac", "br-ex", "10.0.0.1"),
     ];
-    let open = merged(nodes.iter().enumerate());
-    assert_eq!(open, merged(nodes.iter().enumerate().rev()));
+    let open = merge_incidents(nodes.iter().enumerate());
+    assert_eq!(open, merge_incidents(nodes.iter().enumerate().rev()));
     let groups = open.as_array().unwrap().iter();
     assert_eq!(
         groups
@@ -52,16 +53,16 @@ fn one_fault_is_one_incident_in_any_order_of_the_answers() {
 }
 
 #[test]
-fn another_mac_is_a_finding_only_if_a_gateway_router_has_it() {
+fn mac_mismatch_is_a_finding_only_on_gateway_routers() {
     let new = "52:00:00:00:00:01";
     let old = "52:00:00:00:00:02";
-    let view = |seen: &str, last_ms: i64| {
+    let view = |frame_mac: &str, last_ms: i64| {
         json!({
-            "bridge": "br-ex", "vlan": 0, "address": "10.0.0.9", "claims": [{"mac": seen, "last_ms": last_ms}],
+            "bridge": "br-ex", "vlan": 0, "address": "10.0.0.9", "claims": [{"mac": frame_mac, "last_ms": last_ms}],
             "is_disputed": false, "routers": 0, "others": 0,
         })
     };
-    for (seen, field, value, is_finding) in [
+    for (frame_mac, field, value, is_finding) in [
         (old, "routers", json!(0), false),
         (new, "host", json!(old), false),
         (old, "others", json!(3), false),
@@ -69,7 +70,7 @@ fn another_mac_is_a_finding_only_if_a_gateway_router_has_it() {
         (new, "others", json!(3), true),
         (new, "source", json!(old), true),
     ] {
-        let mut other = view(seen, 1);
+        let mut other = view(frame_mac, 1);
         other[field] = value;
         let mut merger = neighbors::Merger::default();
         for (node, view) in [("a", other), ("b", view(new, 2))] {
@@ -77,7 +78,7 @@ fn another_mac_is_a_finding_only_if_a_gateway_router_has_it() {
         }
         let wanted = Wanted::Address([10, 0, 0, 9].into());
         let report = merger.finish(wanted, &Owners::default(), 2);
-        assert_eq!(report.has_findings(), is_finding, "{seen}, {field}");
+        assert_eq!(report.has_findings(), is_finding, "{frame_mac}, {field}");
         let report = to_value(report).unwrap();
         assert_eq!(report["neighbors"][0]["mac"], new);
         assert_eq!(report["neighbors"][0]["agreeing"], json!(["b"]));
@@ -85,11 +86,11 @@ fn another_mac_is_a_finding_only_if_a_gateway_router_has_it() {
 }
 
 #[test]
-fn nodes_may_have_different_macs_of_routers_that_share_load() {
+fn load_sharing_macs_may_differ_between_nodes() {
     let macs = ["52:00:00:00:00:01", "52:00:00:00:00:02"];
     for (shared_by, is_finding) in [(&macs[..], false), (&[], true)] {
         let mut merger = neighbors::Merger::default();
-        // One node that has seen both is enough.
+        // It is enough for one node to have seen both MACs.
         for (node, mac, shared_by) in [("a", macs[0], shared_by), ("b", macs[1], &[])] {
             let view = json!({
                 "bridge": "br-ex", "vlan": 0, "address": "10.0.0.9", "claims": [{"mac": mac, "last_ms": 1}],

@@ -1,5 +1,5 @@
-//! The verdicts in the output of `check`, with and without `--from`. The table has each node's figures, so that the
-//! sentences can be the same for all nodes.
+//! Formats verdicts for both `check` and `check --from`. Per-node numbers go in the table so that
+//! the messages can be shared between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub(super) const COLUMNS: [&str; 9] = [
     "WARNINGS",
 ];
 
-/// The cell in the column `STEP`.
+/// Formats the `STEP` column.
 pub(super) fn step<T>(need: &Need<T>) -> &'static str {
     match need.answer {
         Answer::Yes => "steer",
@@ -36,7 +36,7 @@ pub(super) fn step<T>(need: &Need<T>) -> &'static str {
     }
 }
 
-/// The cell in the column `RESUBMITS`.
+/// Formats the `RESUBMITS` column.
 pub(super) fn resubmits(used: Option<usize>, is_estimate: bool) -> String {
     match used {
         Some(used) if used >= RESUBMIT_LIMIT.into() => format!(">{RESUBMIT_LIMIT}"),
@@ -45,8 +45,8 @@ pub(super) fn resubmits(used: Option<usize>, is_estimate: bool) -> String {
     }
 }
 
-fn sentences<T>(need: &Need<T>) -> Vec<&'static str> {
-    let mut sentences = vec![match need.answer {
+fn messages<T>(need: &Need<T>) -> Vec<&'static str> {
+    let mut messages = vec![match need.answer {
         Answer::Yes if need.is_local_gateway || need.meter_rate.is_none() => {
             "steer: gateway routers miss ARP or NDP frames"
         }
@@ -69,15 +69,16 @@ fn sentences<T>(need: &Need<T>) -> Vec<&'static str> {
         Answer::No | Answer::Steered => return Vec::new(),
     }];
     if need.is_local_gateway {
-        sentences.push(
+        messages.push(
             "in local gateway mode, only traffic of an EgressIP or to an external gateway needs \
              the routers' MAC bindings",
         );
     }
-    sentences
+    messages
 }
 
-/// Each sentence once, with its nodes. With `is_wide`, each distinct verdict with its reasons.
+/// Renders each distinct message once, along with the nodes it applies to. If `is_wide` is set,
+/// renders each distinct verdict with its reasons instead.
 pub(super) fn lines<'a, T: std::fmt::Display + 'a>(
     bridges: impl Iterator<Item = (&'a Text, &'a Text, &'a Need<T>)>,
     is_wide: bool,
@@ -89,15 +90,15 @@ pub(super) fn lines<'a, T: std::fmt::Display + 'a>(
             lines.extend(need.reasons.iter().map(|reason| format!("  {reason}")));
             groups.entry(lines).or_default().insert(node);
         } else {
-            for sentence in sentences(need) {
+            for message in messages(need) {
                 groups
-                    .entry(vec![sentence.to_owned()])
+                    .entry(vec![message.to_owned()])
                     .or_default()
                     .insert(node);
             }
         }
     }
-    // In reverse, the sentences about steering come first.
+    // Reverse alphabetical order puts the steering messages first.
     let lines = groups.into_iter().rev().flat_map(|(mut lines, nodes)| {
         if let Some(first) = lines.first_mut() {
             *first = format!("{}: {first}", names(nodes, is_wide));

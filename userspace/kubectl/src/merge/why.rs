@@ -1,4 +1,5 @@
-//! `why`: the checks on the pod's node, and whether they fail on other nodes too.
+//! Builds the `why` report, which shows the checks run on the pod's node and whether other nodes
+//! see the same failure.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -11,7 +12,7 @@ use crate::{
     text::{Text, count},
 };
 
-/// A check as the plugin prints it: with an outcome also if the agent is too old to name one.
+/// A check, normalised for display. The outcome is inferred if the agent is too old to report one.
 #[derive(Debug, Serialize)]
 struct Step {
     part: Text,
@@ -38,10 +39,10 @@ impl From<contract::Step> for Step {
     }
 }
 
-/// The result of `neighsteer why` on one node: its checks, and their worst outcome as the verdict.
+/// The result of `neighsteer why` on one node. The verdict is the worst outcome among its checks.
 #[derive(Debug, Serialize)]
 pub(crate) struct Path {
-    /// The network that was checked; `None` if the agent is too old to name it.
+    /// The network that was checked. Not reported by older agents.
     pub(crate) network: Option<Text>,
     router: Text,
     verdict: Outcome,
@@ -62,8 +63,9 @@ impl From<Why> for Path {
 }
 
 impl Path {
-    /// The first step whose outcome is the verdict; if all passed, preferably the `wire` step (the probe).
-    fn decisive(&self) -> Option<&Step> {
+    /// Returns the first step that determines the verdict. If everything passed, the `wire` (probe)
+    /// step is preferred.
+    fn deciding_step(&self) -> Option<&Step> {
         let steps = self
             .steps
             .iter()
@@ -73,12 +75,13 @@ impl Path {
 
     fn failed_part(&self) -> Option<&str> {
         let step = self
-            .decisive()
+            .deciding_step()
             .filter(|step| step.outcome == Outcome::Wrong);
         step.map(|step| &*step.part)
     }
 
-    /// `Some(true)` if the `wire` steps (ARP or NS probes) passed, `Some(false)` if one failed, else `None`.
+    /// Returns whether the `wire` steps (ARP or NS probes) all passed, or `None` if that is
+    /// unknown.
     fn is_answered(&self) -> Option<bool> {
         let wires = self.steps.iter().filter(|step| *step.part == *"wire");
         match wires.map(|step| step.outcome).max()? {
@@ -97,8 +100,8 @@ pub(crate) struct WhyReport {
     #[serde(flatten)]
     path: Path,
     others: BTreeMap<Text, Path>,
-    /// A sentence on whether the failed check fails on other nodes too. `None` if no check failed, if it is the
-    /// `route` or `incident` check, or if no other node has a comparable result.
+    /// Summarises whether the failing check also fails on other nodes. `None` if nothing failed,
+    /// the failure is in `route` or `incident`, or no other node has a comparable result.
     conclusion: Option<String>,
     #[serde(skip)]
     is_passive: bool,
@@ -124,8 +127,9 @@ impl WhyReport {
 }
 
 fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option<String> {
-    // A route belongs to one network, and the other nodes may have checked another network. Each node has its own
-    // incidents, which may be unrelated, or missing only because no pod there sends.
+    // These two can't be compared across nodes. Routes are per network, and other nodes may have
+    // checked a different one. Incidents are per node, so they may be unrelated, or absent simply
+    // because no pod there is sending traffic.
     let part = path
         .failed_part()
         .filter(|part| !["route", "incident"].contains(part))?;
@@ -134,7 +138,7 @@ fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option
     for other in others.values() {
         let is_passed = match part {
             "wire" => other.is_answered(),
-            // All other checks are about one network's router.
+            // The remaining checks are specific to one network's router.
             _ if other.network.is_none() || other.network != path.network => None,
             _ if other.failed_part() == Some(part) => Some(false),
             _ if other.verdict == Outcome::Ok => Some(true),
@@ -161,7 +165,7 @@ fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option
     })
 }
 
-const fn mark(outcome: Outcome) -> &'static str {
+const fn outcome_label(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::Note => "note",
         Outcome::Ok => "ok",
@@ -185,7 +189,7 @@ impl Report for WhyReport {
         for step in &self.path.steps {
             lines.push(format!(
                 "{:<9}{:<12}{}",
-                mark(step.outcome),
+                outcome_label(step.outcome),
                 step.part,
                 step.found
             ));
@@ -207,10 +211,13 @@ impl Report for WhyReport {
             .iter()
             .map(|(node, path)| {
                 let found = path
-                    .decisive()
+                    .deciding_step()
                     .map_or("nothing was checked", |step| &step.found);
                 let network = path.network.as_deref().unwrap_or("default");
-                let text = format!("{} from the network {network}: {found}", mark(path.verdict));
+                let text = format!(
+                    "{} from the network {network}: {found}",
+                    outcome_label(path.verdict)
+                );
                 (node, Text::new(text))
             })
             .collect();
@@ -224,9 +231,9 @@ impl Report for WhyReport {
         self.path.verdict == Outcome::Wrong
     }
 
-    /// The exit code that `neighsteer why` has on the pod's node. The other nodes do not count.
+    /// Matches the exit code of `neighsteer why` on the pod's node. Other nodes don't affect it.
     fn exit_code(&self, _: &Coverage) -> u8 {
-        let is_declined = |step: &Step| self.is_passive && *step.part == *"wire";
+        let is_skipped_probe = |step: &Step| self.is_passive && *step.part == *"wire";
         let mut unknown = self
             .path
             .steps
@@ -234,7 +241,7 @@ impl Report for WhyReport {
             .filter(|step| step.outcome == Outcome::Unknown);
         if self.has_findings() {
             1
-        } else if self.path.steps.is_empty() || unknown.any(|step| !is_declined(step)) {
+        } else if self.path.steps.is_empty() || unknown.any(|step| !is_skipped_probe(step)) {
             2
         } else {
             0
@@ -247,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn incidents_of_two_nodes_are_not_taken_for_one_fault() {
+    fn incident_failures_are_not_compared_across_nodes() {
         let failed_at = |part: &str| Path {
             network: Some(Text::new("blue")),
             router: Text::new("GR_blue"),

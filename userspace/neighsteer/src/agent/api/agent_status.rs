@@ -1,7 +1,7 @@
-//! The agent's status: one structure for the agent, its commands, `/readyz` and the page.
+//! Defines the status structure shared by the agent, the CLI, `/readyz` and the status page.
 //!
-//! A command may be older or newer than the agent. So a missing field is read as its default, and an unknown field
-//! or enum value is no error.
+//! The CLI may be older or newer than the agent, so missing fields use their defaults and unknown
+//! fields and enum values are tolerated.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -38,18 +38,19 @@ use crate::{
     topology::{BridgeGroup, Skipped},
 };
 
-/// The agent's status, as it is sent.
+/// The agent's status in its wire format.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AgentStatus {
     /// The agent's version.
     #[serde(deserialize_with = "word::one")]
     pub(crate) version: Word,
-    /// The node's name: `--node-name`, else that of its Node object, else `host-k8s-nodename`, else the host name.
+    /// The node name, taken from `--node-name`, the Node object, `host-k8s-nodename` or the
+    /// hostname, in that order.
     pub(crate) node: String,
-    /// The version of the ovn-northd that was last active, such as `26.03.1`; `None` if it is not known.
+    /// Version of the most recently active ovn-northd, such as `26.03.1`, if known.
     pub(crate) ovn_version: Option<String>,
-    /// Whether this is an ordinary node, a DPU or a DPU's host.
+    /// Whether this is a regular node, a DPU or a DPU host.
     #[serde(deserialize_with = "or_default")]
     pub(crate) mode: NodeMode,
     /// The agent's process ID.
@@ -58,65 +59,67 @@ pub(crate) struct AgentStatus {
     pub(crate) steering_gate: bool,
     /// Whether a user has paused steering and mirroring.
     pub(crate) paused: bool,
-    /// For each bridge that the agent does not steer because it cannot mirror, the reason.
+    /// Bridges where steering is suspended because the agent cannot mirror, along with the reason.
     pub(crate) suspended: BTreeMap<Arc<str>, String>,
-    /// Whether every bridge has converged to its current plan. A bridge that the agent leaves to
-    /// another program counts as converged, and one in `suspended` does not.
+    /// Whether every bridge has converged to its current plan. Bridges left to another program are
+    /// considered converged, but suspended bridges are not.
     pub(crate) settled: bool,
-    /// The databases by name.
+    /// Connection state for each database.
     #[serde(deserialize_with = "word::keys")]
     pub(crate) databases: BTreeMap<Word, DatabaseStatus>,
     /// Groups of gateway routers by bridge.
     #[serde(serialize_with = "retired::groups")]
     pub(crate) groups: Vec<GroupStatus>,
-    /// The routers, ports, bridges and settings that are left out of the topology, each with the reason.
+    /// Routers, ports, bridges and settings excluded from the topology, and why.
     pub(crate) skipped: Vec<Skipped>,
     /// The state of the eBPF program on each interface.
     #[serde(serialize_with = "retired::datapath")]
     pub(crate) datapath: Vec<DatapathStatus>,
     /// The state of each bridge's flows, no-flood flags and static FDB entry.
     pub(crate) steering: Vec<BridgeSteering>,
-    /// How often a `MAC_Binding` row arrived with an unreadable port, IP or MAC since the agent's start.
+    /// Number of `MAC_Binding` rows received with an invalid port, IP or MAC since startup.
     pub(crate) bad_bindings: u64,
-    /// The state of this chassis' mirror lock in the southbound database; `None` if the steering gate is off.
+    /// State of the southbound mirror lock for this chassis, or `None` if the steering gate is off.
     #[serde(deserialize_with = "or_default")]
     pub(crate) mirror_lock: Option<LockState>,
-    /// The mirrors by bridge.
+    /// Mirror status for each bridge.
     #[serde(serialize_with = "retired::mirror")]
     pub(crate) mirror: BTreeMap<String, mirror::Status>,
-    /// The redirects by bridge; no bridge has an entry with `--no-redirect`.
+    /// Redirect status for each bridge. Empty with `--no-redirect`.
     pub(crate) redirects: BTreeMap<String, redirect::Status>,
-    /// The followers whose ARP requests have a rate limit of their own, because too many were unanswered.
+    /// Followers that are individually rate-limited because too many of their ARP requests went
+    /// unanswered.
     pub(crate) limited_routers: Routers,
-    /// Whether a scan limit is still to be written or deleted.
+    /// Whether a scan limit is waiting to be written or deleted.
     pub(crate) scan_limits_pending: bool,
-    /// The status of the bindings for node IPs. `None` if the agent started with none of these: steering enabled, a
-    /// source of Node objects, `--keep-rows`, static bindings of an earlier run.
+    /// Status of the node IP bindings. Only present if the agent started with steering enabled, a
+    /// source of Node objects, `--keep-rows`, or static bindings left by a previous run.
     pub(crate) nodes: Option<NodeBindingsStatus>,
     /// The open incidents.
     pub(crate) incidents: Vec<Incident>,
-    /// For each bridge whose flows and ports the agent cannot check, a sentence with the error.
+    /// An error message for each bridge whose flows and ports could not be checked.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) not_checked: BTreeMap<Arc<str>, String>,
-    /// The problems that the other fields show. A command derives them itself, because older agents send none.
+    /// Problems derived from the other fields. The CLI recomputes these because older agents don't
+    /// send them.
     #[serde(skip_deserializing)]
     pub(crate) problems: Vec<Problem<String>>,
     /// The state of each resolver.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     pub(crate) resolver: ByBridge<resolvers::Status>,
-    /// The resubmits of the most expensive frame.
+    /// Resubmit count for the most expensive frame on each bridge.
     #[serde(
         deserialize_with = "or_default",
         skip_serializing_if = "Option::is_none"
     )]
     pub(crate) resubmits: ByBridge<Resubmits>,
-    /// Whether the bridge needs steering.
+    /// Whether each bridge needs steering.
     #[serde(
         deserialize_with = "or_default",
         skip_serializing_if = "Option::is_none"
     )]
     pub(crate) need: ByBridge<Need<String>>,
-    /// Whether our flows outlast the syncs of the bridge's manager.
+    /// Whether our flows survive a sync by the bridge's manager.
     #[serde(
         deserialize_with = "or_default",
         skip_serializing_if = "Option::is_none"
@@ -128,16 +131,16 @@ pub(crate) struct AgentStatus {
         skip_serializing_if = "Option::is_none"
     )]
     pub(crate) shared_lookup: ByBridge<shared_lookup::Status>,
-    /// The healing of stale MACs, by bridge.
+    /// Stale MAC healing status for each bridge.
     #[serde(deserialize_with = "or_default")]
     pub(crate) healing: BTreeMap<Arc<str>, healing::Status>,
 }
 
-/// A value for each bridge; `None` on the host of a DPU, and from an older agent.
+/// Per-bridge values. `None` on DPU hosts and for older agents.
 type ByBridge<T> = Option<BTreeMap<Arc<str>, T>>;
 
 impl AgentStatus {
-    /// The status of an agent that has just started.
+    /// Returns the initial status at startup.
     pub(crate) fn new(mode: NodeMode) -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION"),
@@ -147,7 +150,7 @@ impl AgentStatus {
         }
     }
 
-    /// The status of an agent on the host of a DPU, which only runs the eBPF program.
+    /// Builds the status for a DPU host, where the agent only runs the eBPF program.
     pub(crate) fn of_dpu_host(config: &Config, datapath: Vec<DatapathStatus>) -> Self {
         Self {
             node: node_name(config, None, None),
@@ -157,7 +160,7 @@ impl AgentStatus {
         }
     }
 
-    /// The status of an agent on a node with OVS and OVN.
+    /// Builds the status for a node running OVS and OVN.
     pub(crate) fn of(parts: Parts<'_>) -> Self {
         let config = parts.config;
         let topology = parts.model.topology();
@@ -208,7 +211,7 @@ impl AgentStatus {
         }
     }
 
-    /// What the agent has seen go wrong on a bridge, for the verdict of a command.
+    /// Returns the failures observed on `bridge`, which the CLI factors into its verdict.
     pub(crate) fn observed(&self, bridge: &str) -> Observed {
         let need = self.need.as_ref().and_then(|all| all.get(bridge));
         need.map(|need| need.observed).unwrap_or_default()
@@ -220,11 +223,11 @@ impl AgentStatus {
     }
 }
 
-/// The parts of the agent that its status is built from.
+/// The agent state needed to build an [`AgentStatus`].
 pub(crate) struct Parts<'a> {
     pub(crate) config: &'a Config,
     pub(crate) model: &'a Model,
-    /// The option `northd_internal_version` of OVN's databases.
+    /// The `northd_internal_version` option from the OVN databases.
     pub(crate) northd_version: Option<&'a str>,
     pub(crate) paused: bool,
     pub(crate) databases: &'a BTreeMap<Word, DatabaseStatus>,
@@ -238,7 +241,8 @@ pub(crate) struct Parts<'a> {
     pub(crate) incidents: &'a Incidents,
 }
 
-/// This node's name: `--node-name`, else the name of its Node object, else `host-k8s-nodename`, else the host name.
+/// Determines the node name from `--node-name`, the Node object, `host-k8s-nodename` or the
+/// hostname, in that order.
 pub(crate) fn node_name(
     config: &Config,
     model: Option<&Model>,
@@ -261,9 +265,9 @@ pub(crate) fn host_name() -> String {
 pub struct DatabaseStatus {
     /// Whether a snapshot has arrived at least once.
     pub synced: bool,
-    /// Whether the database is connected now.
+    /// Whether the database is currently connected.
     pub connected: bool,
-    /// Why the connection last failed; it is kept after a reconnect.
+    /// The most recent connection error. Not cleared on reconnect.
     pub last_error: Option<String>,
     /// How many times the connection was lost.
     pub disconnects: u64,
@@ -281,26 +285,28 @@ pub struct GroupStatus {
     pub bridge: String,
     /// The MAC that the gateway routers share.
     pub bridge_mac: Mac,
-    /// The problem and its remedy, if the bridge's own port has another MAC than the routers.
+    /// A description and suggested fix if the bridge's own port and the routers have different
+    /// MACs.
     pub mac_trouble: Option<String>,
-    /// The port that the host is behind: `LOCAL`, or on a DPU the representor's name.
+    /// The port facing the host: `LOCAL`, or the representor name on a DPU.
     pub host: String,
-    /// The names of the ports on which external frames arrive, the uplink first.
+    /// Ports that receive external frames, starting with the uplink.
     pub external_ingress_ports: Vec<String>,
     /// The uplink and the interfaces behind it; `None` if the uplink is a single network interface.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uplink_path: Option<String>,
-    /// Why the uplink's setup lets no eBPF program count frames. `None` does not imply that a program is attached.
+    /// Why the uplink configuration prevents eBPF programs from counting frames. `None` does not
+    /// imply that a program is attached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_counted: Option<String>,
-    /// Why invalid frames reach the bridge although dropping them is configured.
+    /// Why invalid frames still reach the bridge even though dropping is enabled.
     #[serde(deserialize_with = "word::option")]
     pub no_drop: Option<Word>,
     /// The gateway router that ARP and NDP frames are steered to.
     pub source: String,
-    /// The gateway routers that get copies of the source's bindings.
+    /// Gateway routers that the source's bindings are mirrored to.
     pub followers: Vec<String>,
-    /// The Kubernetes name of each router's network, by router name.
+    /// Maps each router name to its Kubernetes network name.
     pub networks: BTreeMap<String, String>,
 }
 
@@ -323,13 +329,14 @@ impl Default for GroupStatus {
 }
 
 impl GroupStatus {
-    /// Whether the uplink uses DPDK. The agent's JSON shows this only by the text of `not_counted`.
+    /// Returns `true` if the uplink uses DPDK. The JSON only exposes this through the `not_counted`
+    /// message.
     pub(crate) fn is_dpdk(&self) -> bool {
         self.not_counted.as_deref() == Some(crate::topology::UplinkPath::DPDK)
     }
 
-    /// The status of `group`. `no_drop` says why invalid frames cannot be dropped before its
-    /// bridge, if so.
+    /// Builds the status for `group`. `no_drop` is the reason, if any, that invalid frames can't be
+    /// dropped before they reach the bridge.
     #[must_use]
     pub fn new(group: &BridgeGroup, no_drop: Option<Word>) -> Self {
         Self {
@@ -383,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_fields_and_enum_values_of_a_newer_agent_are_no_error() {
+    fn unknown_fields_and_variants_are_tolerated() {
         let status = read(&json!({
             "version": "9.0.0", "mode": "new", "new": 1, "paused": true, "mirror_lock": "new",
             "databases": { "New": { "connected": true, "reconnects": { "new": 2 } } },
@@ -409,20 +416,20 @@ mod tests {
     }
 
     #[test]
-    fn the_plugin_reads_each_of_its_fields_from_the_status() {
-        fn assert_within(part: &Value, whole: &Value) {
+    fn status_contains_all_plugin_fields() {
+        fn assert_subset(part: &Value, whole: &Value) {
             match part {
                 Value::Object(fields) => {
                     for (name, field) in fields {
-                        assert_within(field, whole.get(name).expect(name));
+                        assert_subset(field, whole.get(name).expect(name));
                     }
                 }
                 Value::Array(items) => {
                     for (index, item) in items.iter().enumerate() {
-                        assert_within(item, &whole[index]);
+                        assert_subset(item, &whole[index]);
                     }
                 }
-                // A list of which the plugin keeps only the length.
+                // The plugin reduces this list to its length.
                 _ if let Some(items) = whole.as_array() => assert_eq!(*part, items.len()),
                 _ => assert_eq!(part, whole),
             }
@@ -434,14 +441,14 @@ mod tests {
             "incidents": [{"cause": "no-carrier", "figures": {"count": 2}}],
             "mirror": {"br-ex": {"mode": {"setting": "auto", "in_use": "asked", "warning": "probes"}}, "br-1": {}},
         }));
-        let sent = json!(status.with_problems());
-        let read = neighsteer_contract::status::Status::deserialize(&sent).unwrap();
-        assert_within(&json!(read), &sent);
+        let wire_json = json!(status.with_problems());
+        let read = neighsteer_contract::status::Status::deserialize(&wire_json).unwrap();
+        assert_subset(&json!(read), &wire_json);
         assert!(!read.problems.unwrap().kept.is_empty());
     }
 
     #[test]
-    fn the_json_is_read_back_whole_and_has_the_fields_of_the_first_release() {
+    fn json_round_trips_and_keeps_legacy_fields() {
         let status = AgentStatus {
             groups: vec![GroupStatus::default()],
             datapath: vec![DatapathStatus::default()],

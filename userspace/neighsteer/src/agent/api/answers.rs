@@ -1,4 +1,5 @@
-//! Converts the agent's values to the contract's types. The values have released types, which cannot move to that crate.
+//! Converts the agent's types into their `neighsteer-contract` equivalents. The originals are part
+//! of the released API, so they can't be moved into that crate.
 
 use std::{fmt::Display, sync::Arc};
 
@@ -15,7 +16,7 @@ use crate::{
     mirror::ModeStatus,
 };
 
-/// An entry of the answer to [`Command::Neighbours`](super::socket::Command::Neighbours).
+/// One entry in the response to [`Command::Neighbours`](super::socket::Command::Neighbours).
 pub(crate) type Neighbor = neighbors::Neighbor<Arc<str>, Vec<Arc<str>>>;
 
 pub(crate) fn mirror_mode<T: From<String>>(mode: &ModeStatus) -> status::MirrorMode<T> {
@@ -30,11 +31,11 @@ pub(crate) fn mirror_mode<T: From<String>>(mode: &ModeStatus) -> status::MirrorM
 }
 
 pub(crate) fn neighbor(
-    listed: Listed,
+    original: Listed,
     routers_not_read: usize,
     record: neighbors::Record,
 ) -> Neighbor {
-    let claims = listed.claims.into_iter().map(|claim| neighbors::Claim {
+    let claims = original.claims.into_iter().map(|claim| neighbors::Claim {
         mac: claim.mac,
         port: claim.port,
         asked: claim.asked,
@@ -44,23 +45,23 @@ pub(crate) fn neighbor(
         last_ms: claim.last_ms,
     });
     Neighbor {
-        bridge: listed.bridge,
-        vlan: listed.vlan,
-        address: listed.address,
-        role: listed.role.map(|role| match role {
+        bridge: original.bridge,
+        vlan: original.vlan,
+        address: original.address,
+        role: original.role.map(|role| match role {
             Role::ThisNode => neighbors::Role::ThisNode,
             Role::NextHop => neighbors::Role::NextHop,
             Role::Node => neighbors::Role::Node,
         }),
         claims: claims.collect(),
-        is_disputed: listed.is_disputed,
-        source: listed.source,
-        host: listed.host,
-        node: listed.node,
-        port: listed.port,
-        routers: listed.routers,
-        others: listed.others,
-        asked_by: listed.asked_by,
+        is_disputed: original.is_disputed,
+        source: original.source,
+        host: original.host,
+        node: original.node,
+        port: original.port,
+        routers: original.routers,
+        others: original.others,
+        asked_by: original.asked_by,
         routers_not_read,
         record,
     }
@@ -113,7 +114,8 @@ pub(crate) const fn why_outcome(outcome: Outcome) -> why::Outcome {
     }
 }
 
-/// The JSON string of an enum's variant; empty if the variant is not serialized as a string.
+/// Returns the serialised name of an enum variant, or an empty string if it doesn't serialise to a
+/// string.
 fn variant_name(variant: impl Serialize) -> String {
     match serde_json::to_value(variant) {
         Ok(Value::String(word)) => word,
@@ -130,19 +132,23 @@ mod tests {
     use crate::diagnosis::why::Part;
 
     #[test]
-    fn a_neighbor_and_a_step_have_the_json_of_their_released_types() {
+    fn conversions_preserve_released_json() {
         let mac = |last: u8| format!("52:00:00:00:00:0{last}");
-        let listed = json!({
+        let original = json!({
             "bridge": "br-ex", "vlan": 7, "address": "10.0.0.1", "role": "this-node", "is_disputed": true,
             "claims": [{"mac": mac(1), "port": "eth1", "asked": 1, "answered": 2, "announced": 3, "first_ms": 4, "last_ms": 5}],
             "source": mac(2), "host": mac(3), "node": mac(4), "port": "eth2", "routers": 6, "others": 8, "asked_by": ["blue"],
         });
-        let entry = neighbor(Listed::deserialize(&listed).unwrap(), 0, Default::default());
+        let entry = neighbor(
+            Listed::deserialize(&original).unwrap(),
+            0,
+            Default::default(),
+        );
         let mut json = to_value(entry).unwrap();
         json.as_object_mut()
             .unwrap()
             .retain(|name, _| name != "record" && name != "routers_not_read");
-        assert_eq!(json, listed);
+        assert_eq!(json, original);
 
         for check in [
             Part::Route.ok("a".into()),

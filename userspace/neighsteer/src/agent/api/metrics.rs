@@ -1,7 +1,7 @@
-//! The agent's metrics, in the text format of OpenMetrics 1.0.
+//! Defines the agent's metrics and encodes them in the OpenMetrics 1.0 text format.
 //!
-//! No label holds an address, a MAC or a tenant's network, so hosts and tenants cannot grow the
-//! number of series.
+//! Labels never contain addresses, MACs or tenant networks, so hosts and tenants can't inflate
+//! cardinality.
 
 use std::{collections::BTreeMap, fmt, fs};
 
@@ -239,7 +239,8 @@ const CPU: Metric = counter(
     "The agent's user and system CPU time in seconds",
 );
 
-/// Every metric, in the order of the output. Add new ones at the end: the released `ALL` is the start of this list.
+/// All metrics, in output order. New ones must be appended, because the released `ALL` constant is
+/// a prefix of this list.
 #[doc(hidden)]
 pub const METRICS: &[Metric] = &[
     BUILD_INFO,
@@ -281,15 +282,15 @@ pub const METRICS: &[Metric] = &[
     HEALING_FRAMES,
 ];
 
-/// The label values and the value of one series.
+/// One series, as `(label values, value)`.
 type Sample = (Vec<String>, f64);
 
-/// The values of metrics at one moment.
+/// A snapshot of metric values.
 #[derive(Clone, Debug, Default)]
 pub struct Samples(BTreeMap<&'static str, Vec<Sample>>);
 
 impl Samples {
-    /// Collects the metrics that follow from the agent's status, and the process's CPU time and memory.
+    /// Collects metrics from the agent status, along with process CPU time and memory usage.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
     pub(crate) fn of(status: &AgentStatus) -> Self {
@@ -380,7 +381,7 @@ impl Samples {
         }
     }
 
-    /// Adds the metrics of one bridge's resolver.
+    /// Adds the resolver metrics for one bridge.
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
     fn add_resolver(&mut self, bridge: &str, resolver: &resolvers::Status) {
         let counters = resolver.counters;
@@ -418,7 +419,7 @@ impl Samples {
         debug_assert_eq!(metric.labels.len(), N, "{}", metric.name);
         let labels = labels.map(ToOwned::to_owned).to_vec();
         let samples = self.0.entry(metric.name).or_default();
-        match samples.iter_mut().find(|(known, _)| *known == labels) {
+        match samples.iter_mut().find(|(existing, _)| *existing == labels) {
             Some((_, sum)) => *sum += value,
             None => samples.push((labels, value)),
         }
@@ -427,7 +428,7 @@ impl Samples {
     /// Encodes the samples as OpenMetrics text.
     ///
     /// # Errors
-    /// Never in practice: it writes to a string.
+    /// Never fails in practice, since the output is written to a string.
     pub fn text(self) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(self));
@@ -464,7 +465,7 @@ impl Collector for Samples {
     }
 }
 
-/// This process' CPU time (s) and resident memory (bytes).
+/// Returns the process's CPU time in seconds and resident memory in bytes.
 fn process_usage() -> Option<(f64, f64)> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // Skip the command name, which may contain spaces and parentheses.
@@ -486,7 +487,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_printed_as_openmetrics_with_their_labels_escaped() {
+    fn encodes_openmetrics_with_escaped_labels() {
         let mut samples = Samples::default();
         let labels = ["br\"ex\n", "eth1", "ingress", "arp-reply", "steer-arp"];
         samples.add(FRAMES, labels, 12.0);
@@ -506,7 +507,7 @@ neighsteer_incidents{cause=\"scan\"} 0.0
     }
 
     #[test]
-    fn the_verdict_is_a_gauge_unless_it_is_unknown() {
+    fn verdict_gauge_is_omitted_when_unknown() {
         let need = serde_json::json!({"need": {"a": {"answer": "yes"}, "b": {"answer": "steered"}, "c": {}}});
         let samples = Samples::of(&serde_json::from_value(need).unwrap());
         assert_eq!(

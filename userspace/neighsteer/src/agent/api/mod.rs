@@ -1,4 +1,5 @@
-//! What the agent serves: its socket, its HTTP port, its status and its metrics.
+//! The agent's external interfaces: the control socket and HTTP server, and the status and metrics
+//! they expose.
 
 pub(crate) mod agent_status;
 pub(crate) mod answers;

@@ -1,4 +1,4 @@
-//! The problems in an agent's status, which `status` and `doctor` list.
+//! Inspects an agent's status and produces the list of problems shown by `status` and `doctor`.
 
 use crate::{
     agent::{
@@ -11,7 +11,7 @@ use crate::{
     statics::Warning,
 };
 
-/// The advice if none of the known Node objects describes this node.
+/// Advice shown when no known Node object matches this node.
 pub(crate) const ADD_OWN_NODE: &str =
     "add this node's Node object to the source of --nodes, or set --node-name to its name";
 
@@ -25,7 +25,8 @@ impl AgentStatus {
     }
 }
 
-/// All problems that a status shows, including one for each open incident; none on a healthy node.
+/// Returns all problems in `status`, including one per open incident. The list is empty on a
+/// healthy node.
 pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (bridge, reason) in &status.suspended {
@@ -87,8 +88,8 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         problems.push(Problem::caused(&found, datapath.error.as_ref()));
     }
     problems.extend(status.nodes.iter().flat_map(node_problems));
-    for (bridge, sentence) in &status.not_checked {
-        problems.push(Problem::new(format!("bridge {bridge}: {sentence}")));
+    for (bridge, message) in &status.not_checked {
+        problems.push(Problem::new(format!("bridge {bridge}: {message}")));
     }
     for issue in status.incidents.iter().map(|incident| &incident.issue) {
         problems.push(Problem {
@@ -125,7 +126,8 @@ fn bridge_problems(steering: &BridgeSteering) -> Vec<Problem> {
 fn lacks_packet_ins(mirror: &mirror::Status) -> bool {
     match &mirror.mode {
         Some(mode) => !mode.packet_ins,
-        // Older agents have no `mode`. The first release used no packet-ins, and has no limit of neighbours.
+        // Older agents don't report `mode`. The first release didn't use packet-ins, and can be
+        // recognised by its lack of a neighbour limit.
         None => mirror.recipients == Recipients::All && mirror.most_neighbours > 0,
     }
 }

@@ -1,9 +1,10 @@
-//! The readiness rule: when `/readyz` fails, and a rollout waits for this node.
+//! Decides whether the agent is ready. Until it is, `/readyz` fails and rollouts wait for this
+//! node.
 
 use super::agent_status::AgentStatus;
 
 impl AgentStatus {
-    /// Why `/readyz` fails; `None` if the node is ready.
+    /// Returns the reason the node isn't ready, or `None` if it is.
     pub(crate) fn not_ready(&self) -> Option<String> {
         if let Some((name, _)) = self
             .databases
@@ -39,15 +40,15 @@ mod tests {
 
     use super::*;
 
-    fn read(json: &Value) -> AgentStatus {
+    fn parse_status(json: &Value) -> AgentStatus {
         AgentStatus::deserialize(json).unwrap()
     }
 
     #[test]
-    fn a_lost_database_or_a_bridge_that_has_not_converged_is_not_ready() {
+    fn readiness_requires_connected_databases_and_convergence() {
         let not_ready = |connected, settled| {
             let databases = json!({ "OVN_Southbound": { "connected": connected } });
-            read(&json!({ "settled": settled, "databases": databases })).not_ready()
+            parse_status(&json!({ "settled": settled, "databases": databases })).not_ready()
         };
         assert_eq!(not_ready(true, true), None);
         assert!(not_ready(false, true).unwrap().contains("OVN_Southbound"));
@@ -55,9 +56,13 @@ mod tests {
     }
 
     #[test]
-    fn a_status_that_lacks_a_field_is_not_ready() {
-        assert!(read(&json!({ "converged": true })).not_ready().is_some());
+    fn missing_fields_default_to_not_ready() {
+        assert!(
+            parse_status(&json!({ "converged": true }))
+                .not_ready()
+                .is_some()
+        );
         let status = json!({ "settled": true, "databases": { "OVN_Southbound": { "up": true } } });
-        assert!(read(&status).not_ready().is_some());
+        assert!(parse_status(&status).not_ready().is_some());
     }
 }

@@ -1,4 +1,5 @@
-//! Fields that the first release had in its status. Scripts may still read them, so they are sent as null or 0.
+//! Serialisers that keep obsolete status fields from the first release in the JSON. Scripts may
+//! still read these fields, so they are emitted as null or 0.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +9,23 @@ use serde_json::{Value, json};
 use crate::mirror::{Histogram, Status};
 
 pub(super) fn groups<S: Serializer>(
-    all: &[impl Serialize],
+    items: &[impl Serialize],
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let fields = json!({ "steering_mark": null, "no_mark": null });
-    serializer.collect_seq(all.iter().map(|group| WithDefaults(group, &fields)))
+    serializer.collect_seq(items.iter().map(|group| WithDefaults(group, &fields)))
 }
 
 pub(super) fn datapath<S: Serializer>(
-    all: &[impl Serialize],
+    items: &[impl Serialize],
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let fields = json!({ "steering_mark": null });
-    serializer.collect_seq(all.iter().map(|datapath| WithDefaults(datapath, &fields)))
+    serializer.collect_seq(items.iter().map(|datapath| WithDefaults(datapath, &fields)))
 }
 
 pub(super) fn mirror<S: Serializer>(
-    all: &BTreeMap<String, Status>,
+    items: &BTreeMap<String, Status>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let writes = json!({
@@ -46,12 +47,13 @@ pub(super) fn mirror<S: Serializer>(
         },
     });
     serializer.collect_map(
-        all.iter()
+        items
+            .iter()
             .map(|(bridge, status)| (bridge, WithDefaults(status, &fields))),
     )
 }
 
-/// A value, and the fields to add if it lacks them.
+/// Serialises the first value, filling in any missing fields from the second.
 struct WithDefaults<'a, T>(&'a T, &'a Value);
 
 impl<T: Serialize> Serialize for WithDefaults<'_, T> {

@@ -1,4 +1,5 @@
-//! The agent's control socket and its client: one JSON line in, one JSON line out.
+//! Server and client for the agent's control socket. Each connection carries one request and one
+//! response, both single lines of JSON.
 
 use std::{
     fs, io,
@@ -32,56 +33,60 @@ use crate::{
     diagnosis::incidents::Incident,
 };
 
-/// The size limit of a client's request.
+/// Maximum request size.
 const MAX_REQUEST_BYTES: u64 = 4096;
-/// How long a client may take to send its request, so that an idle one does not hold up others.
+/// Request read timeout, which stops idle clients from holding up others.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the agent may take to answer, including the time for the client to read the answer.
+/// Response timeout, including the time the client takes to read it.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The most clients that are served at once; further clients wait in the listen queue.
+/// Maximum number of concurrent clients. Any others wait in the listen backlog.
 const MAX_CLIENTS: usize = 128;
 /// How many commands may be queued for the agent's event loop.
 const MAX_CALLS: usize = 16;
-/// The wait before a write to a full file system is retried.
+/// Delay before retrying a write when the file system is full.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(2);
 
 /// A command that a client sends to the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Command {
-    /// The agent's status.
+    /// Get the agent's status.
     Status,
-    /// Remove our flows, port flags, FDB entries, static bindings and scan limits, and mirror nothing until resumed.
+    /// Remove our flows, port flags, FDB entries, static bindings and scan limits, and stop
+    /// mirroring until resumed.
     Pause,
-    /// End a pause: steer and mirror again if the feature gates are on.
+    /// Resume steering and mirroring, provided the feature gates are on.
     Resume,
-    /// The nodes' addresses that are not mirrored, and those that routers resolve themselves, by bridge.
+    /// For each bridge, list the node addresses that aren't mirrored and the ones routers resolve
+    /// themselves.
     Nodes,
-    /// All neighbours.
+    /// List all neighbours.
     Neighbours,
-    /// The open incidents, and the most recently ended ones.
+    /// List open and recently resolved incidents.
     Incidents,
-    /// The metrics, as text.
+    /// Get the metrics as text.
     Metrics,
-    /// The rate of incoming ARP and NDP frames over the last hour.
+    /// Get the incoming ARP and NDP frame rates for the last hour.
     Rates,
-    /// Those of the last 2,000 ARP, NDP and redirect events whose sequence number is above the given one.
+    /// List ARP, NDP and redirect events after the given sequence number. Only the last 2,000 are
+    /// retained.
     Events(u64),
-    /// Only the node's name.
+    /// Get the node name.
     NodeName,
 }
 
-/// The answer to [`Command::Pause`] and [`Command::Resume`].
+/// Response to [`Command::Pause`] and [`Command::Resume`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PauseAnswer {
     pub(crate) paused: bool,
     pub(crate) changed: bool,
-    /// Why the pause or resume could not be saved in the state file. It still applies until the agent restarts.
+    /// Set if the change couldn't be saved to the state file. It still applies until the agent
+    /// restarts.
     pub(crate) warning: Option<String>,
 }
 
-/// The answer to [`Command::Incidents`].
+/// Response to [`Command::Incidents`].
 pub(crate) type IncidentsAnswer = neighsteer_contract::incidents::Incidents<Arc<str>, Incident>;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -90,8 +95,8 @@ struct Request {
     command: Command,
 }
 
-/// A command on its way to the driver, and the channel for its answer: any JSON value, or an object with `error` if
-/// the command failed.
+/// A command queued for the driver, along with its response channel. The response is an arbitrary
+/// JSON value, or an object with an `error` field on failure.
 #[derive(Debug)]
 pub(crate) struct Call {
     command: Command,
@@ -99,24 +104,26 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Answers with the result of `execute`. If no task waits for the answer any more, `execute` does not run.
+    /// Runs `execute` and sends back the result. Does nothing if the caller has stopped waiting.
     pub(crate) fn answer(self, execute: impl FnOnce(Command) -> anyhow::Result<serde_json::Value>) {
         if !self.answer.is_closed() {
             let _activity = Activity::begin("answering a command");
             let value = execute(self.command)
                 .unwrap_or_else(|error| serde_json::json!({ "error": chain(&*error) }));
-            // A client that has gone away needs no answer.
+            // The client may have disconnected, which is fine.
             drop(self.answer.send(value));
         }
     }
 }
 
-/// Sends commands to the driver (the agent's event loop), for clients of the socket and of the HTTP ports.
+/// A handle that socket and HTTP clients use to send commands to the driver (the agent's event
+/// loop).
 #[derive(Clone, Debug)]
 pub(crate) struct Caller(mpsc::Sender<Call>);
 
 impl Caller {
-    /// Runs a command in the driver, with a timeout. An `error` in the answer becomes an `Err`.
+    /// Runs a command in the driver with a timeout. An `error` field in the response is converted
+    /// to `Err`.
     pub(crate) async fn call(&self, command: Command) -> anyhow::Result<serde_json::Value> {
         let value = timeout(TIMEOUT, self.send(command)).await;
         let value = value.context("the agent is busy")??;
@@ -126,14 +133,15 @@ impl Caller {
         }
     }
 
-    /// Whether the driver responds in time. An error response counts, so an agent that still waits
-    /// for a database is alive.
+    /// Returns `true` if the driver responds in time, even with an error. An agent that is still
+    /// waiting for a database is therefore considered alive.
     pub(crate) async fn is_alive(&self) -> bool {
         let answer = timeout(TIMEOUT, self.send(Command::Status)).await;
         matches!(answer, Ok(Ok(_)))
     }
 
-    /// Runs a command in the driver, without a timeout. An `error` stays part of the answer.
+    /// Runs a command in the driver without a timeout and returns the raw response, including any
+    /// `error` field.
     async fn send(&self, command: Command) -> io::Result<serde_json::Value> {
         let stopping = || io::Error::other("the agent is stopping");
         let (answer, receiver) = oneshot::channel();
@@ -143,10 +151,11 @@ impl Caller {
     }
 }
 
-/// Why a command sent to the agent's control socket failed.
+/// An error from sending a command to the control socket.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
-    /// Connecting failed for another reason than permissions, usually because no agent listens.
+    /// Connecting failed for a reason other than permissions, usually because no agent is
+    /// listening.
     #[error("no agent answers on {path}: {source}; start `neighsteer agent`, or correct --state-dir", path = .path.display())]
     Connect {
         /// The socket's path.
@@ -154,12 +163,12 @@ pub enum ControlError {
         /// Why connecting failed.
         source: io::Error,
     },
-    /// This user has no permission to connect to the socket.
+    /// The user doesn't have permission to connect to the socket.
     #[error("cannot connect to the agent on {path}: {source}; run this as root or as the agent's user", path = .path.display())]
     Denied {
         /// The socket's path.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying OS error.
         source: io::Error,
     },
     /// The agent reports that the command failed.
@@ -170,7 +179,7 @@ pub enum ControlError {
         /// The agent's error message.
         reason: String,
     },
-    /// The connection broke, no answer arrived in time, or this version cannot parse the answer.
+    /// The connection was lost, the request timed out, or this version can't parse the response.
     #[error("the agent on {path} sent no readable answer ({source}); it may hang, or be of an incompatible version", path = .path.display())]
     Answer {
         /// The socket's path.
@@ -180,25 +189,27 @@ pub enum ControlError {
     },
 }
 
-/// What a running agent holds: the node's locks, the listeners for commands, and the heartbeat.
+/// Resources held by a running agent: the node locks, the command listeners and the heartbeat.
 #[derive(Debug)]
 pub(crate) struct Control {
     calls: mpsc::Receiver<Call>,
-    /// The probes that `why` has reported.
+    /// Probes reported by `why`.
     pub(crate) probes: mpsc::Receiver<Probe>,
     caller: Caller,
-    /// The tasks that listen for clients. It is an error if one ends.
-    serving: JoinSet<()>,
+    /// Listener tasks. It is an error for any of them to exit.
+    server: JoinSet<()>,
     pub(crate) heartbeat: Heartbeat,
     _lock: NodeLock,
 }
 
 impl Control {
-    /// Takes the node's locks, and listens on the control socket. If the file system is full, waits
-    /// until the locks can be taken, and keeps trying to create the socket in the background.
+    /// Acquires the node locks and starts listening on the control socket.
+    ///
+    /// If the file system is full, this waits until the locks can be acquired, then keeps trying to
+    /// create the socket in the background.
     ///
     /// # Errors
-    /// If another agent runs, or the locks or the socket cannot be created.
+    /// Fails if another agent is running, or if the locks or socket cannot be created.
     pub(crate) async fn start(
         state_directory: &Path,
         ovs_run_directory: Option<&Path>,
@@ -234,8 +245,8 @@ impl Control {
         let caller = Caller(sender);
         let socket_caller = caller.clone();
         let (probe_sender, probes) = mpsc::channel(MAX_CALLS);
-        let mut serving = JoinSet::new();
-        serving.spawn(async move {
+        let mut server = JoinSet::new();
+        server.spawn(async move {
             while listener.is_none() {
                 sleep(DISK_FULL_RETRY).await;
                 listener = listen(&path).ok();
@@ -248,35 +259,34 @@ impl Control {
             calls,
             probes,
             caller,
-            serving,
+            server,
             heartbeat,
             _lock: lock,
         })
     }
 
-    /// Spawns another listener task, and gives it a [`Caller`] for its clients' commands.
+    /// Spawns an additional listener task, passing it a [`Caller`] for submitting commands.
     pub(crate) fn listen<F>(&mut self, task: impl FnOnce(Caller) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.serving.spawn(task(self.caller.clone()));
+        self.server.spawn(task(self.caller.clone()));
     }
 
-    /// Waits for the next command, and feeds the watchdogs meanwhile. Fails if a listener has
-    /// ended. Cancel-safe.
+    /// Waits for the next command while keeping the watchdogs fed. Fails if a listener exits.
+    /// Cancel-safe.
     pub(crate) async fn next(&mut self) -> anyhow::Result<Call> {
         loop {
             tokio::select! {
                 biased;
                 () = self.heartbeat.tick() => {}
-                ended = self.serving.join_next() => anyhow::bail!("a task that listens for clients has ended: {ended:?}"),
+                ended = self.server.join_next() => anyhow::bail!("a task that listens for clients has ended: {ended:?}"),
                 Some(call) = self.calls.recv() => return Ok(call),
             }
         }
     }
 
-    /// Answers every command with the error that the agent is still starting. Returns only if a
-    /// listener has ended.
+    /// Rejects every command with a "still starting" error. Only returns if a listener exits.
     pub(crate) async fn reject_while_starting(&mut self) -> anyhow::Error {
         let why = "it is starting, and waits for a database or for the kernel (see its log)";
         loop {
@@ -288,12 +298,13 @@ impl Control {
     }
 }
 
-/// The socket's path below the state directory.
+/// Returns the socket path within the state directory.
 fn socket_path(state_directory: &Path) -> PathBuf {
     state_directory.join("agent.sock")
 }
 
-/// Binds the socket, replacing one that an earlier agent left. The caller must hold the node's lock.
+/// Binds the socket, replacing any stale one from a previous agent. The caller must hold the node
+/// lock.
 fn listen(path: &Path) -> io::Result<UnixListener> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -301,19 +312,19 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     }
 }
 
-/// Accepts the socket's clients, and passes each command to the driver.
+/// Accepts connections and forwards each command to the driver.
 async fn serve(listener: UnixListener, caller: Caller, probe_sender: mpsc::Sender<Probe>) {
     let slots = Arc::new(Semaphore::new(MAX_CLIENTS));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let answered = timeout(
+                let handler = timeout(
                     REQUEST_TIMEOUT + TIMEOUT,
                     answer(stream, caller.clone(), probe_sender.clone()),
                 );
                 tokio::spawn(async move {
                     let _slot = slot;
-                    if let Err(error) = answered
+                    if let Err(error) = handler
                         .await
                         .unwrap_or_else(|timed_out| Err(timed_out.into()))
                     {
@@ -356,19 +367,19 @@ fn as_line(value: &impl Serialize) -> io::Result<Vec<u8>> {
     Ok((serde_json::to_string(value)? + "\n").into_bytes())
 }
 
-/// Whether the other end is closed. A client that has only closed its writing side still waits for its
-/// answer.
+/// Returns `true` if the peer has fully closed the connection. A half-closed client is still
+/// waiting for its response.
 fn is_closed(stream: &UnixStream) -> io::Result<bool> {
-    let mut polled = [PollFd::new(stream.as_fd(), PollFlags::empty())];
-    poll(&mut polled, PollTimeout::ZERO)?;
-    let events = polled.first().and_then(PollFd::revents);
+    let mut poll_fds = [PollFd::new(stream.as_fd(), PollFlags::empty())];
+    poll(&mut poll_fds, PollTimeout::ZERO)?;
+    let events = poll_fds.first().and_then(PollFd::revents);
     Ok(events.is_some_and(|events| events.contains(PollFlags::POLLHUP)))
 }
 
-/// Sends a command to the agent that uses this state directory, and returns its answer.
+/// Sends a command to the agent using `state_directory` and returns the response.
 ///
 /// # Errors
-/// If no agent answers, the answer is not JSON, or the agent reports an error.
+/// Fails if no agent responds, the response isn't JSON, or the agent reports an error.
 pub async fn request(
     state_directory: &Path,
     command: Command,
@@ -376,7 +387,7 @@ pub async fn request(
     request_as(state_directory, command).await
 }
 
-/// Like [`request`], and reads the answer as a `T`.
+/// Like [`request`], but deserialises the response as `T`.
 pub(crate) async fn request_as<T: DeserializeOwned>(
     state_directory: &Path,
     command: Command,
@@ -384,7 +395,7 @@ pub(crate) async fn request_as<T: DeserializeOwned>(
     send(state_directory, &Request { command }).await
 }
 
-/// Sends a request or a [`Message`], and reads the answer as a `T`.
+/// Sends a request or [`Message`] and deserialises the response as `T`.
 pub(crate) async fn send<T: DeserializeOwned>(
     state_directory: &Path,
     request: &(impl Serialize + Sync),
@@ -425,23 +436,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_with_more_than_its_command_is_refused() {
+    fn malformed_requests_are_rejected() {
         let read = |text| serde_json::from_str::<Request>(text);
         assert_eq!(
             read(r#"{"command":"pause"}"#).unwrap().command,
             Command::Pause
         );
-        for wrong in [
+        for invalid in [
             r#"{"command":"status","bridge":"br-ex"}"#,
             r#"{"command":"stop"}"#,
             "{}",
         ] {
-            read(wrong).unwrap_err();
+            read(invalid).unwrap_err();
         }
     }
 
     #[tokio::test]
-    async fn the_command_of_a_client_that_has_disconnected_is_not_run() {
+    async fn command_from_disconnected_client_is_dropped() {
         let directory = tempfile::tempdir().unwrap();
         let listener = listen(&socket_path(directory.path())).unwrap();
         let send = async |command: &str| {
@@ -451,28 +462,31 @@ mod tests {
             stream
         };
         drop(send("{\"command\":\"pause\"}\n").await);
-        // A client that writes no more, as `nc -U` at the end of its input, still waits for the answer.
-        let mut waiting = send("{\"command\":\"resume\"}\n").await;
-        waiting.shutdown().await.unwrap();
+        // A client that half-closes, as `nc -U` does at EOF, should still receive a response.
+        let mut half_closed_client = send("{\"command\":\"resume\"}\n").await;
+        half_closed_client.shutdown().await.unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(2);
-        let serving = tokio::spawn(serve(listener, Caller(calls), mpsc::channel(1).0));
+        let server = tokio::spawn(serve(listener, Caller(calls), mpsc::channel(1).0));
         let first = receiver.recv().await.unwrap();
         assert_eq!(first.command, Command::Resume);
         first.answer.send(serde_json::json!({})).unwrap();
         let mut answer = String::new();
-        waiting.read_to_string(&mut answer).await.unwrap();
+        half_closed_client
+            .read_to_string(&mut answer)
+            .await
+            .unwrap();
         assert_eq!(answer, "{}\n");
         assert!(receiver.try_recv().is_err());
-        serving.abort();
+        server.abort();
     }
 
     #[tokio::test]
-    async fn idle_clients_do_not_hold_up_one_that_sends_a_command() {
+    async fn idle_clients_do_not_block_commands() {
         let directory = tempfile::tempdir().unwrap();
         let listener = listen(&socket_path(directory.path())).unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(1);
-        let serving = tokio::spawn(serve(listener, Caller(calls), mpsc::channel(1).0));
-        let answering = tokio::spawn(async move {
+        let server = tokio::spawn(serve(listener, Caller(calls), mpsc::channel(1).0));
+        let responder = tokio::spawn(async move {
             let call = receiver.recv().await.unwrap();
             call.answer
                 .send(serde_json::json!({ "paused": true }))
@@ -488,7 +502,7 @@ mod tests {
         }
         let answer = request(directory.path(), Command::Pause).await.unwrap();
         assert_eq!(answer["paused"], true);
-        answering.await.unwrap();
-        serving.abort();
+        responder.await.unwrap();
+        server.abort();
     }
 }

@@ -1,4 +1,5 @@
-//! Runs one mirror for each bridge. All mirrors share one southbound connection.
+//! Drives the per-bridge mirrors, which copy the source's MAC bindings to its followers. All
+//! mirrors share one southbound connection.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,33 +25,34 @@ use crate::{
     writer::FailureKind,
 };
 
-/// A finished transaction of a bridge's mirror, or a change of the southbound lock.
+/// A completed mirror transaction or a change in the southbound lock state.
 pub type Done = transact::Done<Arc<str>, RowWrite, Reason>;
 
-/// The mirrors of all groups.
+/// The mirrors for all bridge groups.
 #[derive(Debug)]
 pub struct Mirrors {
     writing: Writing<Arc<str>, RowWrite, Reason>,
     clock: Clock,
     set: MirrorSet,
-    /// How often a row arrived with an unreadable port, IP or MAC since the agent's start.
+    /// Number of rows received with an invalid port, IP or MAC since startup.
     pub(crate) bad_rows: u64,
     wanted: BTreeMap<Arc<str>, GroupMembers>,
-    /// The input from which a mirror chooses which followers get rows, by bridge. Without an entry,
-    /// `GroupMembers::recipients` applies.
+    /// Per-bridge settings that determine which followers receive rows. Bridges without an entry
+    /// use `GroupMembers::recipients`.
     modes: BTreeMap<Arc<str>, Mode>,
     connected: bool,
-    grouped: bool,
-    /// Whether IPv6 is left alone, as on a DPU: rows of such addresses are neither copied nor compared.
+    has_groups: bool,
+    /// If set (on a DPU, for example), IPv6 rows are neither copied nor compared.
     pub(crate) ipv4_only: bool,
-    /// The server's error if it could not store a transaction, until it stores a row or restarts.
+    /// The error from a transaction the server failed to persist. Cleared when the server stores a
+    /// row or restarts.
     pub(crate) storage_error: Option<String>,
     pub(crate) health: WriteHealth,
 }
 
 impl Mirrors {
-    /// Starts without mirrors. If `lock` is given, they write only while it is held, because
-    /// another agent may mirror for the same chassis.
+    /// Creates an empty set of mirrors. If `lock` is provided, writes only happen while it is held,
+    /// since another agent may be mirroring for the same chassis.
     #[must_use]
     pub fn new(client: Client, lock: Option<Lock>, clock: Clock, settings: Settings) -> Self {
         Self {
@@ -61,7 +63,7 @@ impl Mirrors {
             wanted: BTreeMap::new(),
             modes: BTreeMap::new(),
             connected: true,
-            grouped: false,
+            has_groups: false,
             ipv4_only: false,
             storage_error: None,
             health: WriteHealth::default(),
@@ -73,14 +75,14 @@ impl Mirrors {
         self.clock.now()
     }
 
-    /// Whether the source of any bridge has a row for a neighbour.
+    /// Returns `true` if the source on any bridge has a row for `ip`.
     #[must_use]
     pub fn source_knows(&self, ip: IpAddr) -> bool {
         let mut mirrors = self.set.mirrors.values();
         mirrors.any(|mirror| mirror.source_learnt(ip).is_some())
     }
 
-    /// The mirror of a bridge.
+    /// Returns the mirror for `bridge`.
     #[must_use]
     pub fn of_bridge(&self, bridge: &str) -> Option<&Mirror> {
         self.set.mirrors.get(bridge)
@@ -90,32 +92,33 @@ impl Mirrors {
         self.set.mirrors.get_mut(bridge)
     }
 
-    /// The state of the southbound lock; `None` if no lock is used.
+    /// Returns the southbound lock state, or `None` if locking is not used.
     #[must_use]
     pub fn lock_state(&self) -> Option<LockState> {
         self.writing.lock_state()
     }
 
-    /// Whether the southbound connection is up, and the lock is held or no lock is used.
+    /// Returns `true` if the southbound database is connected and the lock, if any, is held.
     pub(crate) fn can_write(&self) -> bool {
         self.connected && self.writing.may_write()
     }
 
-    /// Passes the state of the connection and of the lock to `health`.
+    /// Updates `health` with the current connection and lock state.
     pub(crate) fn update_health(&mut self) {
         self.health
             .set_connection(self.connected, self.writing.may_write());
     }
 
-    /// A transaction that shows whether the server still works for this agent. The inactivity probe would take two
-    /// minutes to find that out.
+    /// Runs a transaction to check that the server is still serving this agent. The inactivity
+    /// probe would take two minutes to detect a failure.
     pub(crate) fn heartbeat(&self) -> impl Future<Output = transact::Heartbeat> + use<> {
         self.writing.heartbeat(TABLE)
     }
 
-    /// Sets the groups to mirror, by bridge. They take effect once their ports' `MAC_Binding` rows have arrived.
+    /// Sets the group to mirror on each bridge. The change takes effect once the `MAC_Binding` rows
+    /// for its ports have arrived.
     pub fn regroup(&mut self, wanted: BTreeMap<Arc<str>, GroupMembers>) {
-        if wanted == self.wanted && self.grouped {
+        if wanted == self.wanted && self.has_groups {
             return;
         }
         self.wanted = wanted;
@@ -127,7 +130,7 @@ impl Mirrors {
         }
     }
 
-    /// Sets, by bridge, the value of `--mirror` and whether packet-ins work.
+    /// Sets the `--mirror` value and packet-in availability for each bridge.
     #[doc(hidden)]
     pub fn set_modes(&mut self, modes: BTreeMap<Arc<str>, Mode>) {
         self.modes = modes;
@@ -142,7 +145,7 @@ impl Mirrors {
         }
     }
 
-    /// The neighbours that sources have learnt since the last call while followers wait for them, with their bridges.
+    /// Drains the newly learnt neighbours that followers are waiting for, as `(bridge, IP, MAC)`.
     pub(crate) fn take_resolved(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
         let mut resolved = Vec::new();
         for (bridge, mirror) in &mut self.set.mirrors {
@@ -153,12 +156,12 @@ impl Mirrors {
         resolved
     }
 
-    /// The mirrors, each with its bridge.
+    /// Iterates over `(bridge, mirror)` pairs.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Mirror)> {
         self.set.mirrors.iter_mut()
     }
 
-    /// Sets the bridges whose followers use the shared lookup, and the pairs that need a row.
+    /// Sets which bridges use the shared lookup and which `(port, neighbour)` pairs need a row.
     #[doc(hidden)]
     pub fn set_shared_lookup(&mut self, active: &BTreeSet<Arc<str>>, used: &[(Arc<str>, IpAddr)]) {
         for (bridge, mirror) in &mut self.set.mirrors {
@@ -179,11 +182,13 @@ impl Mirrors {
                 mirror.synced(now);
             }
         }
-        self.grouped = true;
+        self.has_groups = true;
     }
 
-    /// Applies changes of `MAC_Binding` rows. `conditions` is the batch's generation of OVSDB monitor conditions; if it
-    /// includes the ports of the last `regroup`, those groups take effect.
+    /// Applies a batch of `MAC_Binding` changes.
+    ///
+    /// `conditions` is the OVSDB monitor condition generation for the batch. Groups from the last
+    /// `regroup` take effect once it covers their ports.
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.clock.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
@@ -192,7 +197,7 @@ impl Mirrors {
             let row = match new.map(|row| BindingRow::parse(change.uuid, row)) {
                 Some(Ok(row)) if self.ipv4_only && row.ip.is_ipv6() => continue,
                 Some(Ok(row)) => {
-                    // A row whose MAC cannot be read still occupies its index entry.
+                    // Keep rows with an invalid MAC, since they still occupy an index entry.
                     self.bad_rows += u64::from(row.mac.is_none());
                     Some(row)
                 }
@@ -213,18 +218,19 @@ impl Mirrors {
         }
     }
 
-    /// Records that the southbound connection is up and its snapshot is applied, so that writing can resume.
+    /// Resumes writing once the southbound database is connected and its snapshot has been applied.
     pub fn synced(&mut self) {
         self.connected = true;
         let now = self.clock.now();
-        if self.grouped {
+        if self.has_groups {
             for mirror in self.set.mirrors.values_mut() {
                 mirror.synced(now);
             }
         }
     }
 
-    /// Records that the southbound connection is lost. Cached rows stay, and nothing is written until `synced`.
+    /// Handles a southbound disconnect. Cached rows are kept, but nothing is written until `synced`
+    /// is called.
     pub fn disconnected(&mut self) {
         self.storage_error = None;
         self.connected = false;
@@ -233,7 +239,8 @@ impl Mirrors {
         }
     }
 
-    /// Logs next hops' MAC changes, and sends every transaction that is due; none while a lock is used but not held.
+    /// Logs next hop MAC changes and sends any transactions that are due. Nothing is sent while
+    /// waiting for the lock.
     pub fn pump(&mut self) {
         let now = self.clock.now();
         for (bridge, mirror) in &mut self.set.mirrors {
@@ -255,7 +262,8 @@ impl Mirrors {
         }
     }
 
-    /// When [`Mirrors::pump`] is due again; `None` if nothing is scheduled, or while a lock is used but not held.
+    /// Returns when [`Mirrors::pump`] should next run, or `None` if nothing is scheduled or we are
+    /// waiting for the lock.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         if !self.writing.may_write() {
@@ -265,13 +273,13 @@ impl Mirrors {
         Some(self.clock.instant(deadlines.min()?))
     }
 
-    /// Waits until a transaction finishes or the lock changes; forever if neither is expected.
-    /// Cancel-safe.
+    /// Waits for a transaction to finish or the lock state to change. Never completes if neither is
+    /// pending. Cancel-safe.
     pub async fn finished(&mut self) -> Done {
         self.writing.finished().await
     }
 
-    /// Passes a transaction's outcome to its mirror, or logs a change of the OVSDB lock.
+    /// Reports a transaction result to its mirror, or logs an OVSDB lock change.
     pub fn settle(&mut self, done: Done) {
         let now = self.clock.now();
         let (bridge, batch, result) = match done {
@@ -309,7 +317,7 @@ impl Mirrors {
         }
     }
 
-    /// The mirrors' states by bridge.
+    /// Returns the mirror status for each bridge.
     #[must_use]
     pub fn status(&self) -> BTreeMap<String, Status> {
         let now = self.clock.now();

@@ -1,4 +1,5 @@
-//! Gives followers their MAC bindings: mirrored rows, replies to their requests and static bindings of node IPs.
+//! Keeps followers supplied with MAC bindings by mirroring rows, replying to their requests and
+//! writing static bindings for node IPs.
 
 pub mod mirrors;
 pub mod node_ips;

@@ -1,4 +1,5 @@
-//! Turns the addresses of nodes into static bindings.
+//! Derives static MAC bindings from the addresses in Node objects, and decides which node IPs the
+//! mirror should skip.
 
 use std::{
     collections::BTreeSet,
@@ -39,7 +40,7 @@ use crate::{
     topology::{BridgeGroup, Topology},
 };
 
-/// The most new warnings about nodes that are logged at once; `status` has them all.
+/// Maximum number of new node warnings to log at once. The full list is available in `status`.
 const MAX_LOGGED_WARNINGS: usize = 10;
 
 /// Watches the Node objects, and maintains the followers' `Static_MAC_Binding` rows for the nodes' IPs.
@@ -48,71 +49,75 @@ pub struct NodeBindings {
     config: NodeConfig,
     /// [`Model::node_name`] as of the last `follow_name`.
     name: Option<String>,
-    /// `None` if no source of nodes is configured: then rows of earlier runs are withdrawn.
+    /// `None` if no node source is configured, in which case rows from previous runs are withdrawn.
     feed: Option<NodeFeed>,
     /// The northbound `Static_MAC_Binding` rows.
     pub rows: StaticRows,
-    /// The probes of nodes whose address another MAC claims.
+    /// Probes for node addresses that have been claimed by a different MAC.
     pub(crate) probes: Probes,
     confirmations: Confirmations,
     /// Whether `confirmations` have changed since the last plan.
     has_new_confirmations: bool,
-    /// The bindings that the Node objects call for.
+    /// The desired bindings according to the Node objects.
     wanted: Option<WantedBindings>,
-    /// The part of `wanted` that may have rows, by [`Confirmations`].
+    /// The subset of `wanted` that [`Confirmations`] allows us to write.
     confirmed: Option<WantedBindings>,
     strategy: Option<(Strategy, Why)>,
     /// `rows.can_write()` as of the last `follow_rows`. If false, other nodes' IPs that lack static bindings are mirrored.
     could_write: bool,
-    /// Whether no binding of an IPv6 address is wanted, as on a DPU.
+    /// Whether to skip IPv6 bindings, for example on a DPU.
     ipv4_only: bool,
-    /// Whether rows of ours were found at the start, or by a later survey.
+    /// Whether any of our rows were found at startup or by a later survey.
     has_inherited: bool,
-    /// The task that repeats the survey of an earlier release's rows; one at most.
+    /// At most one task, which rescans for rows written by an earlier release.
     survey: JoinSet<Option<Inherited>>,
 }
 
 /// The addresses on a bridge that its mirror does not copy to all followers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIps {
-    /// The addresses that the mirror leaves alone: this node's, and those for which every follower
-    /// has a static binding or gets one soon.
+    /// Addresses the mirror skips: this node's own, and any that every follower has or will soon
+    /// have a static binding for.
     pub not_mirrored: BTreeSet<IpAddr>,
-    /// The addresses that get no copies yet: the source's first row for a node arrives before the
-    /// check that allows its static bindings.
+    /// Addresses that aren't copied yet. This is needed because the source's first row for a node
+    /// arrives before the check that approves its static bindings.
     pub asked: BTreeSet<IpAddr>,
 }
 
-/// The status of node IPs.
+/// Status of the node IP bindings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeBindingsStatus {
-    /// The state of the source of nodes; `None` if none is configured.
+    /// Status of the node source, if one is configured.
     pub source: Option<SourceStatus>,
-    /// Whether followers get static bindings for node IPs or resolve them; `None` until the Node objects are read.
+    /// Whether followers use static bindings for node IPs or resolve them dynamically. `None` until
+    /// the Node objects have been read.
     #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
     pub strategy: Option<Strategy>,
-    /// Why this strategy is in force.
+    /// Why this strategy was chosen.
     pub why: Option<String>,
-    /// What is wrong with the Node and `UplinkState` objects, and the first rows of other programs that block ours.
+    /// Problems with Node and `UplinkState` objects, plus the first few foreign rows that conflict
+    /// with ours.
     pub warnings: Vec<String>,
-    /// Whether `--keep-rows` preserves our static bindings although steering is disabled.
+    /// Whether `--keep-rows` is preserving our static bindings even though steering is disabled.
     pub keep_rows: bool,
-    /// Whether rows of an earlier run are deleted, because no source of nodes is configured.
+    /// Whether rows from a previous run are being deleted because no node source is configured.
     pub withdraws: bool,
-    /// The state of this chassis' northbound lock for static bindings; `Unknown` until the lock is requested.
+    /// State of the northbound static binding lock for this chassis. `Unknown` until the lock is
+    /// requested.
     #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
     pub lock: LockState,
     /// The northbound `Static_MAC_Binding` rows.
     pub static_rows: statics::Status,
     /// Always `None`: static bindings no longer depend on the state file.
     pub state_error: Option<String>,
-    /// How often a static binding arrived with an unreadable `logical_port` column since the agent's start.
+    /// Number of static bindings received with an invalid `logical_port` since startup.
     pub bad_rows: u64,
 }
 
 impl NodeBindings {
-    /// Starts watching the Node objects. If no source for them is configured, `plan` deletes earlier runs' static bindings.
+    /// Starts watching Node objects. If no node source is configured, `plan` deletes the static
+    /// bindings left by previous runs.
     pub(crate) fn start(
         config: &Config,
         databases: &Databases,
@@ -144,8 +149,11 @@ impl NodeBindings {
         })
     }
 
-    /// Rereads in the background which static bindings at the `recorded` ports an earlier release wrote. Does nothing
-    /// without such ports, or if a read is running or was conclusive.
+    /// Starts a background scan of the `recorded` ports for static bindings written by an earlier
+    /// release.
+    ///
+    /// Does nothing if `recorded` is empty, a scan is already running, or a previous scan was
+    /// conclusive.
     pub(crate) fn survey_again(
         &mut self,
         connection: &Connection,
@@ -162,7 +170,8 @@ impl NodeBindings {
         let unknown = self.rows.inherited.unknown_gates.clone();
         self.survey.spawn(async move {
             let gates = survey::gates_of(&connection, bridges).await;
-            // The table may be large, and the same gates give the same result.
+            // The table may be large, so skip the scan if the gates are unchanged. The result would
+            // be the same.
             if unknown == Some(survey::unknown(&gates)) {
                 return None;
             }
@@ -186,7 +195,7 @@ impl NodeBindings {
         has_changed
     }
 
-    /// The IPv4 address of this DPU's host, from this node's Node object.
+    /// Returns the DPU host's IPv4 address from this node's Node object.
     #[must_use]
     pub fn dpu_host_address(&self, topology: &Topology) -> Option<Ipv4Addr> {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
@@ -197,11 +206,12 @@ impl NodeBindings {
         }
     }
 
-    /// Waits for a change of the Node objects or the lock, a due probe, or the end of a transaction or survey,
-    /// whose result it applies. Returns whether to call `plan` again. Cancel-safe.
+    /// Waits for the next event: a Node or lock change, a probe becoming due, or a transaction or
+    /// survey completing. Applies any result and returns `true` if `plan` should be called again.
+    /// Cancel-safe.
     ///
     /// # Errors
-    /// If the source's task has ended.
+    /// Fails if the node source task has exited.
     pub async fn next(&mut self) -> Result<bool, SourceEnded> {
         tokio::select! {
             biased;
@@ -210,8 +220,8 @@ impl NodeBindings {
                 Ok(false)
             }
             () = self.probes.due() => Ok(false),
-            Some(ended) = self.survey.join_next() => {
-                let Ok(Some(found)) = ended.map_err(pass_on_panic) else {
+            Some(result) = self.survey.join_next() => {
+                let Ok(Some(found)) = result.map_err(pass_on_panic) else {
                     return Ok(false);
                 };
                 self.has_inherited |= !found.ports.is_empty();
@@ -222,10 +232,11 @@ impl NodeBindings {
         }
     }
 
-    /// Recomputes the wanted static bindings. Rows stay as they are with `keep_rows`, and on bridges for which `active` is
-    /// false.
+    /// Recomputes the desired static bindings. Rows are left untouched if `keep_rows` is set or
+    /// `active` returns `false` for their bridge.
     ///
-    /// All our other rows are deleted without `steering`, without a source of nodes, or with `Strategy::Asked`.
+    /// The rest of our rows are deleted if `steering` is off, there is no node source, or the
+    /// strategy is `Strategy::Asked`.
     pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
         self.follow_name(model);
         let rows = model.rows();
@@ -263,8 +274,8 @@ impl NodeBindings {
             None => Mode::Retain,
         };
         let has_rows = |bridge: &str| mode == Mode::Write && active(bridge);
-        // An earlier run's rows first let an address have rows, and in the next pass give it their
-        // MAC. Both must happen before any row is written.
+        // Adopting rows from a previous run takes two passes: one to confirm the address and one to
+        // adopt its MAC. Both must finish before anything is written.
         loop {
             self.confirmed = self
                 .wanted
@@ -284,8 +295,8 @@ impl NodeBindings {
         }
     }
 
-    /// Passes the MACs that the host and the source have resolved to [`Confirmations::observe`].
-    /// [`follow_rows`](Self::follow_rows) then says whether to plan again.
+    /// Passes the MACs resolved by the host and the source to [`Confirmations::observe`]. Call
+    /// [`follow_rows`](Self::follow_rows) afterwards to find out whether to replan.
     pub(crate) fn observe(
         &mut self,
         group: &BridgeGroup,
@@ -293,7 +304,8 @@ impl NodeBindings {
     ) {
         let gateway = Gateway::of(group);
         let failovers: Vec<_> = self.probes.failovers.active().collect();
-        // With BGP and no overlay every node is a next hop. Its MAC must not count as a gateway's.
+        // With BGP and no overlay, every node is a next hop. Exclude nodes so that their MACs
+        // aren't mistaken for gateway MACs.
         let nodes = self.of_bridge(&group.bridge);
         let is_node = |hop: &IpAddr| nodes.is_some_and(|nodes| nodes.bindings.contains_key(hop));
         let gateways: Vec<_> = gateway.next_hops().filter(|hop| !is_node(hop)).collect();
@@ -315,7 +327,8 @@ impl NodeBindings {
         self.strategy = Some((next, why));
     }
 
-    /// The node IPs that a bridge's mirror does not copy to all followers; empty while its nodes are unknown.
+    /// Returns the node IPs that the mirror on `bridge` doesn't copy to all followers. Empty until
+    /// the nodes are known.
     #[must_use]
     pub fn node_ips(&self, bridge: &str) -> NodeIps {
         let (Some(bindings), Some((strategy, _))) = (self.of_bridge(bridge), &self.strategy) else {
@@ -338,32 +351,35 @@ impl NodeBindings {
         }
     }
 
-    /// The bindings that the Node objects call for on a bridge, confirmed or not.
+    /// Returns the desired bindings for `bridge`, including unconfirmed ones.
     #[must_use]
     pub fn of_bridge(&self, bridge: &str) -> Option<&BridgeBindings> {
         self.wanted.as_ref()?.bridges.get(bridge)
     }
 
-    /// Like [`of_bridge`](Self::of_bridge), but with bindings only for the addresses that may have static bindings, judged
-    /// by whether nodes resolve to the MACs in their Node objects.
+    /// Like [`of_bridge`](Self::of_bridge), but limited to addresses approved for static bindings.
+    /// Approval depends on whether nodes resolve to the MACs in their Node objects.
     pub(crate) fn confirmed(&self, bridge: &str) -> Option<&BridgeBindings> {
         self.confirmed.as_ref()?.bridges.get(bridge)
     }
 
-    /// The Node and `UplinkState` objects, once all are known.
+    /// Returns the Node and `UplinkState` objects once they have all been loaded.
     pub(crate) fn inventory(&self) -> Option<Arc<Inventory>> {
         self.feed.as_ref()?.inventory()
     }
 
-    /// The name of this chassis' Node object, else of the one that `--node-name` or `host-k8s-nodename` names; `None` if neither is known.
+    /// Returns the name of the Node object for this chassis, falling back to the one identified by
+    /// `--node-name` or `host-k8s-nodename`. Returns `None` if neither is found.
     #[must_use]
     pub fn own_name(&self, topology: &Topology) -> Option<Arc<str>> {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
         own_node(&inventory, topology, self.name.as_deref()).cloned()
     }
 
-    /// Adopts the addresses and MACs of an earlier run's static bindings. Returns whether to plan rows and mirrors again:
-    /// if that or `observe` changed something, or the northbound connection went up or down.
+    /// Adopts addresses and MACs from a previous run's static bindings.
+    ///
+    /// Returns `true` if rows and mirrors need replanning, either because this call or `observe`
+    /// changed something or because the northbound connection went up or down.
     pub fn follow_rows(&mut self) -> bool {
         let can_write = self.rows.can_write();
         let has_other_macs = self
@@ -375,12 +391,12 @@ impl NodeBindings {
         connection_changed || has_other_macs || has_new_confirmations
     }
 
-    /// Logs the warnings that the previous plan did not have.
+    /// Logs warnings that are new since the previous plan.
     fn log_new_warnings(&self, wanted: &WantedBindings) {
         let previous = self.wanted.as_ref().map(|wanted| &wanted.warnings);
-        let known =
+        let is_known =
             |warning: &&Warning| previous.is_some_and(|previous| previous.contains(*warning));
-        let mut new = wanted.warnings.iter().filter(|warning| !known(warning));
+        let mut new = wanted.warnings.iter().filter(|warning| !is_known(warning));
         for warning in new.by_ref().take(MAX_LOGGED_WARNINGS) {
             tracing::warn!(kind = warning.kind(), %warning, "a node's addresses need attention");
         }
@@ -393,7 +409,7 @@ impl NodeBindings {
         }
     }
 
-    /// The state of the nodes' source and of the static bindings, for `status`.
+    /// Returns the node source and static binding status for `status`.
     #[must_use]
     pub fn status(&self) -> NodeBindingsStatus {
         let warnings = self.wanted.iter().flat_map(|wanted| &wanted.warnings);

@@ -1,4 +1,5 @@
-//! Passes the MACs that claim a node's address to the prober, one after the other. [`Failovers`] decides.
+//! Verifies MACs that claim a node's address by handing them to the prober one at a time. The
+//! decision logic lives in [`Failovers`].
 
 use std::{mem, net::IpAddr, sync::Arc};
 
@@ -10,26 +11,27 @@ use crate::{
     statics::{Failovers, Probe, WantedBindings},
 };
 
-/// The running probes of nodes, and the MACs that finished probes have found.
+/// Tracks in-flight node probes and the MACs found by completed ones.
 #[derive(Debug)]
 pub(crate) struct Probes {
     pub(crate) failovers: Failovers,
     clock: Clock,
-    /// Without an eBPF program nothing is probed. Packet-ins are metered, so a forger could hide a node's reply in a flood.
+    /// Probing requires the eBPF program. Packet-ins are metered, so a spoofer could drown out the
+    /// node's reply with a flood.
     has_program: bool,
-    running: Vec<Running>,
+    running: Vec<ActiveProbe>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct ActiveProbe {
     probe: Probe,
-    /// How many of the probe's MACs are unreachable.
+    /// Number of candidate MACs found unreachable so far.
     failures: usize,
-    /// Whether the prober has been given the next MAC.
+    /// Whether the current candidate has been handed to the prober.
     is_requested: bool,
 }
 
-impl Running {
+impl ActiveProbe {
     fn mac(&self) -> Option<Mac> {
         self.probe.macs.get(self.failures).copied()
     }
@@ -49,8 +51,10 @@ impl Probes {
         }
     }
 
-    /// Returns `wanted` with the probed MAC for each node IP that has failed over. Watches for failovers on the bridges
-    /// for which `has_rows` is true; on none without an eBPF program.
+    /// Returns `wanted` with the probed MAC substituted for each node IP that has failed over.
+    ///
+    /// Failovers are only monitored on bridges where `has_rows` returns `true`, and only if there
+    /// is an eBPF program.
     pub(crate) fn plan(
         &mut self,
         wanted: &WantedBindings,
@@ -58,7 +62,7 @@ impl Probes {
     ) -> WantedBindings {
         let is_watched = |bridge: &str| self.has_program && has_rows(bridge);
         let wanted = self.failovers.plan(wanted, is_watched, self.clock.now().at);
-        self.running.retain(|Running { probe, .. }| {
+        self.running.retain(|ActiveProbe { probe, .. }| {
             let is_wanted = self.failovers.mac(&probe.bridge, probe.ip).is_some();
             if !is_wanted {
                 self.failovers.settle(probe, None);
@@ -79,10 +83,10 @@ impl Probes {
         if_any(due.map(|due| sleep_until(self.clock.instant(due).into()))).await;
     }
 
-    /// The MACs to pass to the prober now, each with its bridge and address.
+    /// Returns the `(bridge, IP, MAC)` requests that are ready for the prober.
     pub(crate) fn take_requests(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
         while let Some(probe) = self.failovers.take_probe(self.clock.now().at) {
-            self.running.push(Running {
+            self.running.push(ActiveProbe {
                 probe,
                 failures: 0,
                 is_requested: false,
@@ -99,21 +103,22 @@ impl Probes {
         requests
     }
 
-    /// Makes [`take_requests`](Self::take_requests) return the running probes again, because a prober may have lost them.
+    /// Makes [`take_requests`](Self::take_requests) reissue all in-flight probes, in case a prober
+    /// lost them.
     pub(crate) fn request_again(&mut self) {
         for running in &mut self.running {
             running.is_requested = false;
         }
     }
 
-    /// Whether a probe waits for the result for this MAC.
+    /// Returns `true` if a probe is waiting on the result for this MAC.
     pub(crate) fn awaits(&self, bridge: &str, ip: IpAddr, mac: Mac) -> bool {
         self.running
             .iter()
             .any(|running| running.awaits(bridge, ip, mac))
     }
 
-    /// Applies the prober's result for a MAC. Returns whether the rows of `ip` need another MAC.
+    /// Applies a probe result. Returns `true` if the rows for `ip` need a different MAC.
     pub(crate) fn settle(
         &mut self,
         bridge: &str,

@@ -1,17 +1,19 @@
-//! Decides when an agent that runs cannot mirror, and so must stop steering. Pure.
+//! Detects when a running agent can no longer mirror and must therefore stop steering. This module
+//! does no I/O.
 //!
-//! Time is counted in ticks of one second, so that a stall of the agent itself uses up no grace period.
+//! Time is measured in one-second ticks so that a stall in the agent itself doesn't consume the
+//! grace period.
 
 use std::fmt;
 
-/// A heartbeat is due this many ticks after the last answer.
+/// Ticks to wait after the last response before sending a heartbeat.
 const HEARTBEAT_TICKS: u32 = 2;
-/// For how many ticks longer than the grace period a server may be busy.
+/// Extra ticks allowed for a busy server, on top of the grace period.
 const BUSY_TICKS: u32 = 7;
-/// For how many ticks a refused write counts. The mirror tries again after at most 30 s.
+/// How long a rejected write is remembered. The mirror retries within 30 s.
 const REFUSAL_TICKS: u32 = 40;
 
-/// Why the followers of a steered bridge would miss a failover.
+/// A condition that would cause followers on a steered bridge to miss a failover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
     Disconnected,
@@ -19,7 +21,7 @@ pub(crate) enum Obstacle {
     Silent,
     Refused(String),
     NoPacketIns,
-    /// The named database is disconnected, and the bridge has a router that the agent does not know.
+    /// The given database is disconnected, and the bridge has a router the agent hasn't seen.
     UnknownRouter(&'static str),
 }
 
@@ -45,22 +47,22 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Writes that the server has refused in a row, although no row was at fault.
+/// A run of consecutive writes that the server rejected for reasons unrelated to the rows.
 #[derive(Debug)]
 struct Refusals {
     error: String,
-    /// The ticks of the first and the last refusal.
+    /// When the first and last rejections happened, in ticks.
     first: u32,
     last: u32,
 }
 
-/// The recent history of the mirrors' southbound connection.
+/// Tracks the health of the southbound connection used by the mirrors.
 #[derive(Debug, Default)]
 pub(crate) struct WriteHealth {
     tick: u32,
-    /// What keeps the mirrors from sending transactions, and since which tick.
+    /// The condition blocking transactions and the tick at which it began.
     blocked: Option<(Obstacle, u32)>,
-    answered: u32,
+    last_response: u32,
     heartbeat_sent: u32,
     refusals: Option<Refusals>,
 }
@@ -82,10 +84,10 @@ impl WriteHealth {
         }
     }
 
-    /// Whether to send a heartbeat now. At most one is due in each tick.
+    /// Returns `true` if a heartbeat should be sent now, at most once per tick.
     pub(crate) const fn take_heartbeat(&mut self) -> bool {
         let is_due = self.blocked.is_none()
-            && self.tick - self.answered >= HEARTBEAT_TICKS
+            && self.tick - self.last_response >= HEARTBEAT_TICKS
             && self.heartbeat_sent < self.tick;
         if is_due {
             self.heartbeat_sent = self.tick;
@@ -94,11 +96,11 @@ impl WriteHealth {
     }
 
     pub(crate) const fn heartbeat_answered(&mut self) {
-        self.answered = self.tick;
+        self.last_response = self.tick;
     }
 
     pub(crate) fn committed(&mut self) {
-        self.answered = self.tick;
+        self.last_response = self.tick;
         self.refusals = None;
     }
 
@@ -117,9 +119,9 @@ impl WriteHealth {
         refusals.filter(|refusals| self.tick - refusals.last < REFUSAL_TICKS)
     }
 
-    /// What has kept the mirrors from writing for longer than `grace` ticks.
+    /// Returns the obstacle, if any, that has blocked writes for more than `grace` ticks.
     pub(crate) fn obstacle(&self, grace: u32) -> Option<Obstacle> {
-        let is_silent = self.tick - self.answered >= grace + BUSY_TICKS;
+        let is_silent = self.tick - self.last_response >= grace + BUSY_TICKS;
         match &self.blocked {
             Some((obstacle, since)) if is_silent || self.tick - since > grace => {
                 Some(obstacle.clone())
@@ -127,8 +129,8 @@ impl WriteHealth {
             _ if is_silent => Some(Obstacle::Silent),
             _ => {
                 let refusals = self.recent_refusals()?;
-                let has_lasted = refusals.last - refusals.first >= grace;
-                has_lasted.then(|| Obstacle::Refused(refusals.error.clone()))
+                let is_persistent = refusals.last - refusals.first >= grace;
+                is_persistent.then(|| Obstacle::Refused(refusals.error.clone()))
             }
         }
     }
@@ -138,7 +140,8 @@ impl WriteHealth {
 mod tests {
     use super::*;
 
-    /// Plays `event` after each tick, and returns the first obstacle with its tick.
+    /// Calls `event` after every tick, and returns the first obstacle and the tick at which it
+    /// appeared.
     fn first_obstacle(event: impl Fn(&mut WriteHealth, u32)) -> Option<(u32, Obstacle)> {
         let mut health = WriteHealth::default();
         (1..=100).find_map(|tick| {
@@ -151,49 +154,49 @@ mod tests {
         })
     }
 
-    fn answer(health: &mut WriteHealth) {
+    fn answer_heartbeat(health: &mut WriteHealth) {
         if health.take_heartbeat() {
             health.heartbeat_answered();
         }
     }
 
     #[test]
-    fn restarts_of_the_server_are_no_obstacle() {
+    fn server_restarts_are_tolerated() {
         let obstacle = first_obstacle(|health, tick| {
             health.set_connection(tick % 10 < 6, tick % 10 < 6);
-            answer(health);
+            answer_heartbeat(health);
         });
         assert_eq!(obstacle, None);
     }
 
     #[test]
-    fn a_lock_that_stays_away_after_a_reconnect_gets_no_second_grace_period() {
+    fn reconnect_without_lock_does_not_reset_grace_period() {
         let obstacle = first_obstacle(|health, tick| {
             health.set_connection(!(10..13).contains(&tick), tick < 10);
-            answer(health);
+            answer_heartbeat(health);
         });
         assert_eq!(obstacle, Some((16, Obstacle::NoLock)));
     }
 
     #[test]
-    fn a_silent_server_is_an_obstacle_within_15_seconds_also_if_the_connection_then_ends() {
+    fn silent_server_is_detected_within_15s_despite_disconnect() {
         assert_eq!(first_obstacle(|_, _| {}), Some((12, Obstacle::Silent)));
         let obstacle = first_obstacle(|health, tick| health.set_connection(tick < 10, tick < 10));
         assert_eq!(obstacle, Some((12, Obstacle::Disconnected)));
     }
 
     #[test]
-    fn only_refusals_that_go_on_are_an_obstacle() {
-        let refusing_at = |ticks: &[u32]| {
+    fn only_persistent_refusals_are_reported() {
+        let run_with_refusals = |ticks: &[u32]| {
             first_obstacle(|health, tick| {
-                answer(health);
+                answer_heartbeat(health);
                 if ticks.contains(&tick) {
                     health.refused("disk full".to_owned());
                 }
             })
         };
-        assert_eq!(refusing_at(&[1, 2, 60]), None);
+        assert_eq!(run_with_refusals(&[1, 2, 60]), None);
         let refused = Obstacle::Refused("disk full".to_owned());
-        assert_eq!(refusing_at(&[1, 2, 4, 8]), Some((8, refused)));
+        assert_eq!(run_with_refusals(&[1, 2, 4, 8]), Some((8, refused)));
     }
 }

@@ -1,4 +1,5 @@
-//! Writes and renews the flows of each bridge's redirects. [`redirect`] decides which there are.
+//! Installs and renews redirect flows, which rewrite a neighbour's old MAC until every router has
+//! learnt the new one. [`redirect`] decides which redirects are needed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +29,7 @@ use crate::{
 };
 
 const RENEW_INTERVAL: Duration = Duration::from_millis(redirect::RENEW_MS);
-/// The least time between writes once [`WRITE_BURST`] is used up.
+/// Minimum interval between writes once [`WRITE_BURST`] is exhausted.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 const WRITE_BURST: u32 = 10;
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -39,24 +40,24 @@ const RETRY: Backoff = Backoff {
 
 type Flows = BTreeSet<RewriteFlow>;
 
-/// What a bridge's writer reports.
+/// A message from a bridge's writer task.
 #[derive(Debug)]
 enum Report {
-    /// The old MACs that packets were sent to since the last report.
+    /// Old MACs that have received traffic since the last report.
     InUse(BTreeSet<Mac>),
-    /// The flows cannot be written.
+    /// Writing the flows failed.
     Failed,
 }
 
 #[derive(Debug, Default)]
 struct Bridge {
     redirects: Redirects,
-    /// The channel to the bridge's writer; `None` while the bridge is not steered. Dropping it
-    /// makes the writer delete its flows and end.
+    /// Channel to the writer task, or `None` if the bridge isn't steered. Dropping it makes the
+    /// writer delete its flows and exit.
     writer: Option<watch::Sender<Flows>>,
 }
 
-/// The redirects of all bridges.
+/// Manages redirects across all bridges.
 #[derive(Debug)]
 pub(crate) struct Redirector {
     switch: Switch,
@@ -65,12 +66,12 @@ pub(crate) struct Redirector {
     tasks: JoinSet<()>,
     sender: mpsc::Sender<(Arc<str>, Report)>,
     reports: mpsc::Receiver<(Arc<str>, Report)>,
-    /// The redirects' starts and ends, for [`take_events`](Self::take_events).
+    /// Start and stop events buffered for [`take_events`](Self::take_events).
     events: Vec<(Arc<str>, Event)>,
 }
 
 impl Redirector {
-    /// A redirector without bridges.
+    /// Creates a redirector with no bridges.
     pub(crate) fn new(switch: &Switch, clock: Clock) -> Self {
         let (sender, reports) = mpsc::channel(16);
         Self {
@@ -84,7 +85,7 @@ impl Redirector {
         }
     }
 
-    /// Enables redirects on the groups' steered bridges, and ends them on all others.
+    /// Enables redirects on the steered bridges in `groups` and withdraws them everywhere else.
     pub(crate) fn serve(&mut self, groups: &[BridgeGroup], is_steered: impl Fn(&str) -> bool) {
         let has_group = |name: &str| groups.iter().any(|group| &*group.bridge == name);
         for (name, bridge) in &mut self.bridges {
@@ -111,8 +112,8 @@ impl Redirector {
         }
     }
 
-    /// Starts a bridge's redirects from `announcements`, which may be empty, ends those that are over, and updates the
-    /// flows. `rows` returns the routers' current bindings of an address.
+    /// Starts redirects for any `announcements`, removes finished ones and updates the flows.
+    /// `rows` looks up the routers' current bindings for an address.
     ///
     /// Does nothing on a bridge that is not steered.
     pub(crate) fn update(
@@ -137,8 +138,9 @@ impl Redirector {
         }
     }
 
-    /// Waits until [`update`](Self::update) is due: at a deadline, or after applying a writer's report. A failed write
-    /// ends that bridge's redirects. Cancel-safe.
+    /// Waits until [`update`](Self::update) should run, either because a deadline passed or because
+    /// a writer report was applied. A failed write withdraws all redirects on that bridge.
+    /// Cancel-safe.
     pub(crate) async fn due(&mut self) {
         let deadlines = self.bridges.values();
         let deadline = deadlines
@@ -152,25 +154,25 @@ impl Redirector {
                 (Some(bridge), Report::Failed) => self.events.extend(with_bridge(&name, bridge.redirects.withdraw())),
                 (None, _) => {}
             },
-            Some(ended) = self.tasks.join_next() => ended.unwrap_or_else(pass_on_panic),
+            Some(completion) = self.tasks.join_next() => completion.unwrap_or_else(pass_on_panic),
         }
     }
 
-    /// Deletes all redirect flows: a stopped agent would miss a neighbour's return to its old MAC. After
-    /// `STOP_TIMEOUT`, the flows are left to time out.
+    /// Deletes all redirect flows, since a stopped agent wouldn't notice a neighbour reverting to
+    /// its old MAC. Flows not deleted within `STOP_TIMEOUT` are left to expire.
     pub(crate) async fn stop(&mut self) {
         self.bridges.clear();
         self.reports.close();
-        let ended = async { while self.tasks.join_next().await.is_some() {} };
-        drop(timeout(STOP_TIMEOUT, ended).await);
+        let completion = async { while self.tasks.join_next().await.is_some() {} };
+        drop(timeout(STOP_TIMEOUT, completion).await);
     }
 
-    /// The starts and ends since the last call, with their bridges.
+    /// Drains the buffered start and stop events, each paired with its bridge.
     pub(crate) fn take_events(&mut self) -> Vec<(Arc<str>, Event)> {
         std::mem::take(&mut self.events)
     }
 
-    /// The redirects by bridge.
+    /// Returns the redirect status for each bridge.
     pub(crate) fn status(&self) -> BTreeMap<String, Status> {
         self.bridges
             .iter()
@@ -183,7 +185,7 @@ fn with_bridge(bridge: &Arc<str>, events: Vec<Event>) -> impl Iterator<Item = (A
     events.into_iter().map(|event| (Arc::clone(bridge), event))
 }
 
-/// The task that writes and renews the redirect flows of one bridge.
+/// Task that installs and renews the redirect flows on one bridge.
 struct Writer {
     switch: Switch,
     bridge: Arc<str>,
@@ -210,7 +212,8 @@ impl Writer {
                 }
                 Err(error) => error,
             };
-            // These flows are given up: on a bridge that has restarted, ovnkube-node must write first.
+            // Abandon these flows. If the bridge restarted, ovnkube-node has to write its flows
+            // first.
             if !self.wanted.borrow_and_update().is_empty() {
                 tracing::warn!(bridge = %self.bridge, error = %chain(&error), "cannot write redirects; routers use the old MAC until their rows are updated");
                 self.report(Report::Failed).await;
@@ -220,8 +223,9 @@ impl Writer {
         }
     }
 
-    /// Writes the flows when they change, when one is deleted, and before they time out; reports the old MACs in use.
-    /// Deletes the flows and returns once the sender of `wanted` is dropped.
+    /// Rewrites the flows whenever they change, are deleted or are about to expire, and reports
+    /// which old MACs are in use. Once the `wanted` sender is dropped, deletes the flows and
+    /// returns.
     async fn maintain_flows(&mut self, mut table: RewriteTable) -> Result<(), SwitchError> {
         let mut packets = BTreeMap::new();
         let mut renewal = Instant::now();
@@ -259,7 +263,7 @@ impl Writer {
     }
 
     async fn report(&self, report: Report) {
-        // Without a receiver the task ends.
+        // If the receiver is gone, this task is about to exit anyway.
         let _ = self.reports.send((Arc::clone(&self.bridge), report)).await;
     }
 }

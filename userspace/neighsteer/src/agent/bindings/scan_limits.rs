@@ -1,4 +1,5 @@
-//! Gives followers that scan the network a rate limit of their own, and removes it again.
+//! Applies a dedicated rate limit to followers that are scanning the network, and lifts it when it
+//! is no longer needed.
 
 use std::{
     net::IpAddr,
@@ -30,8 +31,8 @@ use crate::{
     topology::Topology,
 };
 
-/// The most rounds of reading and writing before [`write()`] gives up.
-const MAX_COMPARISONS: usize = 4;
+/// Maximum number of read-modify-write rounds before [`write()`] gives up.
+const MAX_ATTEMPTS: usize = 4;
 const RETRY: Backoff = Backoff {
     first: Duration::from_millis(500),
     longest: Duration::from_secs(30),
@@ -45,18 +46,18 @@ pub(crate) struct Scans {
     last_tick: Instant,
     wanted: watch::Sender<Routers>,
     written: watch::Receiver<Routers>,
-    /// Whether limits may have been written that `written` does not have yet.
+    /// Set while the database may contain limits that `written` doesn't reflect yet.
     is_writing: Arc<AtomicBool>,
     task: JoinSet<()>,
     switch: Switch,
     masquerade: Masquerade,
-    /// ARP requests for next hops that are being sent.
-    sending: JoinSet<()>,
+    /// Tasks that are sending ARP requests for next hops.
+    send_tasks: JoinSet<()>,
 }
 
 impl Scans {
-    /// Starts the task that writes scan limits to the northbound database. It first removes those of an earlier run,
-    /// and sends no transaction if there are none.
+    /// Spawns the task that writes scan limits to the northbound database. The task starts by
+    /// removing limits left by a previous run, skipping the transaction if there are none.
     pub(crate) fn start(config: &Config, chassis: &str) -> Self {
         let wanted = watch::Sender::default();
         let written = watch::Sender::default();
@@ -70,7 +71,7 @@ impl Scans {
             last_tick: Instant::now(),
             switch: Switch::new(&config.connection.ovs_run_directory),
             masquerade: config.nodes.settings.masquerade.clone(),
-            sending: JoinSet::new(),
+            send_tasks: JoinSet::new(),
         };
         scans
             .ticker
@@ -90,7 +91,7 @@ impl Scans {
     /// Waits until [`tick`](Self::tick) is due. Cancel-safe.
     ///
     /// # Errors
-    /// If the task has ended.
+    /// Fails if the writer task has exited.
     pub(crate) async fn due(&mut self) -> anyhow::Result<()> {
         tokio::select! {
             _ = self.ticker.tick() => Ok(()),
@@ -98,8 +99,8 @@ impl Scans {
         }
     }
 
-    /// Passes the routers that need a limit now to the writing task. Requests for an address for which `has_answered`
-    /// is true do not count as scanning.
+    /// Recomputes which routers need a limit and notifies the writer task. Requests aren't treated
+    /// as scanning if `has_answered` returns `true` for their target.
     pub(crate) fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) {
         let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed();
         let routers = self.scanners.tick_after(elapsed, has_answered);
@@ -108,12 +109,12 @@ impl Scans {
         }
     }
 
-    /// Sends ARP requests for next hops from the source's port, on each bridge on which a follower exhausts its scan
-    /// limit. Called at each tick.
+    /// Sends next hop ARP requests from the source's port on every bridge where a follower is
+    /// saturating its scan limit. Called on every tick.
     pub(crate) fn resolve_next_hops(&mut self, topology: &Topology) {
-        while self.sending.try_join_next().is_some() {}
+        while self.send_tasks.try_join_next().is_some() {}
         let limited = self.limited();
-        if limited.is_empty() || !self.sending.is_empty() {
+        if limited.is_empty() || !self.send_tasks.is_empty() {
             return;
         }
         for group in &topology.groups {
@@ -125,8 +126,8 @@ impl Scans {
             let switch = self.switch.clone();
             let bridge = group.bridge.to_string();
             let source = group.source.ofport;
-            self.sending.spawn(async move {
-                // The next tick tries again, and `status` reports a bridge that does not answer.
+            self.send_tasks.spawn(async move {
+                // The next tick will retry, and `status` already reports unresponsive bridges.
                 if let Err(error) = switch.switch_frames(&bridge, source, &requests).await {
                     tracing::debug!(bridge, error = %chain(&error), "ARP requests for next hops were not sent");
                 }
@@ -134,18 +135,18 @@ impl Scans {
         }
     }
 
-    /// Whether a limit is still to be written or deleted.
+    /// Returns `true` if a limit is waiting to be written or deleted.
     pub(crate) fn is_pending(&self) -> bool {
         self.is_writing.load(Ordering::SeqCst) || *self.wanted.borrow() != *self.written.borrow()
     }
 
-    /// The routers whose limit is written.
+    /// Returns the routers that currently have a limit in place.
     pub(crate) fn limited(&self) -> Routers {
         self.written.borrow().clone()
     }
 }
 
-/// The task that writes the `wanted` limits, retries after failures, and publishes the result in
+/// Keeps the database in sync with `wanted`, retrying on failure, and publishes the result to
 /// `written`.
 async fn maintain_limits(
     config: Config,
@@ -178,7 +179,8 @@ async fn maintain_limits(
         for router in previous.difference(&limited) {
             tracing::info!(%router, "a router's ARP requests are no longer rate-limited");
         }
-        // OVN-Kubernetes sets its own policy again whenever it writes a router.
+        // Recheck periodically, because OVN-Kubernetes restores its own policy whenever it updates
+        // a router.
         let check = (!routers.is_empty()).then(|| sleep(config.check_interval));
         tokio::select! {
             changed = wanted.changed() => if changed.is_err() {
@@ -189,11 +191,11 @@ async fn maintain_limits(
     }
 }
 
-/// Gives a scan limit to exactly the `routers` of a chassis. Returns how many limits were removed, or with `dry_run`
-/// would be.
+/// Ensures that `routers` are the only routers on the chassis with a scan limit. Returns the number
+/// of limits removed, or that would be removed if `dry_run` is set.
 ///
 /// # Errors
-/// If the northbound database does not answer, or refuses.
+/// Fails if the northbound database doesn't respond or rejects the request.
 pub(crate) async fn converge(
     connection: &Connection,
     chassis: &str,
@@ -204,8 +206,10 @@ pub(crate) async fn converge(
     Ok(removed)
 }
 
-/// Gives a scan limit to exactly `routers`. Returns the routers that then have one, and how many limits were removed.
-/// With `dry_run`: those that have one now, and how many would be removed.
+/// Ensures that exactly `routers` have a scan limit. Returns the resulting set of limited routers
+/// and the number of limits removed.
+///
+/// With `dry_run`, returns the current set and the number that would be removed.
 async fn write(
     connection: &Connection,
     chassis: &str,
@@ -213,8 +217,8 @@ async fn write(
     dry_run: bool,
 ) -> anyhow::Result<(Routers, usize)> {
     let mut removed = 0;
-    // A write misses a router that has changed since it was read.
-    for _ in 0..MAX_COMPARISONS {
+    // A write skips any router that changed since we read it, so repeat until nothing differs.
+    for _ in 0..MAX_ATTEMPTS {
         let rows = oneshot::read(connection, policy::request()).await?;
         let difference = policy::difference(&rows, chassis, routers, Uuid::random);
         removed += difference.removed;

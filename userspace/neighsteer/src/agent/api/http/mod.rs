@@ -48,53 +48,57 @@ use crate::{
     topology::Prefix,
 };
 
-/// The most open connections. A new one evicts the oldest, so that idle clients cannot delay a probe.
+/// Maximum number of open connections. At the limit the oldest is evicted, so idle clients can't
+/// delay a health probe.
 const MAX_CONNECTIONS: usize = 128;
-/// The most responses in memory at once for one port; further requests wait. Health probes and `/why` are exempt.
-const MAX_ANSWERS: usize = 16;
-/// The size limit of a request's line and headers, in bytes.
+/// Maximum number of responses held in memory per port. Additional requests wait, except for health
+/// probes and `/why`.
+const MAX_RESPONSES: usize = 16;
+/// Maximum combined size of the request line and headers, in bytes.
 const MAX_REQUEST_BYTES: usize = 32 << 10;
-/// How long a client of the `--metrics` port may take to send its request, so that idle clients do not hold up others.
+/// Request read timeout on the `--metrics` port, which stops idle clients from holding up others.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a client of the `--http` port may take to send its request. Through a port-forward, the request arrives one
-/// round trip after the connection opens.
+/// Request read timeout on the `--http` port. This is longer because a port-forwarded request
+/// arrives one round trip after the connection opens.
 const LOCAL_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a connection may last. A request for `/why` gets [`why::TIMEOUT`] in addition.
+/// Maximum connection lifetime. Extended by [`why::TIMEOUT`] for `/why` requests.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The time between attempts to bind a TCP port that another process has. The previous agent may still have the port,
-/// because an agent closes its ports just after it has released its lock file.
+/// Retry interval when the TCP port is in use. The previous agent may still hold it, because agents
+/// release their lock file just before closing their ports.
 const BIND_INTERVAL: Duration = Duration::from_millis(200);
-/// How long binding may fail before that is logged.
+/// How long to retry binding before logging a warning.
 const BIND_GRACE: Duration = Duration::from_secs(3);
-/// Refused clients are logged at most once in this interval.
+/// Minimum interval between log messages about rejected clients.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
-/// The media type of OpenMetrics.
+/// The OpenMetrics media type.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const JSON: &str = "application/json";
-/// The response header with the node's name. Some JSON answers have no place for the name: an empty
-/// array, or an object keyed by bridge.
+/// Response header carrying the node name. Some JSON bodies, such as empty arrays and objects keyed
+/// by bridge, have nowhere to put it.
 const NODE_HEADER: &str = "neighsteer-node";
 
 /// The status page. It loads data only from the port that serves it.
 const PAGE: &str = include_str!("page.html");
-/// The `Content-Security-Policy` of all responses.
+/// The `Content-Security-Policy` sent with every response.
 const CONTENT_POLICY: &str =
     "default-src 'none'; connect-src 'self'; script-src 'unsafe-inline'; style-src 'unsafe-inline'";
 
-/// Who can reach an HTTP port, which decides what it serves.
+/// How widely an HTTP port is exposed, which determines the routes it serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Audience {
-    /// The `--http` port, on loopback: every route, including those that show addresses and tenants' networks.
+    /// The loopback `--http` port. Serves every route, including those that reveal addresses and
+    /// tenant networks.
     Machine,
-    /// The `--metrics` port: only `/metrics`, which shows no address or tenant's network.
+    /// The `--metrics` port. Serves only `/metrics`, which doesn't reveal addresses or tenant
+    /// networks.
     Network,
 }
 
 /// A response's status, media type and body.
 type Answer = (StatusCode, &'static str, String);
 
-/// Starts a listener task for each of `--http` and `--metrics` that is set. A task retries until
-/// its port is free, and does not delay the agent's start.
+/// Spawns listener tasks for `--http` and `--metrics`, if set. Each task retries in the background
+/// until its port is free, so startup is never delayed.
 pub(crate) fn start(config: &Config, why: PassiveWhy, control: &mut Control) {
     if let Some(address) = config.http {
         control.listen(|caller| {
@@ -142,7 +146,7 @@ async fn serve(listener: TcpListener, from: &[Prefix], port: Arc<Port>) {
     loop {
         match listener.accept().await {
             // Close the connection without a response, before it can evict another.
-            Ok((_, client)) if !is_served(client.ip(), from) => {
+            Ok((_, client)) if !is_allowed(client.ip(), from) => {
                 if Instant::now() >= next_log {
                     next_log = Instant::now() + LOG_INTERVAL;
                     tracing::warn!(client = %client.ip(), "refused a metrics client that is not in --metrics-from");
@@ -167,12 +171,12 @@ async fn serve(listener: TcpListener, from: &[Prefix], port: Arc<Port>) {
     }
 }
 
-/// What the connections of one HTTP port share: its audience, the channel to the event loop, and concurrency limits.
+/// State shared by all connections on one HTTP port.
 struct Port {
     audience: Audience,
     caller: Caller,
     slots: Arc<Semaphore>,
-    /// Lets only one `/neighbors` response be built at a time, because it is large.
+    /// Ensures that only one `/neighbors` response is built at a time, since they are large.
     neighbors_lock: Semaphore,
     why: Why,
 }
@@ -182,7 +186,7 @@ impl Port {
         Arc::new(Self {
             audience,
             caller,
-            slots: Arc::new(Semaphore::new(MAX_ANSWERS)),
+            slots: Arc::new(Semaphore::new(MAX_RESPONSES)),
             neighbors_lock: Semaphore::new(1),
             why,
         })
@@ -194,7 +198,7 @@ impl Port {
     }
 
     async fn serve_client(self: Arc<Self>, stream: TcpStream) {
-        // Holds this request's permit of `slots` until the response has been sent.
+        // Holds this request's `slots` permit until the response has been sent.
         let slot = OnceLock::new();
         let is_why = AtomicBool::new(false);
         let service = service_fn(|request: Request<Incoming>| {
@@ -205,7 +209,7 @@ impl Port {
                 let path = request.uri().path();
                 let is_local = port.audience == Audience::Machine;
                 is_why.store(is_local && path == "/why", Ordering::Relaxed);
-                // A request for `/why` waits for its turn without a slot, and its answer is short.
+                // `/why` has its own queue and a small response, so it doesn't need a slot.
                 if !["/healthz", "/readyz", "/why"].contains(&path) {
                     drop(slot.set(Arc::clone(&port.slots).acquire_owned().await));
                 }
@@ -234,19 +238,20 @@ impl Port {
             .header_read_timeout(request_timeout)
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
-        let mut ended = timeout(TIMEOUT, &mut connection).await;
-        if ended.is_err() && is_why.load(Ordering::Relaxed) {
-            ended = timeout(why::TIMEOUT, &mut connection).await;
+        let mut result = timeout(TIMEOUT, &mut connection).await;
+        if result.is_err() && is_why.load(Ordering::Relaxed) {
+            result = timeout(why::TIMEOUT, &mut connection).await;
         }
-        if let Ok(Err(error)) = ended {
+        if let Ok(Err(error)) = result {
             tracing::debug!(%error, "HTTP client left without an answer");
         }
     }
 }
 
-/// Whether `client` is in one of the networks `from`. An empty list allows every client.
-fn is_served(client: IpAddr, from: &[Prefix]) -> bool {
-    // An IPv6 socket reports IPv4 clients by their mapped address.
+/// Returns `true` if `client` is within one of the `from` prefixes. An empty list allows all
+/// clients.
+fn is_allowed(client: IpAddr, from: &[Prefix]) -> bool {
+    // IPv4 clients appear as IPv4-mapped addresses on an IPv6 socket.
     let client = client.to_canonical();
     from.is_empty() || from.iter().any(|network| network.contains(client))
 }
@@ -346,7 +351,8 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
     }
 }
 
-/// Whether `wanted` is the neighbour's IP, its MAC in the source router's binding, or a MAC that has claimed the IP.
+/// Returns `true` if `wanted` matches the neighbour's IP, the MAC in the source's binding, or any
+/// MAC that has claimed the IP.
 fn has_address_or_mac(neighbor: &Value, wanted: &str) -> bool {
     let claims = neighbor.get("claims").and_then(Value::as_array);
     let macs = claims.into_iter().flatten().map(|claim| claim.get("mac"));
@@ -374,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_requests_for_an_address_or_localhost_are_answered() {
+    fn host_header_must_be_ip_or_localhost() {
         let accepts = |host: &'static str| {
             is_local_host_header(Some(&header::HeaderValue::from_static(host)))
         };
@@ -398,11 +404,11 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_served_from_the_networks_that_were_named_or_from_all() {
+    fn allowlist_filters_clients_unless_empty() {
         let networks: Vec<Prefix> = ["10.0.0.0/8", "fd00::7"]
             .map(|prefix| prefix.parse().unwrap())
             .into();
-        let accepts = |client: &str, from| is_served(client.parse().unwrap(), from);
+        let accepts = |client: &str, from| is_allowed(client.parse().unwrap(), from);
         for client in ["10.1.2.3", "::ffff:10.1.2.3", "fd00::7"] {
             assert!(accepts(client, &networks), "{client}");
         }

@@ -1,4 +1,4 @@
-//! The probes of an agent that waits for the node's lock.
+//! Serves health probes while the agent is waiting to acquire the node lock.
 
 use std::{convert::Infallible, future::pending, net::SocketAddr};
 
@@ -11,11 +11,11 @@ use tokio::{
 
 use super::{BIND_INTERVAL, MAX_REQUEST_BYTES, REQUEST_TIMEOUT, response};
 
-/// While this agent waits for the node's lock, answers `/healthz` and `/readyz` with 200. Serves nothing if the first
-/// attempt to bind `address` fails.
+/// Responds to `/healthz` and `/readyz` with 200 while waiting for the node lock. Does nothing if
+/// the first attempt to bind `address` fails.
 ///
-/// Without this, a new pod with another port than the running agent's would never become ready, and Kubernetes would
-/// never delete the old pod.
+/// Without this, a new pod configured with a different port from the running agent would never
+/// become ready, so Kubernetes would never delete the old pod.
 pub(crate) async fn answer_if_free(address: Option<SocketAddr>) -> Infallible {
     let Some(address) = address else {
         return pending().await;
@@ -40,7 +40,7 @@ pub(crate) async fn answer_if_free(address: Option<SocketAddr>) -> Infallible {
             .keep_alive(false)
             .max_buf_size(MAX_REQUEST_BYTES)
             .serve_connection(TokioIo::new(stream), service);
-        // A probe that gets no answer is repeated.
+        // Errors can be ignored because failed probes are retried.
         drop(timeout(REQUEST_TIMEOUT, connection).await);
     }
 }

@@ -1,4 +1,5 @@
-//! `/why`: what `neighsteer why --passive` prints, for a user who may not run commands on the node.
+//! The `/why` endpoint, which provides the output of `neighsteer why --passive` to users who aren't
+//! allowed to run commands on the node.
 
 use std::{net::IpAddr, path::PathBuf, pin::Pin, sync::Arc, thread, time::Duration};
 
@@ -12,27 +13,30 @@ use tokio::{
 use super::query::parameter;
 use crate::agent::{Config, Connection};
 
-/// How long the checks of one request may take, not counting the wait for earlier requests.
+/// Time limit for one request's checks, excluding time spent in the queue.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(50);
 
-/// What a request for `/why` wants checked, and where the node's databases and the agent's socket are.
+/// Parameters for a `/why` request, plus the locations of the node's databases and the agent
+/// socket.
 pub(crate) struct WhyRequest {
     pub(crate) connection: Connection,
     pub(crate) state_dir: PathBuf,
-    /// The network, router or pod that sends.
+    /// The sending network, router or pod.
     pub(crate) from: String,
     pub(crate) address: IpAddr,
 }
 
-/// Makes the JSON of `neighsteer why --passive`. The checks belong to the command line, which passes this function in.
+/// Callback that produces the JSON for `neighsteer why --passive`. It is supplied by the CLI, where
+/// the checks are implemented.
 pub(crate) type PassiveWhy = fn(WhyRequest) -> Pin<Box<dyn Future<Output = anyhow::Result<Value>>>>;
 
-/// Serves `/why`, one request at a time: each reads the databases and traces frames.
+/// Handler for `/why`. Requests run one at a time because each one reads the databases and traces
+/// frames.
 pub(super) struct Why {
     connection: Connection,
     state_dir: PathBuf,
     passive: PassiveWhy,
-    turn: Arc<Semaphore>,
+    semaphore: Arc<Semaphore>,
 }
 
 impl Why {
@@ -41,17 +45,18 @@ impl Why {
             connection: config.connection.clone(),
             state_dir: config.state_directory.clone(),
             passive,
-            turn: Arc::new(Semaphore::new(1)),
+            semaphore: Arc::new(Semaphore::new(1)),
         }
     }
 
-    /// The JSON for a request's query string. The checks run on a thread of their own, so that steering never waits for them.
+    /// Runs the checks described by `query` and returns the result as JSON. They run on a dedicated
+    /// thread so that they never block steering.
     pub(super) async fn answer(&self, query: Option<&str>) -> anyhow::Result<Value> {
         let usage = "try /why?from=NETWORK&address=IP";
         let from = parameter(query, "from").context(usage)?;
         let address = parameter(query, "address").and_then(|text| text.parse::<IpAddr>().ok());
         let address = address.context(usage)?;
-        let turn = Arc::clone(&self.turn).acquire_owned().await?;
+        let permit = Arc::clone(&self.semaphore).acquire_owned().await?;
         let request = WhyRequest {
             connection: self.connection.clone(),
             state_dir: self.state_dir.clone(),
@@ -59,7 +64,7 @@ impl Why {
             address,
         };
         let passive = self.passive;
-        let examine = move || -> anyhow::Result<Value> {
+        let run_checks = move || -> anyhow::Result<Value> {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = runtime.enable_all().build()?;
             let report = async { timeout(TIMEOUT, passive(request)).await };
@@ -67,9 +72,9 @@ impl Why {
         };
         let (sender, report) = oneshot::channel();
         thread::Builder::new().name("why".into()).spawn(move || {
-            // The turn lasts until the work ends, also if the client has left.
-            let _turn = turn;
-            drop(sender.send(examine()));
+            // Hold the permit until the checks finish, even if the client disconnects.
+            let _permit = permit;
+            drop(sender.send(run_checks()));
         })?;
         report.await?
     }

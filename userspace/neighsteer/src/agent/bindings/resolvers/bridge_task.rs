@@ -1,4 +1,5 @@
-//! The OpenFlow connections of one bridge's resolver.
+//! The per-bridge resolver task. It maintains the OpenFlow connections, feeds packet-ins to the
+//! resolver, sends the resulting packet-outs and renews the leases.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -27,27 +28,28 @@ use crate::{
     },
 };
 
-/// A bridge that accepts no connection for this long is reported. A restart of ovs-vswitchd is
-/// shorter.
+/// How long a bridge must be unreachable before it is reported as down. This is long enough to ride
+/// out an ovs-vswitchd restart.
 const OUTAGE: Duration = Duration::from_secs(15);
 const RETRY: Backoff = Backoff {
     first: Duration::from_millis(20),
     longest: Duration::from_secs(1),
 };
-/// For how long requests and replies are still served after the lease is deleted: the datapath's flows are removed a moment later.
+/// How long to keep serving requests and replies after deleting the lease, since datapath flows
+/// take a moment to disappear.
 const LINGER: Duration = Duration::from_millis(100);
 const METER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// One connection for each controller ID, so that no kind of packet-in fills the queue of another.
+/// One connection per controller ID, so that one kind of packet-in can't crowd out another.
 struct Connections {
-    /// The followers' requests under the lease. It also carries all packet-outs.
+    /// Receives follower requests while the lease is held. Also used for all packet-outs.
     requests: FrameWatch,
-    /// Copies of the followers' requests that the bridge has sent itself.
+    /// Receives copies of follower requests that the bridge has already forwarded.
     copies: FrameWatch,
     ingress: FrameWatch,
 }
 
-/// Runs the resolver of one bridge.
+/// Runs the resolver for one bridge.
 pub(super) struct Task {
     switch: Switch,
     bridge: Arc<str>,
@@ -142,11 +144,12 @@ impl Task {
 
     async fn report_down(&self, is_down: bool) {
         self.status.send_modify(|status| status.is_down = is_down);
-        // Without a receiver the agent is stopping.
+        // Sending only fails if the agent is shutting down.
         drop(self.events.send(ResolverEvent::Connection).await);
     }
 
-    /// Serves until a connection ends, or the driver drops the setup. It never waits for the driver.
+    /// Runs until a connection closes or the driver drops the setup sender. Never blocks on the
+    /// driver.
     async fn serve(&mut self, connections: &mut Connections) -> Result<(), SwitchError> {
         let mut renew_at = Instant::now();
         loop {
@@ -155,7 +158,7 @@ impl Task {
             let packet_outs = tokio::select! {
                 input = connections.next() => self.handle(input?),
                 changes = self.mac_changes.next() => {
-                    self.take_mac_changes(&changes);
+                    self.apply_mac_changes(&changes);
                     Vec::new()
                 }
                 Some(event) = self.from_mirror.recv() => self.resolver.row_event(event, self.clock.now().at),
@@ -186,12 +189,12 @@ impl Task {
                 self.bypasses.add(port);
             }
             self.publish();
-            // A ring buffer that is always readable would keep the other bridges' tasks from running.
+            // Yield so that a constantly readable ring buffer can't starve the other bridges.
             tokio::task::consume_budget().await;
         }
     }
 
-    /// Gives up both leases. The returned future waits until their flows are deleted.
+    /// Releases both leases. The returned future completes once their flows are deleted.
     fn release_leases(&mut self) -> impl Future<Output = ()> + use<> {
         let deletions = [
             self.resolver_lease.released(),
@@ -205,7 +208,7 @@ impl Task {
         }
     }
 
-    /// Gives up both leases, and serves the requests that still arrive.
+    /// Releases both leases while continuing to serve in-flight requests.
     async fn stop(&mut self, connections: &mut Connections) {
         let released = self.release_leases();
         tokio::select! {
@@ -221,11 +224,12 @@ impl Task {
         }
     }
 
-    /// Applies `Setup`, and renews or releases both leases. The resolver's is held while the mirror can write and
-    /// ovs-vswitchd keeps up; that for broadcast packet-ins while no eBPF ring buffer is open.
+    /// Applies `Setup` and renews or releases each lease. The resolver lease is held while the
+    /// mirror can write and ovs-vswitchd is keeping up. The broadcast lease is held while no eBPF
+    /// ring buffer is open.
     ///
-    /// Also renews the steering lease while the main loop runs, which has the mirror. That lease is
-    /// not released here, so that it outlasts a handover.
+    /// The steering lease is also renewed as long as the main loop, which drives the mirror, is
+    /// running. It is never released here, so that it survives a handover.
     fn renew(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
         let setup = self.setup.borrow().clone();
         self.resolver.set_group(setup.group);
@@ -236,9 +240,11 @@ impl Task {
             connection.resubmit(table, &frame)?;
         }
         let can_serve = setup.can_write && is_keeping_up(connection);
-        self.resolver_lease.keep(can_serve, connection)?;
+        self.resolver_lease
+            .renew_or_release(can_serve, connection)?;
         let needs_broadcasts = !self.mac_changes.is_open();
-        self.broadcast_lease.keep(needs_broadcasts, connection)
+        self.broadcast_lease
+            .renew_or_release(needs_broadcasts, connection)
     }
 
     fn handle(&mut self, input: Input) -> Vec<PacketOut> {
@@ -254,15 +260,16 @@ impl Task {
                 .into_iter()
                 .collect::<Vec<_>>(),
             Input::Ingress(FrameCopy { in_port, bytes }) => {
-                // The program has seen this frame before ovs-vswitchd, and its reports decide the order.
+                // The eBPF program saw this frame before ovs-vswitchd did and its reports determine
+                // the ordering, so apply them first.
                 let changes = self.mac_changes.take();
-                self.take_mac_changes(&changes);
+                self.apply_mac_changes(&changes);
                 self.resolver.ingress(in_port, bytes.into(), now)
             }
         }
     }
 
-    fn take_mac_changes(&mut self, changes: &[MacChange]) {
+    fn apply_mac_changes(&mut self, changes: &[MacChange]) {
         for change in changes {
             self.resolver.mac_change(&change.frame, self.clock.now().at);
         }
@@ -295,7 +302,7 @@ impl Task {
     }
 }
 
-/// A packet-in, by the connection that it came on.
+/// A packet-in, tagged with the connection it arrived on.
 enum Input {
     Request(OfPort, Arc<[u8]>),
     Copy(OfPort, Arc<[u8]>),
@@ -303,7 +310,7 @@ enum Input {
 }
 
 impl Connections {
-    /// The next input. Cancel-safe.
+    /// Waits for the next packet-in. Cancel-safe.
     async fn next(&mut self) -> Result<Input, SwitchError> {
         loop {
             let (FrameCopy { in_port, bytes }, is_copy) = tokio::select! {
@@ -311,7 +318,7 @@ impl Connections {
                 copy = self.copies.next() => (copy?, true),
                 frame = self.ingress.next() => return Ok(Input::Ingress(frame?)),
             };
-            // The flows exempt the bridge's own port.
+            // The flows exclude the bridge's local port, so it can be ignored here.
             match in_port {
                 Port::Number(port) if is_copy => return Ok(Input::Copy(port, bytes.into())),
                 Port::Number(port) => return Ok(Input::Request(port, bytes.into())),
@@ -329,7 +336,7 @@ async fn read_meters(
 ) -> Infallible {
     loop {
         sleep(METER_INTERVAL).await;
-        // The task reports a bridge that cannot be reached.
+        // Ignore errors, since the main task already reports unreachable bridges.
         if let Ok(meters) = switch.meters(&bridge).await {
             let ours = meters.iter().filter(|meter| METERS.contains(&meter.number));
             let dropped = ours.map(|meter| meter.dropped).sum();

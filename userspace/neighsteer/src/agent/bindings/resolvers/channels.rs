@@ -1,4 +1,4 @@
-//! What the driver and a bridge's resolver send each other.
+//! Messages and channels connecting the driver to the per-bridge resolver tasks.
 
 use std::sync::Arc;
 
@@ -8,32 +8,32 @@ use tokio::sync::{mpsc, watch};
 use super::resolver_status::Status;
 use crate::{agent::ebpf::attach::Reporting, topology::BridgeGroup};
 
-/// What the resolvers report.
+/// An event sent from a resolver to the driver.
 #[derive(Debug)]
 pub(crate) enum ResolverEvent {
-    /// The followers' requests and the neighbours' MAC claims on the named bridge since its last report.
+    /// Follower requests and neighbour MAC claims seen on the given bridge since the last report.
     Report(Arc<str>, Report),
-    /// A bridge's OpenFlow connections have been down for `OUTAGE`, or are up again after that.
+    /// A bridge's OpenFlow connections have been down for `OUTAGE`, or have since recovered.
     Connection,
 }
 
-/// What a bridge's resolver needs of the rest of the agent. The leases are renewed after each change.
+/// Agent state that a resolver depends on. Any change triggers a lease renewal.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Setup {
     pub(super) group: Arc<BridgeGroup>,
-    /// Whether the mirror has its connection and its lock, and steering is not suspended.
+    /// Whether the mirror is connected and holds its lock, and steering is not suspended.
     pub(super) can_write: bool,
     /// Whether requests for the node would reach only the source without steering.
     pub(super) filters_requests: bool,
     pub(super) reporting: Option<Reporting>,
-    /// How many flows the agent has added to the bridge so far. A change renews the leases at once, because they vanish
-    /// together with our flows.
+    /// Total number of flows the agent has added to the bridge. Leases disappear along with our
+    /// flows, so a change here triggers an immediate renewal.
     pub(super) flows_added: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct Bridge {
-    /// Dropping this sender ends the bridge's task.
+    /// Dropping this sender stops the bridge's task.
     pub(super) setup: watch::Sender<Setup>,
     pub(super) from_mirror: mpsc::Sender<RowEvent>,
     pub(super) status: watch::Sender<Status>,

@@ -1,4 +1,5 @@
-//! Writes the flows that keep a follower's flood of NS out of the resolver's queue.
+//! Installs bypass flows so that a follower flooding neighbour solicitations can't fill the
+//! resolver's queue.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,15 +12,15 @@ use crate::{
     plan::{BYPASS_TIMEOUT, flood_bypass},
 };
 
-/// While a flood lasts, its flow is written again after half of its timeout.
+/// While a flood continues, its bypass flow is refreshed halfway through the timeout.
 const REWRITE_AFTER: Duration = Duration::from_secs(BYPASS_TIMEOUT as u64 / 2);
 
-/// The bypasses of one bridge.
+/// Tracks the bypass flows on one bridge.
 #[derive(Debug)]
 pub(super) struct Bypasses {
     switch: Switch,
     bridge: Arc<str>,
-    written: BTreeMap<OfPort, Instant>,
+    last_write: BTreeMap<OfPort, Instant>,
     writes: JoinSet<()>,
 }
 
@@ -28,24 +29,24 @@ impl Bypasses {
         Self {
             switch: switch.clone().with_lasting_flows(|_| BYPASS_TIMEOUT),
             bridge: Arc::clone(bridge),
-            written: BTreeMap::new(),
+            last_write: BTreeMap::new(),
             writes: JoinSet::new(),
         }
     }
 
-    /// Starts writing the bypass for a port that floods, unless that has just been done.
+    /// Installs a bypass for a flooding port in the background, unless one was installed recently.
     pub(super) fn add(&mut self, port: OfPort) {
         if self
-            .written
+            .last_write
             .get(&port)
             .is_some_and(|at| at.elapsed() < REWRITE_AFTER)
         {
             return;
         }
-        self.written.retain(|_, at| at.elapsed() < REWRITE_AFTER);
-        self.written.insert(port, Instant::now());
-        while let Some(ended) = self.writes.try_join_next() {
-            ended.unwrap_or_else(pass_on_panic);
+        self.last_write.retain(|_, at| at.elapsed() < REWRITE_AFTER);
+        self.last_write.insert(port, Instant::now());
+        while let Some(result) = self.writes.try_join_next() {
+            result.unwrap_or_else(pass_on_panic);
         }
         let switch = self.switch.clone();
         let bridge = Arc::clone(&self.bridge);
@@ -57,9 +58,10 @@ impl Bypasses {
         });
     }
 
-    /// Forgets all bypasses, because they have ended with the resolver's lease or with our other flows.
+    /// Clears all bypass state. Called when the bypasses have disappeared along with the resolver
+    /// lease or our other flows.
     pub(super) fn forget(&mut self) {
-        self.written.clear();
+        self.last_write.clear();
         self.writes.abort_all();
     }
 }

@@ -1,4 +1,5 @@
-//! Takes, renews and gives up the leases of one bridge.
+//! Acquires, renews and releases the leases on one bridge. A lease is a flow that expires unless
+//! the agent keeps renewing it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,24 +11,26 @@ use crate::{
     plan::renewal,
 };
 
-/// The interval between renewals: a quarter of the leases' timeout.
+/// Renewal interval, set to a quarter of the lease timeout.
 pub(super) const RENEW_INTERVAL: Duration = Duration::from_millis(500);
-/// The most bytes of packet-outs that may wait for ovs-vswitchd.
+/// Maximum number of packet-out bytes queued for ovs-vswitchd.
 pub(super) const MAX_BACKLOG: usize = 256 << 10;
 
-/// Whether ovs-vswitchd takes the packet-outs fast enough. If not, the resolver's lease is given up before any is dropped.
+/// Returns `true` if ovs-vswitchd is draining packet-outs fast enough. If it isn't, the resolver
+/// lease is released before any have to be dropped.
 pub(super) fn is_keeping_up(connection: &FrameWatch) -> bool {
     connection.backlog() < MAX_BACKLOG / 2
 }
 
-/// One lease, and whether this agent renews it. The lease's flow is deleted only if this agent has renewed it.
+/// Tracks whether this agent holds a lease. The lease flow is only deleted if this agent has
+/// renewed it.
 #[derive(Debug)]
 pub(super) struct Holder {
     lease: Lease,
     switch: Switch,
     bridge: Arc<str>,
     pub(super) is_held: bool,
-    /// The last deletion of the lease's flow.
+    /// The most recent task spawned to delete the lease flow.
     deletion: JoinSet<()>,
 }
 
@@ -42,11 +45,11 @@ impl Holder {
         }
     }
 
-    /// Renews the lease if it is wanted, and else gives it up.
+    /// Renews the lease if `is_wanted` is set, and releases it otherwise.
     ///
-    /// The renewal uses the connection that serves the requests. So the lease ends if that
-    /// connection is lost or stalls.
-    pub(super) fn keep(
+    /// Renewals are sent over the connection that serves requests, so the lease expires if that
+    /// connection drops or stalls.
+    pub(super) fn renew_or_release(
         &mut self,
         is_wanted: bool,
         connection: &mut FrameWatch,
@@ -60,9 +63,11 @@ impl Holder {
         Ok(())
     }
 
-    /// Starts deleting the lease's flow if this agent holds the lease. If that fails, the flow times out.
+    /// Starts deleting the lease flow if this agent holds the lease. If the deletion fails, the
+    /// flow simply expires.
     ///
-    /// This does not wait: until the flow is gone, requests go to the agent alone and must be served.
+    /// This returns immediately because, until the flow is gone, requests are delivered only to the
+    /// agent and must still be served.
     pub(super) fn release(&mut self) {
         if !std::mem::take(&mut self.is_held) {
             return;
@@ -78,7 +83,8 @@ impl Holder {
         });
     }
 
-    /// Like [`release`](Self::release), and returns a future that waits for the deletion.
+    /// Like [`release`](Self::release), but returns a future that completes when the deletion
+    /// finishes.
     pub(super) fn released(&mut self) -> impl Future<Output = ()> + use<> {
         self.release();
         let mut deletion = std::mem::take(&mut self.deletion);

@@ -1,4 +1,4 @@
-//! Reads the changed MACs that the eBPF program of an uplink reports.
+//! Reads MAC change reports from the eBPF program attached to an uplink.
 
 use std::{
     future::pending,
@@ -13,30 +13,31 @@ use crate::{
     datapath::{MacChange, MacChanges},
 };
 
-/// The most reports that are read before packet-ins get their turn.
-const MAX_AT_ONCE: usize = 64;
-/// Older reports are discarded: they queued up while nothing read the ring buffer, so newer ones may have been lost.
+/// Maximum number of reports to read before yielding to packet-ins.
+const MAX_BATCH: usize = 64;
+/// Reports older than this are discarded. They accumulated while the ring buffer wasn't being read,
+/// so newer ones may have been lost.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
 
-/// Reads neighbours' MAC changes from the ring buffer of one uplink's eBPF program, if there is one.
+/// Reader for an uplink's eBPF ring buffer, if it has one.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     reporting: Option<Reporting>,
     ring: Option<AsyncFd<MacChanges>>,
-    opened: Option<Instant>,
-    /// How many reports found the ring buffer full, or were read too late.
+    opened_at: Option<Instant>,
+    /// Number of reports lost because the ring buffer was full or they were read too late.
     pub(super) lost: u64,
 }
 
 impl Reader {
-    /// Switches to the ring buffer of `reporting`, if that has changed.
+    /// Reopens the ring buffer if `reporting` has changed.
     pub(super) fn follow(&mut self, reporting: Option<&Reporting>) {
         if self.reporting.as_ref() == reporting {
             return;
         }
         self.reporting = reporting.cloned();
         self.ring = None;
-        self.opened = Some(Instant::now());
+        self.opened_at = Some(Instant::now());
         #[expect(
             deprecated,
             reason = "the replacement is unsafe; `MacChanges` never changes its descriptor"
@@ -59,14 +60,15 @@ impl Reader {
         self.ring.is_some()
     }
 
-    /// Takes up to `MAX_AT_ONCE` of the reports that are available now, without waiting.
+    /// Reads up to `MAX_BATCH` reports without blocking.
     pub(super) fn take(&mut self) -> Vec<MacChange> {
         let ring = self.ring.as_mut().map(AsyncFd::get_mut);
         let changes = ring.map(read).unwrap_or_default();
         self.discard_old(changes)
     }
 
-    /// Waits for the next reports, and may return none; forever pending without a ring buffer. Cancel-safe.
+    /// Waits for the next batch of reports, which may be empty. Never completes if there is no ring
+    /// buffer. Cancel-safe.
     pub(super) async fn next(&mut self) -> Vec<MacChange> {
         let Some(ring) = &mut self.ring else {
             return pending().await;
@@ -76,21 +78,22 @@ impl Reader {
             return Vec::new();
         };
         let changes = read(ready.get_inner_mut());
-        if changes.len() < MAX_AT_ONCE {
+        if changes.len() < MAX_BATCH {
             ready.clear_ready();
         }
         self.discard_old(changes)
     }
 
-    /// Discards the reports that are too old, and counts the losses.
+    /// Drops stale reports and updates the loss counter.
     fn discard_old(&mut self, mut changes: Vec<MacChange>) -> Vec<MacChange> {
         self.lost += changes
             .iter()
             .map(|change| u64::from(change.lost))
             .sum::<u64>();
         for old in changes.extract_if(.., |change| change.age >= MAX_REPORT_AGE) {
-            // Reports from before a start or `resume` are no loss: the agent did not steer then.
-            self.lost += u64::from(self.opened.is_some_and(|at| old.age < at.elapsed()));
+            // Don't count reports from before startup or `resume` as lost, since the agent wasn't
+            // steering then.
+            self.lost += u64::from(self.opened_at.is_some_and(|at| old.age < at.elapsed()));
             if let Some(ring) = &mut self.ring {
                 ring.get_mut().report_again(&old);
             }
@@ -100,5 +103,5 @@ impl Reader {
 }
 
 fn read(ring: &mut MacChanges) -> Vec<MacChange> {
-    iter::from_fn(|| ring.next()).take(MAX_AT_ONCE).collect()
+    iter::from_fn(|| ring.next()).take(MAX_BATCH).collect()
 }

@@ -1,7 +1,8 @@
-//! Runs the [`Resolver`](neighsteer_ovn::resolver::Resolver) of each steered bridge. All share one dedicated thread.
+//! Runs a [`Resolver`](neighsteer_ovn::resolver::Resolver) for each steered bridge, all on one
+//! dedicated thread.
 //!
-//! A pod's first packet waits for the resolver, so it shares no thread with the driver, which answers queries and applies
-//! large database updates.
+//! A pod's first packet has to wait for the resolver, so resolvers are kept off the driver thread,
+//! which may be busy answering queries or applying large database updates.
 
 mod bridge_task;
 mod channels;
@@ -34,14 +35,14 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// The most `MAC_Binding` events that are queued for one bridge's resolver; further ones are dropped.
+/// Capacity of each resolver's `MAC_Binding` event queue. Events are dropped when it is full.
 const MAX_ROW_EVENTS: usize = 4_096;
-/// How long a bridge may take to accept a connection.
+/// Timeout for connecting to a bridge.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a stopping agent waits for its leases to be deleted. They time out in any case.
+/// How long to wait for leases to be deleted at shutdown. They will expire regardless.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The resolvers of all bridges.
+/// Manages the resolver tasks for all bridges.
 #[derive(Debug)]
 pub(crate) struct Resolvers {
     switch: Switch,
@@ -53,7 +54,7 @@ pub(crate) struct Resolvers {
 }
 
 impl Resolvers {
-    /// Starts the thread, without bridges.
+    /// Starts the resolver thread with no bridges.
     pub(crate) fn start(switch: &Switch) -> io::Result<Self> {
         let (sender, events) = mpsc::channel(1);
         Ok(Self {
@@ -68,9 +69,9 @@ impl Resolvers {
 
     /// Runs a resolver for each of these groups, and stops all others.
     pub(crate) fn serve<'a>(&mut self, groups: impl Iterator<Item = &'a BridgeGroup>) {
-        let mut former = std::mem::take(&mut self.bridges);
+        let mut previous = std::mem::take(&mut self.bridges);
         for group in groups {
-            let bridge = former.remove(&group.bridge);
+            let bridge = previous.remove(&group.bridge);
             let bridge = bridge.unwrap_or_else(|| self.spawn(group));
             bridge.setup.send_if_modified(|setup| {
                 let is_new = *setup.group != *group;
@@ -101,8 +102,8 @@ impl Resolvers {
         bridge
     }
 
-    /// Updates what the leases depend on: for each bridge, whether its mirror can write, its
-    /// eBPF reports and its count of added flows.
+    /// Updates the per-bridge state that the leases depend on: whether the mirror can write, the
+    /// eBPF report source and the number of flows added.
     pub(crate) fn update_leases(
         &self,
         can_write: impl Fn(&str) -> bool,
@@ -126,7 +127,8 @@ impl Resolvers {
         }
     }
 
-    /// Passes a row event to a bridge's resolver, or to all if `target` is `None`. A full queue drops and counts it.
+    /// Sends a row event to the resolver for `target`, or to all resolvers if it is `None`. If a
+    /// queue is full, the event is counted as dropped.
     pub(crate) fn row_event(&self, target: Option<&str>, event: RowEvent) {
         for (name, bridge) in &self.bridges {
             if target.is_some_and(|target| target != &**name) {
@@ -152,18 +154,19 @@ impl Resolvers {
         }
     }
 
-    /// Like [`next`](Self::next), without waiting.
+    /// Non-blocking version of [`next`](Self::next).
     pub(crate) fn try_next(&mut self) -> Option<ResolverEvent> {
         self.events.try_recv().ok()
     }
 
-    /// False only if the bridge's resolver has had no OpenFlow connection for `OUTAGE`; true if it has no resolver.
+    /// Returns `false` if the bridge's resolver has been disconnected for `OUTAGE`. Bridges without
+    /// a resolver are considered connected.
     pub(crate) fn is_connected(&self, bridge: &str) -> bool {
         let bridge = self.bridges.get(bridge);
         bridge.is_none_or(|bridge| !bridge.status.borrow().is_down)
     }
 
-    /// The resolvers' states by bridge.
+    /// Returns the resolver status for each bridge.
     pub(crate) fn status(&self) -> BTreeMap<Arc<str>, Status> {
         let bridges = self.bridges.iter();
         let statuses = bridges.map(|(name, bridge)| (Arc::clone(name), *bridge.status.borrow()));
@@ -180,11 +183,11 @@ impl Resolvers {
         }
     }
 
-    /// Gives up the leases, and serves the requests that are still under way.
+    /// Releases the leases and finishes serving in-flight requests.
     pub(crate) async fn stop(&mut self) {
         self.bridges.clear();
         self.events.close();
-        let ended = async { while self.tasks.join_next().await.is_some() {} };
-        drop(timeout(STOP_TIMEOUT, ended).await);
+        let join_all = async { while self.tasks.join_next().await.is_some() {} };
+        drop(timeout(STOP_TIMEOUT, join_all).await);
     }
 }

@@ -1,4 +1,5 @@
-//! Reads the shared lookup from the integration bridge, and removes it. The agent and the commands share this.
+//! Inspects and removes the shared lookup's flows and meters on the integration bridge. Used by
+//! both the agent and the CLI.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -27,7 +28,7 @@ pub(crate) enum Error {
     Trace(#[from] UnixCtlError),
 }
 
-/// Finds OVN's tables by the flows of a source.
+/// Discovers OVN's table numbers by examining a source router's flows.
 pub(super) async fn discover(pipeline: &mut Pipeline, groups: &Groups) -> Result<Lookup, Error> {
     for group in groups.values() {
         let flows = pipeline.dump(Some(group.source), &Fields::new()).await?;
@@ -42,7 +43,7 @@ pub(super) async fn discover(pipeline: &mut Pipeline, groups: &Groups) -> Result
     Err(LookupError::NoRouterFlows.into())
 }
 
-/// The flows and meters of the lookup on one bridge.
+/// The flows and meters that make up the shared lookup on one bridge.
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
     pub(crate) flows: Vec<Flow>,
@@ -50,7 +51,7 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// What an agent would install for these groups. Writes nothing.
+    /// Computes what an agent would install for `groups`, without changing anything.
     pub(crate) async fn planned(
         switch: &Switch,
         bridge: &str,
@@ -72,7 +73,7 @@ impl Parts {
         })
     }
 
-    /// What the bridge has.
+    /// Reads what is currently installed on the bridge.
     pub(crate) async fn installed(switch: &Switch, bridge: &str) -> Result<Self, SwitchError> {
         let flows = dump(switch, bridge).await?.into_iter();
         Ok(Self {
@@ -81,7 +82,8 @@ impl Parts {
         })
     }
 
-    /// Adds the installed exceptions that the plan lacks. Only a running agent knows its kept MACs.
+    /// Copies installed exception flows into the plan. They can't be recomputed, because only a
+    /// running agent has the list of MACs it is retaining.
     pub(crate) fn add_exceptions_of(&mut self, installed: &Self) {
         for flow in &installed.flows {
             if is_exception(flow.table, flow.priority) && !self.flows.contains(flow) {
@@ -90,17 +92,17 @@ impl Parts {
         }
     }
 
-    /// The flows and meters that `other` lacks.
+    /// Returns the flows and meters that are not in `other`.
     pub(crate) fn without(&self, other: &Self) -> Self {
-        let theirs: HashSet<&Flow> = other.flows.iter().collect();
-        let flows = self.flows.iter().filter(|flow| !theirs.contains(flow));
+        let other_flows: HashSet<&Flow> = other.flows.iter().collect();
+        let flows = self.flows.iter().filter(|flow| !other_flows.contains(flow));
         Self {
             flows: flows.cloned().collect(),
             meters: &self.meters - &other.meters,
         }
     }
 
-    /// Deletes these installed parts.
+    /// Deletes these flows and meters from the bridge.
     pub(crate) async fn delete(&self, switch: &Switch, bridge: &str) -> Result<(), SwitchError> {
         for cookie in [COOKIE, LEASE_COOKIE] {
             if self.flows.iter().any(|flow| flow.cookie == cookie) {
@@ -112,11 +114,11 @@ impl Parts {
     }
 }
 
-/// The lookup's flows and its lease, with their counters.
+/// Dumps the lookup's flows and lease, including counters.
 pub(crate) async fn dump(switch: &Switch, bridge: &str) -> Result<Vec<InstalledFlow>, SwitchError> {
     let mut flows = switch.dump_flows(bridge, Some(COOKIE)).await?;
     let leases = switch.dump_flows(bridge, Some(LEASE_COOKIE)).await?;
-    // An external bridge has the steering lease, which has the same cookie.
+    // Filter by table, since the steering lease on an external bridge uses the same cookie.
     flows.extend(
         leases
             .into_iter()
@@ -125,7 +127,7 @@ pub(crate) async fn dump(switch: &Switch, bridge: &str) -> Result<Vec<InstalledF
     Ok(flows)
 }
 
-/// The meters that have an ID and the rate of the lookup's.
+/// Returns the installed meters whose ID and rate match those used by the lookup.
 pub(super) async fn installed_meters(
     switch: &Switch,
     bridge: &str,

@@ -1,4 +1,6 @@
-//! Keeps the shared lookup's flows on the integration bridge, and reports which pairs need a row.
+//! Manages the shared lookup, which lets followers without their own row use the source's binding.
+//! A background task maintains the flows on the integration bridge and reports which follower and
+//! neighbour pairs need a row.
 
 pub(crate) mod installed;
 mod task;
@@ -16,7 +18,8 @@ use crate::{
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The integration bridge and the groups; `None` until the agent knows which bridges it steers.
+/// The integration bridge and the groups to serve. `None` until the agent has determined which
+/// bridges to steer.
 type Wanted = Option<(Arc<str>, Groups)>;
 
 #[derive(Debug, Default)]
@@ -25,14 +28,14 @@ pub(crate) struct Report {
     pub(crate) active: BTreeSet<Arc<str>>,
     /// The status of all other bridges.
     pub(crate) others: Status,
-    /// The followers' external ports, each with a neighbour that needs a row.
+    /// `(follower external port, neighbour)` pairs that need a row.
     pub(crate) used: Vec<(Arc<str>, IpAddr)>,
-    /// Whether the installed flows send packet-ins, or give followers another MAC than the source's.
+    /// Whether the installed flows send packet-ins or override the source's MAC for followers.
     needs_mirror: bool,
 }
 
-/// The handle of the lookup's task. Dropping it leaves the flows until their lease expires, so that a restart of
-/// the agent causes no gap.
+/// Handle to the lookup task. Dropping it leaves the flows in place until their lease expires, so
+/// restarting the agent causes no interruption.
 #[derive(Debug)]
 pub(crate) struct SharedLookup {
     wanted: watch::Sender<Wanted>,
@@ -60,7 +63,7 @@ impl SharedLookup {
         }
     }
 
-    /// Changes each group's exceptions and muted followers.
+    /// Calls `update` to modify each group's exceptions and muted followers.
     pub(crate) fn update_groups(&self, update: impl Fn(&str, &mut Group)) {
         self.wanted.send_if_modified(|wanted| {
             let mut has_changed = false;
@@ -74,11 +77,12 @@ impl SharedLookup {
         });
     }
 
-    /// Removes what only a running agent needs or can correct: packet-ins, their meters, and kept MACs.
+    /// Removes everything that depends on a running agent: packet-ins, their meters, and retained
+    /// MACs.
     pub(crate) async fn end_mirroring(&mut self) {
         self.update_groups(|_, group| group.end_mirroring());
-        let written = self.report.wait_for(|report| !report.needs_mirror);
-        if timeout(STOP_TIMEOUT, written).await.is_err() {
+        let completion = self.report.wait_for(|report| !report.needs_mirror);
+        if timeout(STOP_TIMEOUT, completion).await.is_err() {
             tracing::warn!(
                 "ovs-vswitchd has not answered in time; the shared lookup keeps old MACs until \
                  its lease expires"

@@ -1,4 +1,5 @@
-//! Writes and checks the shared lookup's flows, renews their lease, and reads their packet-ins.
+//! Background task that installs and verifies the shared lookup flows, renews their lease and
+//! processes their packet-ins.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,18 +26,19 @@ use crate::{
     },
 };
 
-/// The interval at which the lease is renewed and a lookup is traced.
+/// How often to renew the lease and verify a lookup by tracing it.
 const RENEW_INTERVAL: Duration = Duration::from_secs(15);
-/// The interval at which the mirrors get the pairs that need a row. OVN turns each batch of rows into flows, for which
-/// ovs-vswitchd revalidates its whole datapath.
+/// How often to send the mirrors the pairs that need a row. OVN turns each batch of rows into
+/// flows, which makes ovs-vswitchd revalidate its entire datapath.
 const BATCH_INTERVAL: Duration = Duration::from_secs(3);
-/// The least time between two plans once [`PLAN_BURST`] is used up.
+/// Minimum interval between replans once [`PLAN_BURST`] is exhausted.
 const PLAN_INTERVAL: Duration = Duration::from_millis(100);
 const PLAN_BURST: u32 = 20;
-/// The least time between two dumps of the meters. The segments of a large TCP packet pass a meter together, so too many
-/// packet-ins do not prove that it is gone.
+/// Minimum interval between meter dumps. Excess packet-ins don't prove that a meter is missing,
+/// because all segments of a large TCP packet pass through it together.
 const METER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The lookup counts as starting for this many failures in a row, which take a few seconds.
+/// Consecutive failures before the lookup is reported as unavailable rather than starting. This
+/// takes a few seconds.
 const START_ATTEMPTS: u32 = 8;
 
 pub(super) struct Task {
@@ -47,13 +49,14 @@ pub(super) struct Task {
     failures: u32,
 }
 
-/// One connection to the integration bridge, and what it has shown.
+/// A connection to the integration bridge and the state learnt from it.
 struct Connection<'a> {
     bridge: &'a str,
     pipeline: Pipeline,
     lookup: Lookup,
     meters: BTreeSet<u32>,
-    /// Whether this connection has written all flows. Those of another agent may have a timeout.
+    /// Whether all flows have been written on this connection. Flows left by another agent may have
+    /// a timeout.
     has_written: bool,
 }
 
@@ -128,7 +131,8 @@ impl Task {
         }
     }
 
-    /// Keeps the flows installed until no group is wanted on this integration bridge.
+    /// Keeps the flows installed until there are no groups left to serve on this integration
+    /// bridge.
     async fn maintain(&mut self, bridge: &str, mut groups: Groups) -> Result<(), Error> {
         let mut pipeline = Pipeline::connect(&self.switch, bridge).await?;
         let lookup = discover(&mut pipeline, &groups).await?;
@@ -146,17 +150,17 @@ impl Task {
         batches.set_missed_tick_behavior(MissedTickBehavior::Delay);
         batches.reset();
         let mut renew_at = Instant::now();
-        let mut check_meters_from = Instant::now();
+        let mut next_meter_check = Instant::now();
         let mut is_outdated = true;
         loop {
             for event in connection.pipeline.take_events() {
                 is_outdated |= connection.lookup.apply(event, self.clock.now().at)?;
             }
-            if connection.lookup.take_excess() && check_meters_from <= Instant::now() {
+            if connection.lookup.take_excess() && next_meter_check <= Instant::now() {
                 let installed = installed_meters(&self.switch, bridge).await?;
                 is_outdated |= installed != connection.meters;
                 connection.meters = installed;
-                check_meters_from = Instant::now() + METER_CHECK_INTERVAL;
+                next_meter_check = Instant::now() + METER_CHECK_INTERVAL;
             }
 
             if is_outdated {
@@ -226,7 +230,8 @@ impl Task {
 
     fn report_pairs(&self, lookup: &mut Lookup, groups: &Groups) {
         let used = lookup.used_pairs(self.clock.now().at);
-        // Each report makes the mirror check whether a muted follower has room for rows again.
+        // Always notify while a follower is muted, so that the mirror rechecks whether it has room
+        // for rows again.
         let has_muted = groups.values().any(|group| !group.muted.is_empty());
         self.report.send_if_modified(|report| {
             let has_changed = has_muted || !report.used.is_empty() || !used.is_empty();
@@ -244,9 +249,10 @@ impl Connection<'_> {
         for meter in meters.difference(&self.meters) {
             self.pipeline.add_meter(*meter, METER_RATE).await?;
         }
-        // A flow keeps the meter that it was added with, even if that meter is deleted and added again.
-        let adds_all = !self.has_written || !meters.is_subset(&self.meters);
-        let (delete, add) = self.lookup.changes(&flows, adds_all);
+        // Flows stay bound to their original meter even if it is deleted and recreated, so re-add
+        // them all after adding a meter.
+        let rewrite_all = !self.has_written || !meters.is_subset(&self.meters);
+        let (delete, add) = self.lookup.changes(&flows, rewrite_all);
         if !delete.is_empty() || !add.is_empty() {
             self.pipeline.write(&delete, &add, idle_timeout).await?;
         }
@@ -268,7 +274,8 @@ impl Connection<'_> {
 }
 
 fn backoff(error: &Error) -> Backoff {
-    // An attempt costs ovs-vswitchd next to nothing if it ends before the dump of a router.
+    // Failing before a router's flows are dumped costs ovs-vswitchd almost nothing, so we can retry
+    // sooner.
     let is_cheap = matches!(
         error,
         Error::Lookup(LookupError::NoRouterFlows)

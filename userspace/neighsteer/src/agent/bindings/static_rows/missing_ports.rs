@@ -1,4 +1,4 @@
-//! Finds the ports that static bindings name and no router has. It only reads.
+//! A read-only check for static bindings that refer to nonexistent router ports.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,22 +13,23 @@ use crate::{
     rows::Table,
 };
 
-/// External ports of gateway routers that northbound static bindings name, but that no router has. Such a row is of no use,
-/// and stops an ovn-northd older than 25.03.
+/// Returns the gateway router external ports that are referenced by northbound static bindings but
+/// don't exist. Such rows are useless, and they halt ovn-northd versions before 25.03.
 ///
 /// # Errors
-/// If the northbound database does not answer.
+/// Fails if the northbound database doesn't respond.
 pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
     let request = MonitorRequest::new()
         .table(TableRequest::new(STATIC_MAC_BINDING, ["logical_port"]))
         .table(TableRequest::new(Table::LogicalRouterPort.name(), ["name"]));
     let snapshot = oneshot::read(connection, request).await?;
-    let texts = |table, column| {
+    let column_values = |table, column| {
         let rows = snapshot.rows(table);
         rows.filter_map(move |(_, row)| row.string(column).ok())
     };
-    let ports: BTreeSet<Arc<str>> = texts(Table::LogicalRouterPort.name(), "name").collect();
-    let named = texts(STATIC_MAC_BINDING, "logical_port");
-    let orphaned = named.filter(|port| is_external_port(port) && !ports.contains(port));
-    Ok(orphaned.collect())
+    let ports: BTreeSet<Arc<str>> =
+        column_values(Table::LogicalRouterPort.name(), "name").collect();
+    let binding_ports = column_values(STATIC_MAC_BINDING, "logical_port");
+    let orphans = binding_ports.filter(|port| is_external_port(port) && !ports.contains(port));
+    Ok(orphans.collect())
 }

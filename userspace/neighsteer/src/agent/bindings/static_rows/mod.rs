@@ -30,24 +30,25 @@ use crate::{
     time::Millis,
 };
 
-/// The most conflicting rows of other programs that the log and `status` list.
+/// Maximum number of conflicting foreign rows to show in the log and in `status`.
 const MAX_LISTED_ROWS: usize = 10;
 
-/// A finished transaction of static bindings, or a change of the northbound lock.
+/// A completed static binding transaction or a change in the northbound lock state.
 pub type Done = transact::Done<(), RowWrite, Reason>;
 
-/// The rows of earlier runs that the northbound database had at the agent's start, or at a later
-/// survey.
+/// Rows left in the northbound database by previous runs, found at startup or by a later survey.
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
-    /// The ports with rows of ours. Emptied once the state machine has got its targets.
+    /// Ports where we own rows. Cleared once the state machine has received its targets.
     pub(crate) ports: BTreeSet<Arc<str>>,
-    /// The static bindings that an earlier release wrote without our mark in their UUID, with their MACs.
+    /// Static bindings written by an earlier release that didn't mark its UUIDs, mapped to their
+    /// MACs.
     pub(crate) earlier: BTreeMap<Uuid, Option<Mac>>,
-    /// Whether an earlier release's port list in the state file can be emptied once the rows in `earlier` are gone.
+    /// Whether the legacy port list in the state file can be cleared once the rows in `earlier` are
+    /// gone.
     pub(crate) ends_record: bool,
-    /// The bridges on which the state of OVN-Kubernetes' own steering was not known; `None` if no
-    /// survey has succeeded.
+    /// Bridges where we couldn't determine whether OVN-Kubernetes was steering. `None` until a
+    /// survey succeeds.
     pub(crate) unknown_gates: Option<BTreeSet<Arc<str>>>,
 }
 
@@ -63,7 +64,8 @@ impl From<Survey> for Inherited {
     }
 }
 
-/// The static bindings of this node's gateway routers, and the connection that writes them.
+/// Manages the static bindings on this node's gateway routers, along with the connection used to
+/// write them.
 #[derive(Debug)]
 pub struct StaticRows {
     writing: Writing<(), RowWrite, Reason>,
@@ -73,21 +75,21 @@ pub struct StaticRows {
     wanted: Vec<Target>,
     connected: bool,
     has_targets: bool,
-    /// The name of the lock, until it is requested. That happens only once a transaction may be
-    /// needed, so an agent that only observes requests none.
+    /// The lock name, if it hasn't been requested yet. The request is deferred until a transaction
+    /// may be needed, so an observe-only agent never takes the lock.
     lock_to_request: Option<String>,
     pub(crate) inherited: Inherited,
-    /// The first conflicting rows of other programs, as they were last logged.
+    /// The conflicting foreign rows that were last logged.
     in_the_way: Vec<InTheWay>,
     /// Whether the rows or the plan have changed since the last check for conflicting and inherited
     /// rows.
-    is_changed: bool,
-    /// How often a row arrived with an unreadable `logical_port` column since the agent's start.
+    is_dirty: bool,
+    /// Number of rows received with an invalid `logical_port` since startup.
     pub(crate) bad_rows: u64,
 }
 
 impl StaticRows {
-    /// Starts without known rows. Nothing is written while `lock` is not held.
+    /// Creates an instance with no known rows. Writes only happen while `lock` is held.
     #[must_use]
     pub fn new(
         client: Client,
@@ -100,8 +102,8 @@ impl StaticRows {
         Self::from_writer(writing, clock, settings, state)
     }
 
-    /// Like [`new`](Self::new), for the agent: it starts with the `inherited` rows, and requests
-    /// the lock only once it may have to write.
+    /// Like [`new`](Self::new), but starts from the `inherited` rows and defers requesting the lock
+    /// until a write may be needed. Used by the agent.
     pub(crate) fn of_agent(
         client: Client,
         clock: Clock,
@@ -134,18 +136,20 @@ impl StaticRows {
             lock_to_request: None,
             inherited: Inherited::default(),
             in_the_way: Vec::new(),
-            is_changed: false,
+            is_dirty: false,
             bad_rows: 0,
         }
     }
 
-    /// The ports that have rows of ours or may get some, as input for [`targets`](crate::statics::targets()).
+    /// Returns the ports where we own or may write rows, for use with
+    /// [`targets`](crate::statics::targets()).
     #[must_use]
     pub fn remembered(&self) -> BTreeSet<Arc<str>> {
         &self.machine.remembered() | &self.inherited.ports
     }
 
-    /// Merges the result of a later survey. Plan again afterwards: it may have found further ports.
+    /// Merges in the result of a later survey. The caller should replan afterwards, as new ports
+    /// may have been found.
     pub(crate) fn inherit(&mut self, mut found: Inherited) {
         for (row, mac) in &found.earlier {
             self.machine.adopt(*row, *mac);
@@ -157,7 +161,7 @@ impl StaticRows {
             .earlier
             .retain(|row, _| self.machine.owner(*row) != Some(Owner::Foreign));
         self.inherited = found;
-        self.is_changed = true;
+        self.is_dirty = true;
     }
 
     /// Sets the router ports, their wanted bindings, and whether rows are written, retained or deleted. New `targets`
@@ -166,7 +170,7 @@ impl StaticRows {
         let now = self.now();
         self.machine.set_wanted(wanted, now);
         self.machine.set_mode(mode, now);
-        self.is_changed = true;
+        self.is_dirty = true;
         if targets == self.wanted && self.has_targets {
             return;
         }
@@ -177,18 +181,20 @@ impl StaticRows {
         }
     }
 
-    /// Whether any gateway router of this node has a static binding for `ip`, ours or another program's.
+    /// Returns `true` if any local gateway router has a static binding for `ip`, regardless of who
+    /// wrote it.
     pub(crate) fn has_row(&self, ip: IpAddr) -> bool {
         self.machine.has_row(ip)
     }
 
-    /// Makes the next transaction include the rows of `ip`, without waiting to gather further changes.
+    /// Includes the rows for `ip` in the next transaction, skipping the batching delay.
     pub(crate) fn expedite(&mut self, ip: IpAddr) {
         self.machine.expedite(ip);
     }
 
-    /// Lets `confirmations` and `failovers` adopt the addresses and MACs of an earlier run's static bindings, if the rows
-    /// of all target ports have arrived. Returns whether to plan again.
+    /// Seeds `confirmations` and `failovers` with addresses and MACs from a previous run's static
+    /// bindings, once the rows for all target ports have arrived. Returns `true` if a replan is
+    /// needed.
     pub(crate) fn pass_macs_to(
         &self,
         confirmations: &mut Confirmations,
@@ -208,18 +214,20 @@ impl StaticRows {
         self.machine.set_targets(&self.wanted, now);
         self.has_targets = true;
         self.inherited.ports.clear();
-        self.is_changed = true;
+        self.is_dirty = true;
         if self.connected {
             self.machine.synced(now);
         }
     }
 
-    /// Applies changes of `Static_MAC_Binding` rows. `conditions` is the batch's generation of OVSDB monitor
-    /// conditions; if it includes the ports of the last `plan`, those targets take effect.
+    /// Applies a batch of `Static_MAC_Binding` changes.
+    ///
+    /// `conditions` is the OVSDB monitor condition generation for the batch. Targets from the last
+    /// `plan` take effect once it covers their ports.
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
-            self.is_changed = true;
+            self.is_dirty = true;
             if change.old.is_some() {
                 // Another program has changed the row, or the row was deleted.
                 self.inherited.earlier.remove(&change.uuid);
@@ -245,7 +253,7 @@ impl StaticRows {
         }
     }
 
-    /// Records that the northbound connection is up and its snapshot is applied, so that writing can resume.
+    /// Resumes writing once the northbound database is connected and its snapshot has been applied.
     pub fn synced(&mut self) {
         self.connected = true;
         if self.has_targets {
@@ -253,31 +261,36 @@ impl StaticRows {
         }
     }
 
-    /// Records that the northbound connection is lost. Cached rows stay, and nothing is written until `synced`.
+    /// Handles a northbound disconnect. Cached rows are kept, but nothing is written until `synced`
+    /// is called.
     pub fn disconnected(&mut self) {
         self.connected = false;
         self.machine.disconnected();
     }
 
-    /// Whether the rows of all targets are known, and the lock is held or has not been requested yet.
+    /// Returns `true` if all target rows are loaded and the lock is either held or not yet
+    /// requested.
     fn may_write(&self) -> bool {
         self.writing.may_write() && self.writing.covered.are_known()
     }
 
-    /// Whether the northbound connection is up. The lock does not count: whichever agent holds it writes the rows.
+    /// Returns `true` if the northbound database is connected. The lock is ignored, since whichever
+    /// agent holds it will write the rows.
     #[must_use]
     pub const fn can_write(&self) -> bool {
         self.connected
     }
 
-    /// The addresses for which every follower on a bridge has a row.
+    /// Returns the addresses that have a row on every follower on `bridge`.
     #[must_use]
     pub fn written(&self, bridge: &str) -> BTreeSet<IpAddr> {
         self.machine.written(bridge)
     }
 
-    /// Requests the lock when first needed, and sends the due transactions once it is held and all rows are known. When
-    /// idle, logs conflicting rows, and clears an obsolete port list in the state file.
+    /// Requests the lock when it is first needed, then sends any due transactions once it is held
+    /// and all rows are loaded.
+    ///
+    /// When idle, also logs conflicting rows and clears the obsolete port list from the state file.
     pub fn pump(&mut self) {
         if let Some(lock) = &self.lock_to_request
             && self.machine.may_transact()
@@ -296,8 +309,8 @@ impl StaticRows {
                 self.writing.send((), batch);
             }
         }
-        if self.is_changed && self.is_idle() {
-            self.is_changed = false;
+        if self.is_dirty && self.is_idle() {
+            self.is_dirty = false;
             self.log_conflicting_rows();
             self.clear_recorded_ports();
         }
@@ -311,14 +324,14 @@ impl StaticRows {
         self.in_the_way = rows;
     }
 
-    /// The first rows of other programs that keep a follower from getting a node's MAC.
+    /// Returns the first few foreign rows that prevent a follower from using a node's MAC.
     #[must_use]
     pub fn in_the_way(&self) -> Vec<InTheWay> {
         self.machine.in_the_way().take(MAX_LISTED_ROWS).collect()
     }
 
-    /// Empties an earlier release's port list in the state file once none of its rows is left, so
-    /// that later rows are not taken for that release's.
+    /// Clears an earlier release's port list from the state file once all its rows are gone, so
+    /// that future rows aren't attributed to that release.
     fn clear_recorded_ports(&mut self) {
         let mut earlier = self.inherited.earlier.keys();
         if !self.inherited.ends_record || earlier.any(|row| self.machine.owner(*row).is_some()) {
@@ -332,7 +345,8 @@ impl StaticRows {
         }
     }
 
-    /// When [`StaticRows::pump`] is due again; `None` if nothing is scheduled, or while waiting for the lock or rows.
+    /// Returns when [`StaticRows::pump`] should next run, or `None` if nothing is scheduled or we
+    /// are waiting for the lock or rows.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         if !self.may_write() {
@@ -346,14 +360,14 @@ impl StaticRows {
         self.writing.finished().await
     }
 
-    /// Passes a transaction's outcome to the state machine, or logs a change of the OVSDB lock.
+    /// Reports a transaction result to the state machine, or logs an OVSDB lock change.
     pub fn settle(&mut self, done: Done) {
         let now = self.now();
         let ((), batch, result) = match done {
             Done::Lock(state) => return self.writing.note_lock(state),
             Done::Batch(finished) => *finished,
         };
-        self.is_changed = true;
+        self.is_dirty = true;
         let rows = batch.operations.len();
         match result {
             Ok(results) => {
@@ -380,25 +394,25 @@ impl StaticRows {
         }
     }
 
-    /// Whether the rows of all targets are known, and nothing is left to write for now.
+    /// Returns `true` if all target rows are loaded and no writes are pending.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.has_targets && self.writing.covered.are_known() && self.machine.is_idle()
     }
 
-    /// The mode, and the counts of target ports, static bindings and transactions, for `neighsteer status`.
+    /// Returns the mode and the port, binding and transaction counts shown by `neighsteer status`.
     #[must_use]
     pub fn status(&self) -> Status {
         self.machine.status(self.now())
     }
 
-    /// The state of the northbound lock; `Unknown` until the lock is requested.
+    /// Returns the northbound lock state, which is `Unknown` until the lock is requested.
     #[must_use]
     pub fn lock_state(&self) -> LockState {
         self.writing.lock_state().unwrap_or_default()
     }
 
-    /// Always `None`: rows are written whether or not the state file can be.
+    /// Always returns `None`, since rows are written even if the state file is unwritable.
     #[must_use]
     #[deprecated(note = "static bindings no longer depend on the state file")]
     pub const fn state_error(&self) -> Option<&str> {

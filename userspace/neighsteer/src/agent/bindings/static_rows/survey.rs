@@ -1,4 +1,5 @@
-//! Reads which static bindings are ours: for the agent, a dry run, `cleanup` and `doctor`.
+//! Scans the northbound database to work out which static bindings belong to us. Used by the agent,
+//! dry runs, `cleanup` and `doctor`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,32 +18,34 @@ use crate::{
     topology::LocalRouter,
 };
 
-/// OVN-Kubernetes' own steering on a bridge, as the flows show it.
+/// Whether OVN-Kubernetes is steering a bridge itself, as inferred from the flows.
 #[derive(Debug)]
 pub(crate) enum Gate {
     /// OVN-Kubernetes steers the bridge.
     On,
-    /// OVN-Kubernetes does not steer: the bridge has flows from OVN-Kubernetes or the agent, but no steering flows from
-    /// OVN-Kubernetes.
+    /// The bridge has flows from OVN-Kubernetes or the agent, but OVN-Kubernetes hasn't installed
+    /// any steering flows.
     Off,
-    /// The bridge has neither OVN-Kubernetes' flows nor ours, as after a restart of ovs-vswitchd;
-    /// or that daemon does not run.
+    /// Either ovs-vswitchd isn't running, or the bridge has no flows from OVN-Kubernetes or the
+    /// agent (after a restart, for example).
     NoFlows,
     /// The flows could not be read.
     Unknown(SwitchError),
 }
 
 impl Gate {
-    /// True if the bridge's flows show whether OVN-Kubernetes itself steers it.
+    /// Returns `true` if the flows were conclusive.
     pub(crate) const fn is_known(&self) -> bool {
         matches!(self, Self::On | Self::Off)
     }
 
     async fn read(switch: &Switch, bridge: &str) -> Result<Self, SwitchError> {
-        let theirs = switch.dump_flows(bridge, Some(MANAGER_COOKIE)).await?;
-        Ok(if is_steered_by_others(&theirs) {
+        let manager_flows = switch.dump_flows(bridge, Some(MANAGER_COOKIE)).await?;
+        Ok(if is_steered_by_others(&manager_flows) {
             Self::On
-        } else if theirs.is_empty() && switch.dump_flows(bridge, Some(COOKIE)).await?.is_empty() {
+        } else if manager_flows.is_empty()
+            && switch.dump_flows(bridge, Some(COOKIE)).await?.is_empty()
+        {
             Self::NoFlows
         } else {
             Self::Off
@@ -50,14 +53,13 @@ impl Gate {
     }
 }
 
-/// Reads from the flows whether OVN-Kubernetes itself steers each bridge that has gateway routers, including bridges
-/// without a group.
+/// Reads the [`Gate`] for every bridge with gateway routers, including bridges without a group.
 pub(crate) async fn gates(connection: &Connection, model: &Model) -> BTreeMap<Arc<str>, Gate> {
     let bridges: Vec<_> = model.bridges_with_routers().into_iter().cloned().collect();
     gates_of(connection, bridges).await
 }
 
-/// Reads from the flows whether OVN-Kubernetes itself steers each of these bridges.
+/// Reads the [`Gate`] for each of `bridges`.
 pub(crate) async fn gates_of(
     connection: &Connection,
     bridges: Vec<Arc<str>>,
@@ -76,24 +78,25 @@ pub(crate) async fn gates_of(
     gates
 }
 
-/// The bridges for which it is unknown whether OVN-Kubernetes itself steers them.
+/// Returns the bridges whose [`Gate`] is inconclusive.
 pub(crate) fn unknown(gates: &BTreeMap<Arc<str>, Gate>) -> BTreeSet<Arc<str>> {
     let unknown = gates.iter().filter(|(_, gate)| !gate.is_known());
     unknown.map(|(bridge, _)| Arc::clone(bridge)).collect()
 }
 
-/// The static bindings at the external ports of this node's gateway routers, and at those that no router has.
+/// Static bindings on external ports that either belong to a local gateway router or no longer
+/// exist.
 #[derive(Debug)]
 pub(crate) struct Survey {
     /// The rows, sorted by port and address.
     pub(crate) rows: Vec<StaticRow>,
-    /// The ports of these rows that no router has.
+    /// Ports referenced by `rows` that no longer exist.
     pub(crate) gone: BTreeSet<Arc<str>>,
-    /// Whether OVN-Kubernetes itself steers, by bridge.
+    /// Whether OVN-Kubernetes is steering each bridge itself.
     pub(crate) gates: BTreeMap<Arc<str>, Gate>,
-    /// The configured masquerade subnets, and those that the routers have routes for.
+    /// The configured masquerade subnets, plus any found in router routes.
     pub(crate) masquerade: Masquerade,
-    /// The bridge of each port.
+    /// Maps each port to its bridge.
     bridges: BTreeMap<Arc<str>, Arc<str>>,
 }
 
@@ -102,7 +105,7 @@ impl Survey {
     /// the state file.
     ///
     /// # Errors
-    /// If the northbound database does not answer.
+    /// Fails if the northbound database doesn't respond.
     pub(crate) async fn read(
         connection: &Connection,
         local_routers: &[LocalRouter],
@@ -115,7 +118,7 @@ impl Survey {
         let request = request(&COLUMNS).table(TableRequest::new(routes, columns));
         let snapshot = oneshot::read(connection, request).await?;
         let ports = Ports::of(&snapshot, local_routers);
-        let routed = snapshot.rows(routes).filter_map(|(_, route)| {
+        let route_subnets = snapshot.rows(routes).filter_map(|(_, route)| {
             let port = route.optional_string("output_port").ok()??;
             if !ports.local.contains(&port) {
                 return None;
@@ -124,7 +127,7 @@ impl Survey {
             let next_hop = route.string("nexthop").ok()?;
             Masquerade::of_route(&prefix, &next_hop)
         });
-        let masquerade = masquerade.with(routed);
+        let masquerade = masquerade.with(route_subnets);
 
         let mut rows: Vec<_> = snapshot
             .rows(TABLE)
@@ -149,19 +152,19 @@ impl Survey {
         })
     }
 
-    /// The ports that have rows of ours.
+    /// Returns the ports where we own rows.
     pub(crate) fn ports(&self) -> BTreeSet<Arc<str>> {
         let ours = self.rows.iter().filter(|row| row.owner != Owner::Foreign);
         ours.map(|row| Arc::clone(&row.port)).collect()
     }
 
-    /// True if it is known for each bridge whether OVN-Kubernetes steers it. A later survey would then identify no
-    /// further row as ours.
+    /// Returns `true` if every bridge's gate is known, meaning that another survey wouldn't
+    /// identify any more rows as ours.
     pub(crate) fn is_conclusive(&self) -> bool {
         self.gates.values().all(Gate::is_known)
     }
 
-    /// The rows that cannot be shown to be ours, and are not known to be in use by OVN-Kubernetes either.
+    /// Returns rows that are neither provably ours nor known to be used by OVN-Kubernetes.
     pub(crate) fn unexplained(&self) -> impl Iterator<Item = &StaticRow> {
         self.rows.iter().filter(|row| {
             let gate = self
@@ -175,11 +178,13 @@ impl Survey {
     }
 }
 
-/// The external ports, of this node's gateway routers or of deleted ones, that have a row whose UUID has our mark.
-/// It reads less than [`Survey::read`], so such a row may not be ours.
+/// Returns the external ports on local or deleted gateway routers that have a row with our UUID
+/// marker.
+///
+/// This reads less data than [`Survey::read`], so it can return false positives.
 ///
 /// # Errors
-/// If the northbound database does not answer.
+/// Fails if the northbound database doesn't respond.
 pub(crate) async fn marked_ports(
     connection: &Connection,
     model: &Model,
@@ -194,8 +199,8 @@ pub(crate) async fn marked_ports(
         .collect())
 }
 
-/// A request for static bindings and router ports in one snapshot, so that a port that is newer than
-/// the model does not count as gone.
+/// Requests static bindings and router ports in a single snapshot, so that a port newer than the
+/// model isn't mistaken for a deleted one.
 fn request(columns: &[&'static str]) -> MonitorRequest {
     MonitorRequest::new()
         .table(TableRequest::new(TABLE, columns.iter().copied()))
@@ -221,7 +226,7 @@ impl Ports {
         }
     }
 
-    /// Whether `port` is the external port of one of this node's gateway routers, or of any deleted gateway router.
+    /// Returns `true` if `port` is an external port on a local or deleted gateway router.
     fn is_local_or_deleted(&self, port: &str) -> bool {
         self.local.contains(port) || (is_external_port(port) && !self.all.contains(port))
     }
