@@ -70,7 +70,8 @@ pub const EVENTS_A_SECOND: u32 = 250;
 pub const EVENT_BYTES: usize = 128;
 /// Capacity of [`NEIGHBOURS`], in entries. A new neighbour evicts the least recently seen one.
 pub const NEIGHBOURS_MAX_ENTRIES: usize = 16_384;
-/// Name of the map of each [`AddressKey`]'s last reported MAC. It has [`NEIGHBOURS_MAX_ENTRIES`] entries.
+/// Name of the map of each [`AddressKey`]'s last reported MAC. It has [`NEIGHBOURS_MAX_ENTRIES`]
+/// entries.
 #[doc(hidden)]
 pub const LAST_MACS: &str = "LAST_MACS";
 /// Name of the ring buffer for [`FrameEvent`]s whose sender is new or has changed its MAC.
@@ -109,8 +110,8 @@ mod number {
 pub enum Direction {
     /// From the interface into the node.
     Ingress = 0,
-    /// Out of the node. On a DPU's representor of the host, these are the frames that the host sends and the
-    /// representor receives.
+    /// Out of the node. On a DPU's representor of the host, these are the frames that the host
+    /// sends and the representor receives.
     Egress = 1,
 }
 
@@ -166,8 +167,8 @@ pub struct CounterValue {
     pub packets: u64,
     /// Total bytes, including the Ethernet header and any stripped VLAN tag, but not the FCS.
     pub bytes: u64,
-    /// Time of the last frame, in ns since boot without suspended time. The clock is `CLOCK_MONOTONIC_COARSE`, because
-    /// a finer clock costs more than the rest of the program.
+    /// Time of the last frame, in ns since boot without suspended time. The clock is
+    /// `CLOCK_MONOTONIC_COARSE`, because a finer clock costs more than the rest of the program.
     pub last_seen_ns: u64,
 }
 
@@ -225,7 +226,8 @@ impl CheckCounts {
 
     /// Counts one frame with these notes.
     ///
-    /// The function has no branches: each branch would double the paths that the kernel's verifier walks.
+    /// The function has no branches: each branch would double the paths that the kernel's verifier
+    /// walks.
     #[inline(always)]
     pub fn count(&mut self, notes: Notes, dropped: bool) {
         self.hop_limit_not_255 += notes.bit(Notes::HOP_LIMIT_NOT_255);
@@ -267,8 +269,8 @@ pub struct NeighbourKey {
     pub address: [u8; 16],
     /// A [`Direction`].
     pub direction: number::Direction,
-    /// 1 if the Ethernet source differs from the claimed MAC, as with VRRP or proxy ARP. A switch learns the Ethernet
-    /// source.
+    /// 1 if the Ethernet source differs from the claimed MAC, as with VRRP or proxy ARP. A switch
+    /// learns the Ethernet source.
     pub proxied: u8,
     /// Padding, always zero.
     pub reserved: [u8; 2],
@@ -292,7 +294,8 @@ pub struct NeighbourCounts {
     pub last_answer_ns: u64,
 }
 
-/// Key of [`LAST_MACS`]: a sender's address and VLAN. It has no interface, because the members of a bond share the map.
+/// Key of [`LAST_MACS`]: a sender's address and VLAN. It has no interface, because the members of a
+/// bond share the map.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
@@ -327,7 +330,8 @@ pub struct RequestCounts {
     pub last_seen_ns: u64,
 }
 
-/// This node's attempts to reach one address: the TCP SYNs and echo requests since the last packet from that address.
+/// This node's attempts to reach one address: the TCP SYNs and echo requests since the last packet
+/// from that address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Attempts {
@@ -337,7 +341,8 @@ pub struct Attempts {
     pub mac: [u8; 6],
     /// The source MAC of the last packet from `address` that reset `count`; zero if there was none.
     pub answered_by: [u8; 6],
-    /// Number of attempts. A packet from `address` resets it, as do a new `mac` and a pause of `ATTEMPT_PAUSE_NS`.
+    /// Number of attempts. A packet from `address` resets it, as do a new `mac` and a pause of
+    /// `ATTEMPT_PAUSE_NS`.
     pub count: u32,
     /// Time of the first attempt in `count`, in ns since boot.
     pub first_ns: u64,
@@ -351,7 +356,8 @@ pub struct Attempts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Expected {
-    /// Number of unanswered TCP SYNs and echo requests to services (a port, or ICMP echo) that have answered before.
+    /// Number of unanswered TCP SYNs and echo requests to services (a port, or ICMP echo) that have
+    /// answered before.
     pub count: u32,
     /// Number of echo requests among all unanswered attempts to the address.
     pub echoes: u32,
@@ -359,21 +365,24 @@ pub struct Expected {
     pub first_ns: u64,
     /// Time of the last attempt in `count`, in ns since boot.
     pub last_ns: u64,
-    /// When a packet from the address last reset its count of attempts, in ns since boot; 0 for never.
+    /// When a packet from the address last reset its count of attempts, in ns since boot; 0 for
+    /// never.
     pub packet_ns: u64,
-    /// How many more answers from the address may add a service to [`ANSWERED`]. Each SYN or ping adds one, up to 16.
+    /// How many more answers from the address may add a service to [`ANSWERED`]. Each SYN or ping
+    /// adds one, up to 16.
     pub awaited: u64,
 }
 
-/// A remote TCP port or ICMP echo [`Service`](crate::data::Service) that has answered this node, even with an RST.
+/// A remote TCP port or ICMP echo [`Service`](crate::data::Service) that has answered this node,
+/// even with an RST.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Answered {
     /// [`Service::id`](crate::data::Service::id).
     pub id: u64,
-    /// Time of the second attempt since the service's last answer, in ns since boot. 0 before the first attempt, and 1
-    /// before the second.
+    /// Time of the second attempt since the service's last answer, in ns since boot. 0 before the
+    /// first attempt, and 1 before the second.
     pub unanswered_ns: u64,
 }
 
@@ -385,8 +394,8 @@ pub const fn answered_slot(id: u64) -> u32 {
     (id >> (64 - ANSWERED_SLOTS.ilog2())) as u32
 }
 
-/// The index of an address in [`ATTEMPTS`] and `EXPECTED`: a hash of its prefix and its last four bytes, so
-/// addresses can collide.
+/// The index of an address in [`ATTEMPTS`] and `EXPECTED`: a hash of its prefix and its last four
+/// bytes, so addresses can collide.
 #[inline(always)]
 #[must_use]
 pub const fn attempts_slot(address: [u8; 16]) -> u32 {
@@ -411,8 +420,8 @@ const fn slot(number: u32, slots: usize) -> u32 {
     number.wrapping_mul(0x9e37_79b1) >> (32 - slots.ilog2())
 }
 
-/// An ARP or NDP frame that is reported to userspace: a neighbour's first frame, a frame that failed a check, or a
-/// frame with a changed MAC.
+/// An ARP or NDP frame that is reported to userspace: a neighbour's first frame, a frame that
+/// failed a check, or a frame with a changed MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct FrameEvent {
@@ -424,7 +433,8 @@ pub struct FrameEvent {
     pub length: u32,
     /// Index of the interface.
     pub interface_index: u32,
-    /// Number of events that this CPU has dropped since its previous event. Always 0 in `MAC_CHANGES`.
+    /// Number of events that this CPU has dropped since its previous event. Always 0 in
+    /// `MAC_CHANGES`.
     pub lost: u32,
     /// TPID and TCI of the VLAN tag that the kernel stripped; both 0 for none.
     pub outer_tag: [u16; 2],
@@ -448,8 +458,8 @@ pub struct EventBudget {
     pub lost: u32,
 }
 
-/// The read-only settings of a loaded eBPF program. All zero means no policy, no `skb->mark`, ingress, and failed
-/// checks counted.
+/// The read-only settings of a loaded eBPF program. All zero means no policy, no `skb->mark`,
+/// ingress, and failed checks counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Settings {
@@ -457,7 +467,8 @@ pub struct Settings {
     pub bridge_mac: [u8; 6],
     /// [`Policy::gateway_vlan`], host order; 0 for none.
     pub gateway_vlan: u16,
-    /// 1 on an uplink: `bridge_mac`, `gateway_vlan` and `node_addresses` are valid. With 0, every frame is `Undecided`.
+    /// 1 on an uplink: `bridge_mac`, `gateway_vlan` and `node_addresses` are valid. With 0, every
+    /// frame is `Undecided`.
     pub policy_set: u8,
     /// 1 when `skb->mark` is to be set to `tag` + decision.
     pub tag_set: u8,
@@ -472,7 +483,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Encodes the settings for the eBPF program. `tag` is the base of `skb->mark`; `None` leaves the mark alone.
+    /// Encodes the settings for the eBPF program. `tag` is the base of `skb->mark`; `None` leaves
+    /// the mark alone.
     #[must_use]
     pub fn new(
         direction: Direction,

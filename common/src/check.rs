@@ -5,7 +5,8 @@ use core::fmt;
 
 use crate::Notes;
 
-/// What the eBPF program does with invalid frames, which the standards require every receiver to discard.
+/// What the eBPF program does with invalid frames, which the standards require every receiver to
+/// discard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Validate {

@@ -71,11 +71,11 @@ impl Recognised {
         }
     }
 
-    /// Packs the fields into one number: kind in bits 0..8, VLAN ID in 16..32, notes in 32..48, the message's offset in
-    /// 48..64.
+    /// Packs the fields into one number: kind in bits 0..8, VLAN ID in 16..32, notes in 32..48, the
+    /// message's offset in 48..64.
     ///
-    /// An eBPF program passes the number through a map. The verifier then loses track of the path that led here, and
-    /// checks the rest of the program once, not once for each path.
+    /// An eBPF program passes the number through a map. The verifier then loses track of the path
+    /// that led here, and checks the rest of the program once, not once for each path.
     #[inline(always)]
     #[must_use]
     pub const fn pack(self) -> u64 {

@@ -9,8 +9,8 @@ pub(crate) struct Ethernet {
     pub(crate) ethertype: u16,
     /// The offset of the payload in the frame.
     pub(crate) body: usize,
-    /// The VLAN ID of the outermost tag that the kernel has not stripped: 0 for a priority tag, [`NO_VLAN`] without
-    /// such a tag.
+    /// The VLAN ID of the outermost tag that the kernel has not stripped: 0 for a priority tag,
+    /// [`NO_VLAN`] without such a tag.
     pub(crate) vlan_in_frame: u16,
 }
 
@@ -19,7 +19,8 @@ pub(crate) struct Ethernet {
 /// uninitialised register.
 pub(crate) const NO_VLAN: u16 = 0xffff;
 
-/// The VLAN ID of the outermost tag, stripped or not: 0 for a priority tag, [`NO_VLAN`] without a tag.
+/// The VLAN ID of the outermost tag, stripped or not: 0 for a priority tag, [`NO_VLAN`] without a
+/// tag.
 ///
 /// A stripped tag is always the outermost.
 #[inline(always)]
@@ -55,7 +56,8 @@ pub(crate) const fn is_odd_sender(mac: [u8; 6]) -> bool {
     is_group(mac) || a | b | c | d | e | f == 0
 }
 
-/// Parses the VLAN tags and the Ethernet type. Fails with [`Notes::TRUNCATED`] if the frame is too short.
+/// Parses the VLAN tags and the Ethernet type. Fails with [`Notes::TRUNCATED`] if the frame is too
+/// short.
 ///
 /// MAC addresses are loaded later, since only ARP and NDP frames need them.
 #[inline(always)]

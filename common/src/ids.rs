@@ -74,9 +74,9 @@ pub struct ParseMacError(pub String);
 impl FromStr for Mac {
     type Err = ParseMacError;
 
-    /// Parses a MAC address in any usual form, in either case: `02:42:ac:12:00:0f`, `2:42:ac:12:0:f` (BSD),
-    /// `02-42-AC-12-00-0F` (Windows), `0242.ac12.000f` (Cisco), `0242-ac12-000f` (Huawei), `0242ac-12000f` (HP) or
-    /// `0242ac12000f`.
+    /// Parses a MAC address in any usual form, in either case: `02:42:ac:12:00:0f`,
+    /// `2:42:ac:12:0:f` (BSD), `02-42-AC-12-00-0F` (Windows), `0242.ac12.000f` (Cisco),
+    /// `0242-ac12-000f` (Huawei), `0242ac-12000f` (HP) or `0242ac12000f`.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let forms = [
             (':', 1..=2),

@@ -1,12 +1,12 @@
 //! Walks IPv6 extension headers (RFC 8200) and classifies NDP messages (RFC 4861).
 //!
-//! Headers are walked as in Open vSwitch's kernel datapath: version and payload length are ignored, and any fragment
-//! header, even an atomic one, hides the ICMPv6 fields from the flows.
+//! Headers are walked as in Open vSwitch's kernel datapath: version and payload length are ignored,
+//! and any fragment header, even an atomic one, hides the ICMPv6 fields from the flows.
 
 use crate::{Frame, Kind, Notes, wire};
 
-/// Classifies the IPv6 packet at `offset` as a flow that matches NDP would, and advances `offset` to the ICMPv6
-/// message.
+/// Classifies the IPv6 packet at `offset` as a flow that matches NDP would, and advances `offset`
+/// to the ICMPv6 message.
 #[inline(always)]
 pub(crate) fn read<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -> Kind {
     let Some(header): Option<[u8; wire::IPV6_HEADER]> = frame.load(*offset) else {
@@ -64,8 +64,8 @@ pub(crate) fn read<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -
     message.kind
 }
 
-/// Whether [`walk`] continues after a header of type `next`. ESP, mobility and the like end the walk, as in Linux and
-/// Open vSwitch.
+/// Whether [`walk`] continues after a header of type `next`. ESP, mobility and the like end the
+/// walk, as in Linux and Open vSwitch.
 #[inline(always)]
 const fn is_extension_header(next: u8) -> bool {
     matches!(
@@ -78,8 +78,9 @@ const fn is_extension_header(next: u8) -> bool {
     )
 }
 
-/// Walks the extension headers, starting with type `next` at `offset`, and returns the offset of the ICMPv6 message.
-/// After a fragment header the walk continues only in a first fragment, and adds no further notes.
+/// Walks the extension headers, starting with type `next` at `offset`, and returns the offset of
+/// the ICMPv6 message. After a fragment header the walk continues only in a first fragment, and
+/// adds no further notes.
 #[inline(always)]
 fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes) -> Option<usize> {
     for _ in 0..wire::MAX_EXTENSION_HEADERS {

@@ -34,7 +34,8 @@ impl Recognised {
         self.kind
     }
 
-    /// The target address of an ARP request or NS; `None` for other frames, including ARP probes and announcements.
+    /// The target address of an ARP request or NS; `None` for other frames, including ARP probes
+    /// and announcements.
     #[must_use]
     pub fn target<F: Frame>(&self, frame: &F) -> Option<IpAddr> {
         let target = Ipv6Addr::from(self.target_bytes(frame)?);
@@ -44,7 +45,8 @@ impl Recognised {
         })
     }
 
-    /// The target address of an ARP request or a Neighbor Solicitation, as bytes; IPv4 as `::ffff:a.b.c.d`.
+    /// The target address of an ARP request or a Neighbor Solicitation, as bytes; IPv4 as
+    /// `::ffff:a.b.c.d`.
     #[inline(always)]
     #[must_use]
     pub fn target_bytes<F: Frame>(&self, frame: &F) -> Option<[u8; 16]> {
@@ -134,8 +136,8 @@ impl Recognised {
     }
 }
 
-/// The MAC address that a receiver learns (RFC 4861, 7.2.3 and 7.2.5): from the option at `offset` if its type is
-/// `option`, or else the Ethernet source.
+/// The MAC address that a receiver learns (RFC 4861, 7.2.3 and 7.2.5): from the option at `offset`
+/// if its type is `option`, or else the Ethernet source.
 #[inline(always)]
 fn link_layer<F: Frame>(frame: &F, offset: usize, option: u8) -> Option<[u8; 6]> {
     match frame.load_computed(offset) {
@@ -144,7 +146,8 @@ fn link_layer<F: Frame>(frame: &F, offset: usize, option: u8) -> Option<[u8; 6]>
     }
 }
 
-/// Rejects an IPv4-mapped address in NDP: no host has one, and the maps would confuse it with an ARP sender.
+/// Rejects an IPv4-mapped address in NDP: no host has one, and the maps would confuse it with an
+/// ARP sender.
 #[inline(always)]
 const fn reject_ipv4_mapped(address: [u8; 16]) -> Option<[u8; 16]> {
     match u128::from_be_bytes(address) >> 32 {

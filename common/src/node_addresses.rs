@@ -2,11 +2,11 @@
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The node's addresses on the bridge's network, which its gateway routers share. No other host should announce them
-/// there.
+/// The node's addresses on the bridge's network, which its gateway routers share. No other host
+/// should announce them there.
 ///
-/// They are stored as 32-bit words in network byte order: an eBPF program that assembles words from bytes runs out of
-/// registers and stack.
+/// They are stored as 32-bit words in network byte order: an eBPF program that assembles words from
+/// bytes runs out of registers and stack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct NodeAddresses {
@@ -81,7 +81,8 @@ fn octets(words: [u32; 4]) -> [u8; 16] {
     octets
 }
 
-/// Keeps the first IPv4 address, and the first [`NodeAddresses::IPV6`] IPv6 addresses that are not link-local.
+/// Keeps the first IPv4 address, and the first [`NodeAddresses::IPV6`] IPv6 addresses that are not
+/// link-local.
 impl FromIterator<IpAddr> for NodeAddresses {
     fn from_iter<I: IntoIterator<Item = IpAddr>>(addresses: I) -> Self {
         let mut ipv4 = Ipv4Addr::UNSPECIFIED;

@@ -69,7 +69,8 @@ impl Subnet {
         (high ^ self.node[0]) & self.mask[0] | (low ^ self.node[1]) & self.mask[1] == 0
     }
 
-    /// Whether a packet's local address may be an EgressIP: it is on-link, and not the node's address.
+    /// Whether a packet's local address may be an EgressIP: it is on-link, and not the node's
+    /// address.
     #[inline(always)]
     #[must_use]
     pub const fn may_be_egress_ip(&self, [high, low]: Address) -> bool {

@@ -104,9 +104,11 @@ impl fmt::Display for Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Decision {
-    /// No prediction: the frame is outgoing, or the classifier has no `Policy`, as on a port that is not an uplink.
+    /// No prediction: the frame is outgoing, or the classifier has no `Policy`, as on a port that
+    /// is not an uplink.
     Undecided = 0,
-    /// Neither steered nor flooded: not ARP or NDP, unicast for another MAC or VLAN, or a unicast RS or Redirect.
+    /// Neither steered nor flooded: not ARP or NDP, unicast for another MAC or VLAN, or a unicast
+    /// RS or Redirect.
     Normal = 1,
     /// Broadcast or multicast ARP/NDP: the catch-all NORMAL flood.
     Flood = 2,
@@ -342,8 +344,8 @@ impl Verdict {
         self.notes.intersects(Notes::INVALID)
     }
 
-    /// Packs the verdict into one number for eBPF programs to return: kind in bits 0..8, decision in 8..16, notes in
-    /// 16..32.
+    /// Packs the verdict into one number for eBPF programs to return: kind in bits 0..8, decision
+    /// in 8..16, notes in 16..32.
     #[inline(always)]
     #[must_use]
     pub const fn pack(self) -> u32 {

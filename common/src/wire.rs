@@ -72,7 +72,8 @@ pub const NEXT_DESTINATION: u8 = 60;
 /// vSwitch userspace datapath do not impose one.
 pub const MAX_EXTENSION_HEADERS: usize = 12;
 
-/// Length in bytes of the shortest ICMPv6 message that Open vSwitch accepts: the header and one word.
+/// Length in bytes of the shortest ICMPv6 message that Open vSwitch accepts: the header and one
+/// word.
 pub const ICMPV6_MIN: usize = 8;
 /// ICMPv6 type of a Router Solicitation (RFC 4861, 4.1).
 pub const ICMPV6_ROUTER_SOLICITATION: u8 = 133;

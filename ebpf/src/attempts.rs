@@ -1,9 +1,9 @@
 //! Tracks outgoing TCP SYNs and echo requests ("attempts") until a packet arrives from their
 //! destination.
 //!
-//! Other IP packets are inspected only while their source MAC [is awaited](is_awaited): one packet after a first
-//! attempt, and [`SAMPLES`] packets after a repeated attempt. The maps are arrays, so a hash collision can hide a
-//! silent host.
+//! Other IP packets are inspected only while their source MAC [is awaited](is_awaited): one packet
+//! after a first attempt, and [`SAMPLES`] packets after a repeated attempt. The maps are arrays, so
+//! a hash collision can hide a silent host.
 
 use aya_ebpf::{btf_maps::Array, helpers::bpf_ktime_get_coarse_ns, macros::btf_map};
 use neighsteer_common::{
@@ -17,8 +17,8 @@ use neighsteer_common::{
 
 use crate::mac_number;
 
-/// How many packets from a MAC are inspected after a second or later unanswered SYN or echo request. One is not enough:
-/// other addresses may send from that MAC too.
+/// How many packets from a MAC are inspected after a second or later unanswered SYN or echo
+/// request. One is not enough: other addresses may send from that MAC too.
 const SAMPLES: u16 = u16::MAX;
 /// The upper limit of `Expected::awaited`. Further attempts are still counted.
 const MAX_AWAITED: u64 = 16;
@@ -117,7 +117,8 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     Some(())
 }
 
-/// Counts an attempt for a service that has answered before, unless its host has begun to filter that service.
+/// Counts an attempt for a service that has answered before, unless its host has begun to filter
+/// that service.
 #[inline(always)]
 fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
     match answered.unanswered_ns {
@@ -134,7 +135,8 @@ fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
     expected.last_ns = now;
 }
 
-/// Records that a unicast IP packet's source is alive, and which service has answered. For uplink ingress only.
+/// Records that a unicast IP packet's source is alive, and which service has answered. For uplink
+/// ingress only.
 #[inline(always)]
 pub fn received<F: Frame>(frame: &F) -> Option<()> {
     let [destination, _, _, _, _, _, mac @ ..]: [u8; 12] = frame.load(0)?;

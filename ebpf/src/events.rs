@@ -22,8 +22,8 @@ static EVENTS: RingBuf<[u8; 0], EVENTS_BYTES> = RingBuf::new();
 #[btf_map]
 static BUDGET: PerCpuArray<EventBudget, 1> = PerCpuArray::new();
 
-/// Writes one frame to the ring buffer. Counts it as lost if this CPU's budget for the second is spent, or the buffer
-/// is full.
+/// Writes one frame to the ring buffer. Counts it as lost if this CPU's budget for the second is
+/// spent, or the buffer is full.
 #[inline(always)]
 pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict, now: u64) {
     let Some(budget) = BUDGET.get_ptr_mut(0) else {

@@ -70,13 +70,15 @@ pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sende
     if is_router_discovery || matches!(u128::from_ne_bytes(address), 0 | NO_IPV4) {
         return None;
     }
-    let (key, mac) = (AddressKey { address, vlan }, mac_number(sender.mac));
+    let key = AddressKey { address, vlan };
+    let mac = mac_number(sender.mac);
     let mac = match sender.act {
         Act::Announces => mac | ANNOUNCED,
         Act::Asks | Act::Answers => mac,
     };
     let last = LAST_MACS.get_ptr_mut(key);
-    // SAFETY: the map's values stay in memory while the program runs, and have the size and alignment of `u64`.
+    // SAFETY: the map's values stay in memory while the program runs, and have the size and
+    // alignment of `u64`.
     let last = last.map(|last| unsafe { *last.cast::<u64>() });
     if last.is_some_and(|last| last == mac || last == mac | ANNOUNCED) {
         return None;

@@ -106,7 +106,8 @@ pub fn xdp_ingress(context: XdpContext) -> u32 {
 struct Classified {
     settings: Settings,
     verdict: Verdict,
-    /// Whether to drop the frame: it is invalid, the interface has received it, and `--validate drop` is set.
+    /// Whether to drop the frame: it is invalid, the interface has received it, and
+    /// `--validate drop` is set.
     is_dropped: bool,
 }
 
@@ -184,7 +185,8 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
 /// if they are sent from the bridge MAC on the gateway VLAN.
 #[inline(always)]
 fn note_data(context: &TcContext) -> Option<()> {
-    let (settings, frame) = (settings(), Packet(context));
+    let settings = settings();
+    let frame = Packet(context);
     if settings.policy_set == 0 || settings.direction != Direction::Ingress as u8 {
         return None;
     }
@@ -194,7 +196,8 @@ fn note_data(context: &TcContext) -> Option<()> {
     if mac_number(frame.load(6)?) != mac_number(settings.bridge_mac) {
         return None;
     }
-    // The host's VLAN interfaces on the uplink have that MAC too, and their packets bypass the bridge.
+    // The host's VLAN interfaces on the uplink have that MAC too, and their packets bypass the
+    // bridge.
     if !data::is_on_vlan(&frame, settings.gateway_vlan) {
         return None;
     }

@@ -14,7 +14,8 @@ pub trait Context {
     /// Returns the start and end of the linear data, which can be read without a helper call.
     fn linear(&self) -> (usize, usize);
 
-    /// Copies `length` bytes at `offset` of the frame to `to`, even from outside the linear part. Returns 0 on success.
+    /// Copies `length` bytes at `offset` of the frame to `to`, even from outside the linear part.
+    /// Returns 0 on success.
     ///
     /// # Safety
     /// `to` must have room for `length` bytes.
@@ -40,8 +41,8 @@ pub trait Context {
     }
 }
 
-/// Reads a packet pointer from the context again. A pointer that was read earlier carries the bounds checks of its
-/// path, which keeps the verifier from merging paths.
+/// Reads a packet pointer from the context again. A pointer that was read earlier carries the
+/// bounds checks of its path, which keeps the verifier from merging paths.
 ///
 /// # Safety
 /// `field` must be valid.

@@ -25,7 +25,8 @@ pub fn settings() -> Settings {
     unsafe { core::ptr::read_volatile(&raw const SETTINGS_V5) }
 }
 
-/// The bridge's MAC as a number, and the gateway VLAN. [`settings`] copies all fields, which is too slow for data packets.
+/// The bridge's MAC as a number, and the gateway VLAN. [`settings`] copies all fields, which is too
+/// slow for data packets.
 #[inline(always)]
 pub fn mac_and_vlan() -> (u64, u16) {
     let words = (&raw const SETTINGS_V5).cast::<u32>();

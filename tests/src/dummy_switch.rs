@@ -108,8 +108,8 @@ impl DummySwitch {
         Ok(switch)
     }
 
-    /// Starts a switch that parses two VLAN tags, as ovn-controller configures it. If Open vSwitch is
-    /// not installed, reports the test as skipped and returns `None`.
+    /// Starts a switch that parses two VLAN tags, as ovn-controller configures it. If Open vSwitch
+    /// is not installed, reports the test as skipped and returns `None`.
     ///
     /// # Errors
     /// If Open vSwitch is installed but fails to start.

@@ -97,7 +97,8 @@ async fn collect(
                 is_stopped = true;
                 continue;
             }
-            // Earlier events may still be queued in the socket. The runtime polls sockets before timers.
+            // Earlier events may still be queued in the socket. The runtime polls sockets before
+            // timers.
             () = tokio::time::sleep(Duration::from_millis(20)), if is_stopped => break,
         };
         match event {

@@ -158,7 +158,8 @@ impl Programs {
         let program: &SchedClassifier = program.try_into()?;
         let mut frame_out = vec![0; frame.len()];
         let mut context = [0; SK_BUFF_LEN];
-        // Mark the frame as received on the loopback interface, which the kernel uses for test runs.
+        // Mark the frame as received on the loopback interface, which the kernel uses for test
+        // runs.
         let mut context_in = [0; SK_BUFF_LEN];
         context_in[INGRESS_INTERFACE].copy_from_slice(&1_u32.to_ne_bytes());
         let result = program
@@ -319,8 +320,8 @@ impl Drop for Veth {
     }
 }
 
-/// A veth pair with `tc_observe` on the receiver. Frames take the kernel's normal receive path, which
-/// strips the outer VLAN tag before tc.
+/// A veth pair with `tc_observe` on the receiver. Frames take the kernel's normal receive path,
+/// which strips the outer VLAN tag before tc.
 pub struct ObservedVeth {
     socket: PacketSocket,
     programs: Programs,

@@ -1,7 +1,8 @@
 //! Support code shared by the integration tests, the demo and the benchmarks.
 //!
-//! Start with [`lab`], which runs real Open vSwitch and OVN daemons in network namespaces. The tests themselves are in
-//! `tests/tests`, and docs/contributing/testing.md explains how to run them.
+//! Start with [`lab`], which runs real Open vSwitch and OVN daemons in network namespaces. The
+//! tests themselves are in `tests/tests`, and docs/contributing/testing.md explains how to run
+//! them.
 #![forbid(unsafe_code)]
 
 pub mod apiserver;

@@ -86,7 +86,8 @@ impl Rig {
         Self::build(Lab::builder(), udns, pods)
     }
 
-    /// Starts a lab without a flow manager, for tests that count writes or inspect flows that no agent restores.
+    /// Starts a lab without a flow manager, for tests that count writes or inspect flows that no
+    /// agent restores.
     pub fn unmanaged(udns: u16, pods: &[u16]) -> Self {
         Self::build(Lab::builder().manager(false), udns, pods)
     }
@@ -182,7 +183,8 @@ impl Rig {
         self.query(&["status", "--output", "json"])
     }
 
-    /// Builds a `neighsteer` command with a subcommand that queries the agent, such as `incidents` or `pause`.
+    /// Builds a `neighsteer` command with a subcommand that queries the agent, such as `incidents`
+    /// or `pause`.
     pub fn query(&self, arguments: &[&str]) -> Command {
         let mut command = self.lab.neighsteer(arguments).unwrap();
         command.arg("--state-dir").arg(self.lab.state_directory());
@@ -477,7 +479,8 @@ pub fn packets_on(stats: &[Value], interface: &str, kind: &str, decision: &str) 
         .sum()
 }
 
-/// Calls `probe` until it returns `Ok`, and returns that value. After [`TIMEOUT`], panics with `what` and the last error.
+/// Calls `probe` until it returns `Ok`, and returns that value. After [`TIMEOUT`], panics with
+/// `what` and the last error.
 #[track_caller]
 pub fn eventually<T, E: Display>(what: impl Display, probe: impl FnMut() -> Result<T, E>) -> T {
     wait_until(TIMEOUT, what, probe).unwrap()

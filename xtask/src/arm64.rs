@@ -23,7 +23,8 @@ const TARGET: &str = "aarch64-unknown-linux-gnu";
 const LINKER: &str = "aarch64-linux-gnu-gcc";
 /// The C library for arm64.
 const LIBRARY: &str = "/usr/aarch64-linux-gnu/lib/libc.so.6";
-/// The packages that provide the linker, the C library, and the standard library that matches [`packages::COMPILER`].
+/// The packages that provide the linker, the C library, and the standard library that matches
+/// [`packages::COMPILER`].
 const PACKAGES: [&str; 3] = [
     "gcc-aarch64-linux-gnu",
     "libc6-dev-arm64-cross",

@@ -60,8 +60,8 @@ impl Compiler {
     }
 }
 
-/// Returns the compilers that can build the eBPF crate, best first: rustup toolchains with `rust-src`
-/// (nightly ones first), then the distribution's.
+/// Returns the compilers that can build the eBPF crate, best first: rustup toolchains with
+/// `rust-src` (nightly ones first), then the distribution's.
 pub(crate) fn find() -> Vec<Compiler> {
     let output = exec::stdout(Command::new("rustup").args(["toolchain", "list", "-v"]));
     let mut candidates = rustup_toolchains(&output.unwrap_or_default());

@@ -27,7 +27,8 @@ pub(crate) struct Args {
     /// Also build packages and an image for arm64 nodes and DPUs
     #[arg(long)]
     arm64: bool,
-    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin, or take its programs from FOLDER. Repeatable
+    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin, or take its
+    /// programs from FOLDER. Repeatable
     #[arg(long, value_name = "TARGET[=FOLDER]")]
     plugin_target: Vec<String>,
     /// The repository to which the image will be pushed, as the packaged chart's default

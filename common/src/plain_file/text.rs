@@ -134,7 +134,8 @@ pub struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    /// Creates a reader for lines of at most `max_units` code units. An ASCII character is one unit.
+    /// Creates a reader for lines of at most `max_units` code units. An ASCII character is one
+    /// unit.
     pub const fn new(input: R, encoding: Encoding, max_units: usize) -> Self {
         Self {
             input,

@@ -1,8 +1,8 @@
 //! Proptest strategies for classifier inputs (frames and policies), biased towards edge cases.
 //!
-//! Addresses and VLAN IDs come from small sets, so that frames and policies often match. Each header
-//! field is usually valid, so that an invalid one is tested in isolation. Some frames are then
-//! truncated or have bits flipped, and a few are random bytes.
+//! Addresses and VLAN IDs come from small sets, so that frames and policies often match. Each
+//! header field is usually valid, so that an invalid one is tested in isolation. Some frames are
+//! then truncated or have bits flipped, and a few are random bytes.
 
 mod arp;
 mod ipv6;

@@ -23,7 +23,8 @@ pub const SECOND_CARD_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 4);
 /// The second NIC's MAC.
 pub const SECOND_CARD_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x04]);
 
-/// Returns the address of a host on one of [`HOST_VLANS`]. The node is host 1, and its peer is host 2.
+/// Returns the address of a host on one of [`HOST_VLANS`]. The node is host 1, and its peer is
+/// host 2.
 #[must_use]
 pub const fn vlan_host(vlan: u8, host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 30, vlan, host)

@@ -77,7 +77,8 @@ impl Lab {
         Ok(patches.into_iter().map(|(network, _)| network).collect())
     }
 
-    /// Clears no-flood on all patch ports, and keeps the manager from setting it until the next [`Lab::set_flows`].
+    /// Clears no-flood on all patch ports, and keeps the manager from setting it until the next
+    /// [`Lab::set_flows`].
     ///
     /// # Errors
     /// If the bridge does not respond.

@@ -128,7 +128,8 @@ impl Builder {
         self
     }
 
-    /// Sets the gateway VLAN (default: none). Frames are tagged on the uplink, and untagged at the external host.
+    /// Sets the gateway VLAN (default: none). Frames are tagged on the uplink, and untagged at the
+    /// external host.
     #[must_use]
     pub fn vlan(mut self, vlan: u16) -> Self {
         self.vlan = Some(vlan);
@@ -150,7 +151,8 @@ impl Builder {
         self
     }
 
-    /// Runs ovs-vswitchd and its database server as this user, who then owns their sockets (default: root).
+    /// Runs ovs-vswitchd and its database server as this user, who then owns their sockets
+    /// (default: root).
     #[must_use]
     pub fn switch_user(mut self, user: u32) -> Self {
         self.switch_user = Some(user);

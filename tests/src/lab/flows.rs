@@ -48,7 +48,8 @@ impl BridgePorts {
         patches
     }
 
-    /// Returns the match for the gateway VLAN, and the actions that remove and add its tag. Each is empty or ends with a comma.
+    /// Returns the match for the gateway VLAN, and the actions that remove and add its tag. Each is
+    /// empty or ends with a comma.
     fn vlan_parts(&self) -> [String; 3] {
         let parts = |vlan| {
             [

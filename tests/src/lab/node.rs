@@ -169,8 +169,8 @@ impl Lab {
              -- add-port {BRIDGE} {uplink}"
         );
         self.vsctl(vsctl_args.split_whitespace())?;
-        // Drop all frames until the bridge has its flows: routers announce themselves as they come up, and each
-        // announcement would flood to all of them.
+        // Drop all frames until the bridge has its flows: routers announce themselves as they come
+        // up, and each announcement would flood to all of them.
         self.drop_everything()?;
         self.configure_vlan()?;
         self.configure_bridge_interface()

@@ -11,10 +11,12 @@ use serde::{Deserialize, Serialize};
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum,
 )]
 pub enum Release {
-    /// Like v1.3, but all IPv6 from the uplink passes conntrack, and the host's port is never an access port
+    /// Like v1.3, but all IPv6 from the uplink passes conntrack, and the host's port is never an
+    /// access port
     #[value(name = "v1.1")]
     V1_1,
-    /// Routers get broadcasts by NORMAL, and Neighbor Advertisements by FLOOD. v1.2 has the same bridge
+    /// Routers get broadcasts by NORMAL, and Neighbor Advertisements by FLOOD. v1.2 has the same
+    /// bridge
     #[value(name = "v1.3")]
     V1_3,
     /// UDN ports are no-flood, and flows name each of them. Recorded two weeks before v1.4.0; also

@@ -187,7 +187,8 @@ fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {
     writeln!(text, "\n")
 }
 
-/// Writes a table that compares the default settings with the alternatives, at the largest size of each chart.
+/// Writes a table that compares the default settings with the alternatives, at the largest size of
+/// each chart.
 fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
     let all: Vec<_> = SCENARIOS
         .iter()

@@ -237,7 +237,8 @@ impl Play {
         }
     }
 
-    /// Returns this play's difference that matches `suspect`, if it also appears against all `baselines`.
+    /// Returns this play's difference that matches `suspect`, if it also appears against all
+    /// `baselines`.
     fn reproduces(&self, suspect: &Difference, baselines: &[Record]) -> Option<Difference> {
         let against = |without| {
             let mut differences = judge(&self.history, without, &self.with)

@@ -16,7 +16,8 @@ pub(super) struct Control {
     /// Followers that did not need to send a request while the source's row was wrong. Their pods
     /// stay silent in the control run.
     pub(super) silent: BTreeMap<usize, Networks>,
-    /// Followers that had no row and sent a request that a proxy answered. Their rows are deleted first.
+    /// Followers that had no row and sent a request that a proxy answered. Their rows are deleted
+    /// first.
     pub(super) resolving: BTreeMap<usize, Networks>,
 }
 

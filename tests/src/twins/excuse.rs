@@ -24,7 +24,8 @@ pub enum Limit {
     /// otherwise have sent a request uses the source's stale MAC, through the shared lookup or a
     /// mirrored row, until it is healed.
     SilentMove,
-    /// An address has silently returned to a MAC that healing had replaced. Without the agent, the stale row works again.
+    /// An address has silently returned to a MAC that healing had replaced. Without the agent, the
+    /// stale row works again.
     MovedBack,
     /// A node has moved, and no running agent has seen an announcement. Static bindings keep the
     /// old MAC until a running agent heals it.

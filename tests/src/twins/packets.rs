@@ -157,7 +157,8 @@ pub(super) enum Reaction {
     Echo(Vec<u8>),
 }
 
-/// Builds the `nth` broadcast request between hosts that are unrelated to the node. Every fourth is an NS.
+/// Builds the `nth` broadcast request between hosts that are unrelated to the node. Every fourth is
+/// an NS.
 pub(super) fn noise(nth: u32) -> Vec<u8> {
     let host = |index: u32| 1 + (index % NOISY_HOSTS).to_le_bytes()[0];
     let sender = host(nth);

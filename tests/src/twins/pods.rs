@@ -78,7 +78,8 @@ impl Connection<'_> {
 pub(super) struct Pods {
     /// One socket per connection, keyed by `(network, is_ipv6)`.
     sockets: BTreeMap<(u8, bool), Vec<UdpSocket>>,
-    /// The next ICMP sequence number. It continues across steps, because OVN may release a buffered packet much later.
+    /// The next ICMP sequence number. It continues across steps, because OVN may release a buffered
+    /// packet much later.
     sequence: u16,
 }
 
@@ -207,7 +208,8 @@ impl Pods {
     }
 }
 
-/// Opens an ICMP datagram socket. It is wrapped in a `UdpSocket`, whose system calls work for it too.
+/// Opens an ICMP datagram socket. It is wrapped in a `UdpSocket`, whose system calls work for it
+/// too.
 fn ping_socket(ipv6: bool, identifier: u16) -> nix::Result<UdpSocket> {
     let (family, protocol, any) = if ipv6 {
         let any = IpAddr::from(Ipv6Addr::UNSPECIFIED);

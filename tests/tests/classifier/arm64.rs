@@ -41,7 +41,7 @@ fn skip_reason(program: &Path) -> Option<String> {
 }
 
 #[test]
-fn the_classifier_says_on_arm64_of_the_corpus_what_it_says_here() {
+fn corpus_verdicts_match_on_arm64() {
     let program = arm64_program();
     if let Some(reason) = skip_reason(&program) {
         neighsteer_tests::skip(reason);

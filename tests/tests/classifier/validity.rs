@@ -170,7 +170,8 @@ fn is_malformed(frame: &[u8]) -> bool {
             Some(LaxNetSlice::Ipv6(ip)) => {
                 ip.header().payload_length() == 0 || ip.payload().payload.is_empty()
             }
-            // etherparse uses the version field. With the IPv6 EtherType, the version must be 6 (RFC 8200, 3).
+            // etherparse uses the version field. With the IPv6 EtherType, the version must be 6
+            // (RFC 8200, 3).
             Some(LaxNetSlice::Ipv4(_)) => {
                 packet.ether_payload().unwrap().ether_type == EtherType::IPV6
             }
@@ -216,7 +217,8 @@ fn frame_is_dropped_iff_it_violates_a_rule() {
     assert!(malformed < dropped / 2, "{malformed} {dropped}");
 }
 
-/// No flow matches on the IP version, so the classifier ignores it. Receivers discard such a packet.
+/// No flow matches on the IP version, so the classifier ignores it. Receivers discard such a
+/// packet.
 #[test]
 fn short_solicitation_with_ip_version_4_is_safely_dropped() {
     let hex = "0242ac1200030242ac12006386dd4800000000093aff\
@@ -234,8 +236,8 @@ fn short_solicitation_with_ip_version_4_is_safely_dropped() {
     assert!(!is_malformed(&frame));
 }
 
-/// Generates valid NDP (RFC 4861): all five types, options in 8-byte units, any extension headers except a
-/// fragment header, and optional VLAN tags.
+/// Generates valid NDP (RFC 4861): all five types, options in 8-byte units, any extension headers
+/// except a fragment header, and optional VLAN tags.
 fn valid_ndp() -> impl Strategy<Value = Vec<u8>> {
     let unicast = any::<[u8; 16]>().prop_map(|mut octets| {
         octets[0] = 0x20 | octets[0] & 0x1f;

@@ -11,7 +11,8 @@ const S_TAG: u16 = 0x88a8;
 /// VLAN tags as `(TPID, TCI)`, outermost first.
 type Tags = &'static [(u16, u16)];
 
-/// Each case has the tags, the decision with gateway VLAN 5, and the decision without a gateway VLAN.
+/// Each case has the tags, the decision with gateway VLAN 5, and the decision without a gateway
+/// VLAN.
 const VLAN_CASES: [(Tags, Decision, Decision); 8] = [
     (&[], Decision::Normal, Decision::SteerArp),
     (&[(C_TAG, 5)], Decision::SteerArp, Decision::SteerArp),

@@ -240,7 +240,8 @@ fn attach_recovers_pins_after_crash() {
         send(&arp_reply(BRIDGE_MAC));
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         let _ = fs::remove_file(pins.join("link"));
-        // The kernel frees a link some time after its pin is removed. After a real crash, it is long gone.
+        // The kernel frees a link some time after its pin is removed. After a real crash, it is
+        // long gone.
         wait_until(DEADLINE, "the link to be freed", || {
             let tcx = SchedClassifier::query_tcx(UPLINK, TcAttachType::Ingress);
             let has_xdp = run("ip", &["link", "show", UPLINK]).contains("xdp");

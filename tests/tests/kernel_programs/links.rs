@@ -8,8 +8,9 @@ use tokio::time::timeout;
 
 use crate::veth::{DEADLINE, VethPair, ip};
 
-/// Enough veth pairs to overflow the netlink socket: each causes about 10 kB of notifications, and the default
-/// buffer holds 20 times that. More would slow down other tests, because each pair takes the kernel's RTNL lock.
+/// Enough veth pairs to overflow the netlink socket: each causes about 10 kB of notifications, and
+/// the default buffer holds 20 times that. More would slow down other tests, because each pair
+/// takes the kernel's RTNL lock.
 const PAIRS: usize = 100;
 
 #[test]

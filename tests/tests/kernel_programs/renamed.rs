@@ -11,7 +11,8 @@ use crate::veth::*;
 
 const NAMES: [&str; 3] = ["p0", "p1", "p.2"];
 
-/// Returns the hooks that use BPF links. After a rename, the link identifies the program's interface.
+/// Returns the hooks that use BPF links. After a rename, the link identifies the program's
+/// interface.
 fn hooks() -> &'static [Hook] {
     match tc_mode() {
         Mode::Clsact => &[Hook::Xdp],
@@ -251,7 +252,8 @@ fn pins_moved_aside_are_recovered_after_crash() {
         wait_for_count(&bpffs, "p0", 2);
         assert_eq!(entry_count(&pair.version()), 2);
 
-        // `cleanup` detaches every listed interface, so the list must include pins that were moved aside.
+        // `cleanup` detaches every listed interface, so the list must include pins that were moved
+        // aside.
         put_aside("p0");
         let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["p0", "p1"]);

@@ -78,7 +78,8 @@ fn checks(pair: &VethPair, interface: &str) -> Checks {
     datapath::checks(interface, &pair.bpffs()).unwrap()
 }
 
-/// Receives the IPv6 packets that reach the network stack, which excludes those dropped by XDP or tc.
+/// Receives the IPv6 packets that reach the network stack, which excludes those dropped by XDP or
+/// tc.
 struct Receiver {
     socket: OwnedFd,
     interface_index: usize,

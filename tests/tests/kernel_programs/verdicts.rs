@@ -157,8 +157,8 @@ fn tc_and_xdp_match_corpus() {
     }
 }
 
-/// Returns whether the kernel passes a frame to tc. To strip the outer tag, the kernel needs the inner
-/// EtherType and two more bytes. It drops shorter frames.
+/// Returns whether the kernel passes a frame to tc. To strip the outer tag, the kernel needs the
+/// inner EtherType and two more bytes. It drops shorter frames.
 fn reaches_tc(frame: &[u8]) -> bool {
     match frame.get(12..14) {
         Some([0x81, 0x00] | [0x88, 0xa8]) => frame.len() >= 20,

@@ -119,7 +119,8 @@ impl Chain {
     }
 }
 
-/// Starts a server with this chain, and writes a kubeconfig with the `trusted` certificates and cluster `settings`.
+/// Starts a server with this chain, and writes a kubeconfig with the `trusted` certificates and
+/// cluster `settings`.
 pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> Network {
     let mut network = Network::new();
     let port = network.server(Some(chain.tls()));

@@ -207,7 +207,8 @@ fn measure(nodes: usize) -> u64 {
     let start = Instant::now();
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
 
-    // The report exceeds the pipe buffer, so the process blocks before it exits and can be measured.
+    // The report exceeds the pipe buffer, so the process blocks before it exits and can be
+    // measured.
     let mut stdout = child.stdout.take().unwrap();
     let mut report = vec![0];
     stdout.read_exact(&mut report).unwrap();

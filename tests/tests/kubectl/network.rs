@@ -126,7 +126,8 @@ impl Network {
         })
     }
 
-    /// Starts an HTTP proxy that forwards every request to `server_port`. It logs the method, host and login.
+    /// Starts an HTTP proxy that forwards every request to `server_port`. It logs the method, host
+    /// and login.
     pub fn http_proxy(&mut self, server_port: u16) -> u16 {
         self.listen(move |mut client, requests| {
             let request = read_http_head(&mut client)?;
@@ -149,7 +150,8 @@ impl Network {
         })
     }
 
-    /// Starts a SOCKS5 proxy that forwards every connection to `server_port`. It logs the host and login.
+    /// Starts a SOCKS5 proxy that forwards every connection to `server_port`. It logs the host and
+    /// login.
     pub fn socks_proxy(&mut self, server_port: u16) -> u16 {
         self.listen(move |mut client, requests| {
             read_bytes(&mut client, 1)?;
@@ -182,7 +184,8 @@ impl Network {
         })
     }
 
-    /// Waits until all connections are closed, so that a late request is not attributed to the next client.
+    /// Waits until all connections are closed, so that a late request is not attributed to the next
+    /// client.
     fn wait_until_idle(&self) {
         for port in &self.ports {
             // Connections are accepted in order, so this one acts as a barrier.
@@ -205,7 +208,8 @@ impl Network {
         .unwrap();
     }
 
-    /// Runs a client and asserts that the request log equals `expected`. Returns the client's standard error.
+    /// Runs a client and asserts that the request log equals `expected`. Returns the client's
+    /// standard error.
     #[track_caller]
     pub fn run(
         &self,

@@ -232,8 +232,8 @@ fn check_counts_rows_at_scale_for_old_and_new_agents() {
     }
 }
 
-/// Builds a cluster with pods named `web` in these namespaces, and agents in `ovn-kubernetes` and `agents`.
-/// Each agent returns its pod's name as the router, which shows which agent was used.
+/// Builds a cluster with pods named `web` in these namespaces, and agents in `ovn-kubernetes` and
+/// `agents`. Each agent returns its pod's name as the router, which shows which agent was used.
 fn with_pods(namespaces: &[&str]) -> Plugin {
     let mut cluster = neighsteer_tests::apiserver::Cluster::new(|pod, _| {
         let mut why = recorded("why");

@@ -19,7 +19,8 @@ fn viewer_rights() -> Vec<Right> {
     rights_in(&lines.join("\n")).concat()
 }
 
-/// Builds a cluster with a current agent on node-000, release a98ed01 on node-001, and no listener on node-002.
+/// Builds a cluster with a current agent on node-000, release a98ed01 on node-001, and no listener
+/// on node-002.
 fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
     let mut cluster = Cluster::new(move |_, words| exec(&words[1..]));
     for number in 0..3 {

@@ -119,7 +119,7 @@ fn standby_agent_resumes_on_successor_exit_but_not_reload() {
 }
 
 #[test]
-fn an_agent_hands_over_after_a_reload() {
+fn agent_hands_over_after_reload() {
     let rig = Rig::start(1, &[]);
     let mut old = rig.steering_agent_with(&FLAGS);
     old.signal(Signal::SIGHUP).unwrap();

@@ -34,7 +34,8 @@ fn agent_command(rig: &Rig) -> Command {
     rig.command(&[&["agent"], &STEER[..]].concat())
 }
 
-/// Starts an agent and waits until it steers. Also returns the read and write ends of its log socket.
+/// Starts an agent and waits until it steers. Also returns the read and write ends of its log
+/// socket.
 fn start_with_log(rig: &Rig, mut command: Command) -> (Child, [UnixStream; 2]) {
     let (log, stderr) = UnixStream::pair().unwrap();
     log.set_read_timeout(Some(TIMEOUT)).unwrap();

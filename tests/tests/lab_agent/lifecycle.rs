@@ -29,7 +29,7 @@ fn sigterm_exits_cleanly_and_restart_restores_flows_and_flags() {
 }
 
 #[test]
-fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
+fn cleanup_reverts_only_the_agents_changes() {
     let rig = Rig::unmanaged(3, &[]);
     rig.remove_manager();
     // Simulate another program having set no-flood on one port.

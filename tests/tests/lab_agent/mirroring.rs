@@ -122,7 +122,8 @@ fn off_subnet_and_invalid_mac_bindings_are_not_mirrored() {
             .unwrap();
     }
 
-    // The mirror works in order: once the next binding is mirrored, the rows above have been processed.
+    // The mirror works in order: once the next binding is mirrored, the rows above have been
+    // processed.
     rig.lab
         .send_from_outside(&[reply(Ipv4Addr::new(172, 18, 7, 7))], Duration::ZERO)
         .unwrap();
@@ -149,7 +150,8 @@ fn deleting_a_source_row_keeps_the_followers_rows() {
     rig.lab
         .delete_mac_binding(Network::DEFAULT, "172.18.7.7")
         .unwrap();
-    // The mirror works in order: once the next binding is mirrored, the deletion has been processed.
+    // The mirror works in order: once the next binding is mirrored, the deletion has been
+    // processed.
     rig.lab
         .insert_mac_binding(
             Network::DEFAULT,

@@ -48,7 +48,7 @@ fn send_and_wait(rig: &Rig, times: usize) {
 }
 
 #[test]
-fn an_observing_agent_counts_and_changes_nothing() {
+fn observer_counts_frames_and_changes_nothing() {
     let rig = Rig::unmanaged(2, &[]);
     let flows = rig.lab.flows("br-ex").unwrap().len();
     let flags = rig.lab.no_flood_ports().unwrap();

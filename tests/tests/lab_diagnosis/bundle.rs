@@ -82,7 +82,8 @@ impl Laptop {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        // Copy in another process: running a file that this process had open for writing can fail with ETXTBSY.
+        // Copy in another process: running a file that this process had open for writing can fail
+        // with ETXTBSY.
         let mut install = Command::new("install");
         install.arg(binary().unwrap()).arg(dir.path());
         assert!(install.status().unwrap().success());

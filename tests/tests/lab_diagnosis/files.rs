@@ -62,7 +62,8 @@ fn compare_with_ovsdb_tool(lab: &Lab, file: &Path) -> usize {
     snapshot.tables.values().map(Vec::len).sum()
 }
 
-/// Copies the databases while they are in use, compares their rows, and runs the plugin on the copies.
+/// Copies the databases while they are in use, compares their rows, and runs the plugin on the
+/// copies.
 fn check(lab: &Lab) -> PluginOutput {
     lab.sync().unwrap();
     let dir = tempfile::tempdir().unwrap();

@@ -79,7 +79,7 @@ fn plugin_for(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
 }
 
 #[test]
-fn every_command_reads_the_answers_of_a_real_agent() {
+fn plugin_commands_work_with_real_agent() {
     let rig = Arc::new(Rig::build(Lab::builder().meter(false), 2, &[0]));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--datapath=xdp", "--http", HTTP]);

@@ -41,8 +41,8 @@ fn rig(version: OvnVersion) -> Rig {
         .age_threshold(86_400)
         .manager(false);
     let rig = Rig::build(builder, UDNS, &[]);
-    // The external host repeats MLDv2 reports for seconds (RFC 3810, section 6.1). Disable its IPv6, or the
-    // bridge would learn from them while a command runs.
+    // The external host repeats MLDv2 reports for seconds (RFC 3810, section 6.1). Disable its
+    // IPv6, or the bridge would learn from them while a command runs.
     let disable_ipv6 = format!("net/ipv6/conf/{EXTERNAL_INTERFACE}/disable_ipv6");
     rig.lab.external_netns().sysctl(&disable_ipv6, "1").unwrap();
     let snooping = ["set", "bridge", BRIDGE, "mcast_snooping_enable=true"];
@@ -197,7 +197,8 @@ fn learn_host(rig: &Rig, mac: Mac, ip: Ipv4Addr, networks: &[u16]) {
     rig.wait_for_bindings(IpAddr::V4(ip), networks);
 }
 
-/// Returns the state that changed while `action` ran. `learners` are the networks that learn from a new host's reply.
+/// Returns the state that changed while `action` ran. `learners` are the networks that learn from a
+/// new host's reply.
 fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<String> {
     learn_host(rig, GATEWAY_MAC, GATEWAY_IPV4, &[0, 1, 2, 3]);
     eventually("flows for all four bindings", || {
@@ -210,7 +211,8 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
 
     let before = state(rig);
     action();
-    // OVN processes frames in order. Once it has learned the marker, it has seen any frame that a trace leaked.
+    // OVN processes frames in order. Once it has learned the marker, it has seen any frame that a
+    // trace leaked.
     let (marker_mac, ip) = MARKER_HOST;
     learn_host(rig, marker_mac, ip, learners);
     let after = state(rig);
@@ -220,8 +222,8 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
         // Routers announce themselves to each other for a while.
         let is_binding =
             line.starts_with("OVN_Southbound: \"MAC_Binding") || line.starts_with("br-int");
-        // The bridge treats such an announcement as an ARP request, and learns flows for the node's address and
-        // the routers' masquerade addresses.
+        // The bridge treats such an announcement as an ARP request, and learns flows for the node's
+        // address and the routers' masquerade addresses.
         let is_announced = |last: u8| line.contains(&format!("arp_spa=0.0.0.{last}/0.0.3.255"));
         let is_learned_flow = line.starts_with("br-ex: cookie=0x6e656967")
             && line.contains("table=52")

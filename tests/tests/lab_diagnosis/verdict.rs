@@ -152,7 +152,8 @@ fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
     }
 }
 
-/// Moves `addresses` IPs to a new MAC, and compares the updated rows with the verdict. Returns whether all were updated.
+/// Moves `addresses` IPs to a new MAC, and compares the updated rows with the verdict. Returns
+/// whether all were updated.
 fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
     let routers = need["routers"].as_u64().unwrap();
     let rate = need["meter_rate"].as_u64().unwrap();

@@ -17,7 +17,7 @@ use neighsteer_tests::{
 };
 
 #[test]
-fn a_pause_stops_healing_and_the_repair_after_it_is_visible() {
+fn pause_stops_healing_and_later_repair_is_reported() {
     let rig = Rig::on(Lab::builder().pods([1]).start().unwrap());
     let start_server = || {
         let runtime = tokio::runtime::Builder::new_current_thread()

@@ -29,7 +29,8 @@ pub(crate) enum Mode {
     Steering,
 }
 
-/// Starts a node with two UDNs and OVN-Kubernetes' fan-out, and waits for the agent's first readings.
+/// Starts a node with two UDNs and OVN-Kubernetes' fan-out, and waits for the agent's first
+/// readings.
 pub(crate) fn start_node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
     let rig = Rig::build(builder, 2, &[0, 1]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
@@ -409,7 +410,8 @@ fn address_conflict_advice_matches_likely_cause() {
 #[test]
 fn self_induced_reply_flood_is_attributed_to_node() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
-    // Send requests out of the uplink, like OVN's probes. The eBPF program counts the replies even if the bridge drops them.
+    // Send requests out of the uplink, like OVN's probes. The eBPF program counts the replies even
+    // if the bridge drops them.
     rig.lab.pause_manager().unwrap();
     rig.lab
         .ofctl_on("br-ex", &["add-flow"], &["priority=200,arp,actions=drop"])

@@ -144,7 +144,8 @@ fn busy_network_raises_no_incidents() {
         run_on_host(&hosts[3], &[&["ip", "addr", "add"][..], &address].concat());
         run_on_host(&hosts[3], &["ping", "-c", "1", &NODE_IPV6.to_string()]);
 
-        // A VM migrates off this node and announces itself from outside. A bond failover looks the same.
+        // A VM migrates off this node and announces itself from outside. A bond failover looks the
+        // same.
         let announcements = vec![arp_announcement(MAC_A, SHARED); 5];
         let pace = Duration::from_millis(50);
         rig.lab

@@ -194,7 +194,7 @@ fn load_sharing_is_healthy_while_steering() {
 }
 
 #[test]
-fn one_request_that_two_hosts_reply_to_names_both() {
+fn duplicate_replies_report_both_hosts() {
     for mode in [Mode::Observing, Mode::Steering] {
         let (rig, _agent) = start_node(Lab::builder(), mode);
         let [one, other] = add_sharing_hosts(&rig, "eth0").map(|host| host.mac());

@@ -68,7 +68,8 @@ fn block_tcp_port(namespace: &Namespace, port: u16) {
     }
 }
 
-/// Adds permanent neighbour entries for this node, so that the host sends no ARP request or NS, like a router whose entries last for hours.
+/// Adds permanent neighbour entries for this node, so that the host sends no ARP request or NS,
+/// like a router whose entries last for hours.
 fn pin_node_entries(namespace: &Namespace, interface: &str) {
     for node in [IpAddr::from(NODE_IPV4), NODE_IPV6.into()] {
         ip(

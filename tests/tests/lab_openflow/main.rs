@@ -1,4 +1,5 @@
-//! The OpenFlow client, plans and flows on a real ovs-vswitchd without OVN. ovs-ofctl and `ofproto/trace` are the oracles.
+//! The OpenFlow client, plans and flows on a real ovs-vswitchd without OVN. ovs-ofctl and
+//! `ofproto/trace` are the oracles.
 
 mod equivalence;
 mod faults;

@@ -54,7 +54,8 @@ impl Ovs {
         self.0.vsctl(arguments).unwrap();
     }
 
-    /// Runs ovs-ofctl on the bridge with OpenFlow 1.3: `command` before its name, `arguments` after.
+    /// Runs ovs-ofctl on the bridge with OpenFlow 1.3: `command` before its name, `arguments`
+    /// after.
     pub fn ofctl(&self, command: &[&str], arguments: &[&str]) -> String {
         let options = [&["-O", "OpenFlow13"], command].concat();
         self.0.ofctl(&options, BRIDGE, arguments).unwrap()

@@ -19,7 +19,8 @@ const SHAPES: [(&str, u64, Option<u64>); 4] = [
     ("some", 1, Some(8)),
 ];
 
-/// Builds a table with every atom in every shape, and every pair of atoms as an optional pair and a map.
+/// Builds a table with every atom in every shape, and every pair of atoms as an optional pair and a
+/// map.
 fn schema() -> (serde_json::Value, Vec<String>) {
     let mut columns = serde_json::Map::new();
     let mut add = |name: String, key: &str, value: Option<&str>, min, max: Option<u64>| {

@@ -52,7 +52,7 @@ on_both_versions! {
     missed_failover_reaches_followers_after_restart,
     deleted_meters_are_restored,
     known_neighbours_stay_reachable_during_scan_by_default,
-    a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac_is_not,
+    redirect_applies_only_to_gateway_traffic,
     redirect_does_not_split_host_or_uplink_megaflows,
     redirect_skips_routed_traffic_while_a_next_hop_uses_old_mac,
     redirect_survives_bond_member_failure,

@@ -75,9 +75,7 @@ fn wait_for_output(rig: &Rig, arguments: &[&str], text: &str, before: impl Fn())
     });
 }
 
-pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac_is_not(
-    version: OvnVersion,
-) {
+pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
     let rig = rig(version);
     let before = with_mac(&[GATEWAYS, HOSTS].concat(), GATEWAY_MAC);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();

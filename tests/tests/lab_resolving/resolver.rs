@@ -445,7 +445,8 @@ pub fn reply_from_host_reaches_waiting_follower(version: OvnVersion) {
         status["mirror"]["br-ex"]["unanswered"] == 1
     });
 
-    // Linux ignores a request whose sender is one of its own addresses, so the test sends the reply.
+    // Linux ignores a request whose sender is one of its own addresses, so the test sends the
+    // reply.
     let reply = [arp_reply(BRIDGE_MAC, address, BRIDGE_MAC, NODE_IPV4)];
     rig.lab
         .send(rig.lab.node_netns(), "br-ex", &reply, Duration::ZERO)

@@ -6,7 +6,7 @@ use neighsteer_tests::lab::OvnVersion;
 use serde_json::Value;
 
 #[test]
-fn the_demo_succeeds_on_a_small_node_and_prints_json() {
+fn demo_succeeds_on_small_node_and_prints_json() {
     check_demo(OvnVersion::default());
 }
 

@@ -285,7 +285,8 @@ fn only_default_router_and_host_answer_for_node_address() {
     let lab = Lab::builder().udns(3).start().unwrap();
     let is_reply =
         |frame: &[u8]| frame.starts_with(&GATEWAY_MAC.0) && frame.get(20..22) == Some(&[0, 2]);
-    // The legacy flows send the request to the default router twice: by explicit output and by flooding.
+    // The legacy flows send the request to the default router twice: by explicit output and by
+    // flooding.
     for (flows, expected) in [(FlowSet::Legacy, 3), (FlowSet::Base, 2)] {
         lab.set_flows(flows).unwrap();
         let capture = lab.capture_outside().unwrap();

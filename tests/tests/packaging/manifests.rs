@@ -118,7 +118,8 @@ async fn every_profile_applies_idempotently_and_deletes_cleanly() {
     let server = ApiServer::start().await.unwrap();
     let mut applied = 0;
     for file in files() {
-        // The mock server has no schemas. Another test validates the manifests against the Kubernetes types.
+        // The mock server has no schemas. Another test validates the manifests against the
+        // Kubernetes types.
         let apply = ["apply", "--validate=false"];
         let created = kubectl(&server, &apply, &file).await;
         assert!(

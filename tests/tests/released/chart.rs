@@ -13,7 +13,8 @@ fn schema(name: &str) -> Value {
     serde_json::from_slice(&fs::read(format!("{CHART}/{name}")).unwrap()).unwrap()
 }
 
-/// Renders the DaemonSet with these values, and returns it with its warnings. Returns `None` if Helm is missing.
+/// Renders the DaemonSet with these values, and returns it with its warnings. Returns `None` if
+/// Helm is missing.
 fn render(values: &str, is_upgrade: bool) -> Option<(Value, String)> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, values).unwrap();

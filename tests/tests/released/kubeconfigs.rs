@@ -7,7 +7,8 @@ use tokio_rustls::rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 
 use crate::network::{Network, SERVED, plugin};
 
-/// Starts a server with `ca.crt` and `ca.key`, and returns its port. `other.crt` is an unrelated certificate.
+/// Starts a server with `ca.crt` and `ca.key`, and returns its port. `other.crt` is an unrelated
+/// certificate.
 fn network() -> (Network, u16) {
     let names = ["127.0.0.1", "0.0.0.0"].map(str::to_owned);
     let own = rcgen::generate_simple_self_signed(names.clone()).unwrap();

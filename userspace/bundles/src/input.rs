@@ -76,7 +76,8 @@ impl Input {
         self.bytes.as_deref()
     }
 
-    /// The input's path joined with `place`, a path inside the input. Any pipe, even `<(…)`, is written as `-`.
+    /// The input's path joined with `place`, a path inside the input. Any pipe, even `<(…)`, is
+    /// written as `-`.
     pub(crate) fn path(&self, place: &str) -> PathBuf {
         let mut path = if self.bytes.is_some() {
             PathBuf::from("-")

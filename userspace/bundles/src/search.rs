@@ -294,7 +294,8 @@ impl Visitor for Searcher<'_> {
                 _ => true,
             };
         }
-        // Most files around a bundle are not archives. That is an error only if the name suggests an archive.
+        // Most files around a bundle are not archives. That is an error only if the name suggests
+        // an archive.
         let is_expected = matches!(error, Error::NoArchive) && !is_named_like_bundle(place);
         if place.is_empty() {
             self.refusal.get_or_insert(error);

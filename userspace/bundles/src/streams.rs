@@ -63,7 +63,8 @@ impl Allowance {
     }
 }
 
-/// How many more bytes and compressed streams may be unpacked from one input: the guard against decompression bombs.
+/// How many more bytes and compressed streams may be unpacked from one input: the guard against
+/// decompression bombs.
 #[derive(Debug)]
 pub(crate) struct Budget {
     /// Decompressed bytes, summed over all layers.
@@ -169,8 +170,9 @@ impl<R: Read> Read for Limited<'_, R> {
     }
 }
 
-/// The compressed input of a gzip or deflate decoder. Reading fails once the decoder has consumed more than
-/// [`MAX_BYTES_WITHOUT_OUTPUT`] bytes without output, because empty gzip members and deflate blocks still cost time.
+/// The compressed input of a gzip or deflate decoder. Reading fails once the decoder has consumed
+/// more than [`MAX_BYTES_WITHOUT_OUTPUT`] bytes without output, because empty gzip members and
+/// deflate blocks still cost time.
 struct Packed<'a, R> {
     reader: R,
     streams: &'a Allowance,

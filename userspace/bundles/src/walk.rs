@@ -104,7 +104,8 @@ struct Walk<'a> {
     root: PathBuf,
 }
 
-/// How many more layers of nesting, and how much memory, the archives inside the current archive may use.
+/// How many more layers of nesting, and how much memory, the archives inside the current archive
+/// may use.
 #[derive(Clone, Copy)]
 struct NestingLimits {
     layers: usize,
@@ -356,7 +357,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Visits an entry of an archive. An entry that cannot be read fails the archive only if it has used up the budget.
+    /// Visits an entry of an archive. An entry that cannot be read fails the archive only if it has
+    /// used up the budget.
     fn visit_archive_entry<R: Read>(
         &mut self,
         place: &str,

@@ -1,7 +1,7 @@
 //! A macro that returns the git commit from which a program is built.
 //!
-//! A build script would make cargo rebuild a package's library after each commit. With a macro, cargo rebuilds only the
-//! `main.rs` that calls it.
+//! A build script would make cargo rebuild a package's library after each commit. With a macro,
+//! cargo rebuilds only the `main.rs` that calls it.
 
 use std::{
     env,

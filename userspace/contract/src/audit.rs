@@ -17,7 +17,8 @@ pub struct Audit<T = Text, F = Finding> {
     #[serde(default)]
     pub findings: First<F>,
     pub lookups: List<Lookups<T>>,
-    /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows for the resolver.
+    /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows for the
+    /// resolver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolver_lease: Option<bool>,
     /// A description of each finding. Not reported by 0.1.0 and earlier.

@@ -65,7 +65,8 @@ pub struct BridgeChanges<T = Text, Flows = Count> {
     pub static_fdb: Vec<String>,
     /// Number of neighbours that would not be mirrored because of the `--mirror-neighbours` limit.
     pub neighbours_left_out: usize,
-    /// The mirror's mode (`all` or `asked`) and the reason for it; `None` if nothing would be mirrored.
+    /// The mirror's mode (`all` or `asked`) and the reason for it; `None` if nothing would be
+    /// mirrored.
     pub mirror: Option<MirrorMode<T>>,
 }
 

@@ -85,10 +85,11 @@ pub struct Claim<T = Text> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
-    /// When another host last sent a gratuitous ARP, or a broadcast or multicast ARP reply, NA or RA, for the address,
-    /// in ms since the epoch.
+    /// When another host last sent a gratuitous ARP, or a broadcast or multicast ARP reply, NA or
+    /// RA, for the address, in ms since the epoch.
     pub announced_ms: Option<i64>,
-    /// When another host last sent this node a unicast ARP reply, NA or RA for the address, in ms since the epoch.
+    /// When another host last sent this node a unicast ARP reply, NA or RA for the address, in ms
+    /// since the epoch.
     pub replied_ms: Option<i64>,
     /// Send time of the latest TCP SYN or echo request that was answered, in ms since the epoch.
     /// For a next hop, this includes packets to remote hosts behind it.

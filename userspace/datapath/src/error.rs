@@ -127,7 +127,8 @@ pub enum DatapathError {
     },
 }
 
-/// Converts an error into "cannot `action`", or into [`DatapathError::Permission`] for `EPERM` and `EACCES`.
+/// Converts an error into "cannot `action`", or into [`DatapathError::Permission`] for `EPERM` and
+/// `EACCES`.
 pub(crate) fn cannot<E: Into<BoxedError>>(action: impl Display) -> impl FnOnce(E) -> DatapathError {
     move |source| {
         let source = source.into();

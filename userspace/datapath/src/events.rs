@@ -10,7 +10,8 @@ use neighsteer_common::{
 
 use super::{error::DatapathError, read};
 
-/// An ARP or NDP frame that the program has reported: a neighbour's first frame, or a frame that failed a check.
+/// An ARP or NDP frame that the program has reported: a neighbour's first frame, or a frame that
+/// failed a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// When the frame was seen, in ns since boot, excluding time spent suspended.

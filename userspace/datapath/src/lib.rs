@@ -1,4 +1,5 @@
-//! Loads the embedded eBPF programs, attaches them to an interface, and reads their counters and events.
+//! Loads the embedded eBPF programs, attaches them to an interface, and reads their counters and
+//! events.
 //!
 //! Objects that must outlive the process are pinned in `<bpffs>/neighsteer/v<ABI>/<interface>/`:
 //!
@@ -25,8 +26,8 @@
 //! Any version that changes the meaning of a key or value must therefore also change the map
 //! definition or pin name.
 //!
-//! If an interface is renamed, the next attach moves its pins to a directory with the new name. If two interfaces have
-//! swapped names, one directory is temporarily called `%aside-<interface>`.
+//! If an interface is renamed, the next attach moves its pins to a directory with the new name. If
+//! two interfaces have swapped names, one directory is temporarily called `%aside-<interface>`.
 //!
 //! TCX is unavailable before Linux 6.6, so on older kernels the program is attached as a clsact
 //! filter and no link is pinned.

@@ -25,8 +25,8 @@ pub(crate) struct OpenLink {
     pub(crate) link: FdLink,
     pub(crate) link_type: Option<LinkType>,
     pub(crate) program_id: u32,
-    /// Index of the interface in the network namespace that it belongs to; `None` when the interface
-    /// is gone.
+    /// Index of the interface in the network namespace that it belongs to; `None` when the
+    /// interface is gone.
     pub(crate) interface_index: Option<u32>,
     /// Whether the link is at tc ingress or egress.
     attach_type: TcAttachType,
@@ -57,8 +57,8 @@ pub(crate) fn ingress(pins: &Pins) -> Option<OpenLink> {
 }
 
 impl OpenLink {
-    /// Whether the link is attached to the interface with `interface_index` in our network namespace. Without the
-    /// permission to list TCX programs, only the index is compared.
+    /// Whether the link is attached to the interface with `interface_index` in our network
+    /// namespace. Without the permission to list TCX programs, only the index is compared.
     pub(crate) fn is_on(&self, interface_index: u32) -> bool {
         self.interface_index == Some(interface_index)
             && self.runs_on(interface_index) != Some(false)
@@ -78,8 +78,8 @@ impl OpenLink {
     /// Closes an unpinned link and waits for its program to detach. The kernel does this
     /// asynchronously once the last reference is dropped.
     ///
-    /// Returns `false` if the program still runs after `DETACH_TIMEOUT`: another process may hold the link. Without the
-    /// permission to list TCX programs, returns `true` at once.
+    /// Returns `false` if the program still runs after `DETACH_TIMEOUT`: another process may hold
+    /// the link. Without the permission to list TCX programs, returns `true` at once.
     pub(crate) fn wait_until_gone(self, interface_index: u32) -> bool {
         drop(self.link);
         let deadline = Instant::now() + DETACH_TIMEOUT;
@@ -140,7 +140,8 @@ pub(crate) fn name_of(interface_index: u32) -> Option<String> {
     if_indextoname(interface_index).ok()?.into_string().ok()
 }
 
-/// The interface index and tc direction of a link that this process has open, from `/proc/self/fdinfo`.
+/// The interface index and tc direction of a link that this process has open, from
+/// `/proc/self/fdinfo`.
 fn attach_point(link_id: u32) -> Option<(Option<u32>, TcAttachType)> {
     for entry in fs::read_dir("/proc/self/fdinfo").ok()? {
         // Another thread may have closed the descriptor in the meantime.

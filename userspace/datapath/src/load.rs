@@ -211,7 +211,8 @@ pub(crate) fn load_with_retries(
     load().map_err(explain_error)
 }
 
-/// Converts an error into "cannot load the program", or into `Permission`. Not for rejections by the verifier.
+/// Converts an error into "cannot load the program", or into `Permission`. Not for rejections by
+/// the verifier.
 pub(crate) fn refused(source: ProgramError) -> DatapathError {
     cannot("load the program")(source)
 }

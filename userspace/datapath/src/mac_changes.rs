@@ -46,15 +46,16 @@ pub struct MacChange {
     /// The first [`abi::EVENT_BYTES`] bytes of the Ethernet frame, with any stripped VLAN tag
     /// reinserted.
     pub frame: Vec<u8>,
-    /// Time since the frame arrived. It can be long, because reports survive a restart of the agent.
+    /// Time since the frame arrived. It can be long, because reports survive a restart of the
+    /// agent.
     pub age: Duration,
-    /// Number of frames lost to a full ring buffer since the last report was read. The lost frames may be newer than
-    /// this report.
+    /// Number of frames lost to a full ring buffer since the last report was read. The lost frames
+    /// may be newer than this report.
     pub lost: u32,
 }
 
-/// Reads an uplink's [`MacChange`] reports. There must be only one reader at a time, because each keeps its own
-/// position.
+/// Reads an uplink's [`MacChange`] reports. There must be only one reader at a time, because each
+/// keeps its own position.
 #[doc(hidden)]
 pub struct MacChanges {
     ring: RingBuf<MapData>,
@@ -77,7 +78,8 @@ impl MacChanges {
         })
     }
 
-    /// Takes the oldest report. The descriptor becomes readable again only after this has returned `None`.
+    /// Takes the oldest report. The descriptor becomes readable again only after this has returned
+    /// `None`.
     #[expect(
         clippy::should_implement_trait,
         reason = "`None` is not the end: more reports may come"

@@ -19,8 +19,8 @@ const MAX_BYTES: u16 = 256;
 /// `TP_STATUS_VLAN_VALID` in the status of `tpacket_auxdata`.
 const HAS_TAG: u32 = 1 << 4;
 
-/// A classic BPF filter that accepts only ARP and ICMPv6. Otherwise a busy uplink's traffic would push the replies out
-/// of the socket's buffer.
+/// A classic BPF filter that accepts only ARP and ICMPv6. Otherwise a busy uplink's traffic would
+/// push the replies out of the socket's buffer.
 const FILTER: [SockFilter; 7] = [
     SockFilter::new(0x28, 0, 0, 12),     // ldh: the EtherType
     SockFilter::new(0x15, 3, 0, 0x0806), // jeq: ARP, accept
@@ -43,7 +43,8 @@ setsockopt_impl!(
     nix::sys::socket::sockopt::SetBool
 );
 
-/// A packet socket for ARP and ICMPv6 on all interfaces, in the network namespace of the thread that opened it.
+/// A packet socket for ARP and ICMPv6 on all interfaces, in the network namespace of the thread
+/// that opened it.
 #[derive(Debug)]
 pub struct NeighborSocket(Socket);
 
@@ -75,8 +76,8 @@ impl NeighborSocket {
         Ok(None)
     }
 
-    /// The next frame in either direction: its interface's index, whether it is outgoing, and its bytes. `None` once
-    /// `deadline` has passed.
+    /// The next frame in either direction: its interface's index, whether it is outgoing, and its
+    /// bytes. `None` once `deadline` has passed.
     ///
     /// # Errors
     /// If the socket fails.

@@ -17,12 +17,14 @@ pub(super) struct PinDirectory {
     pub(super) name: String,
     /// Whether the directory was temporarily moved aside during a rename.
     pub(super) is_aside: bool,
-    /// The current name of the interface that the pinned link is attached to, if it is in our network namespace.
+    /// The current name of the interface that the pinned link is attached to, if it is in our
+    /// network namespace.
     pub(super) attached_to: Option<String>,
 }
 
 impl PinDirectory {
-    /// The interface that owns the pins: the link's interface, or else the one that the directory is named after.
+    /// The interface that owns the pins: the link's interface, or else the one that the directory
+    /// is named after.
     pub(super) fn owner(&self) -> &str {
         self.attached_to.as_deref().unwrap_or(&self.name)
     }

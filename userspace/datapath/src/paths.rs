@@ -132,7 +132,8 @@ impl Paths {
         self.sets.get(&key.set, 0).ok()?.find(key.id).copied()
     }
 
-    /// Takes the oldest report. The descriptor becomes readable again only after this has returned `None`.
+    /// Takes the oldest report. The descriptor becomes readable again only after this has returned
+    /// `None`.
     pub fn next_report(&mut self) -> Option<PathReport> {
         loop {
             if let Some(report) = decode(&self.reports.next()?) {

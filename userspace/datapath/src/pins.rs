@@ -35,7 +35,8 @@ impl Pins {
         Self::of_version(bpffs, &own_version(), interface)
     }
 
-    /// The pins of `interface` under the ABI version whose directory is named `version`, such as `v5`.
+    /// The pins of `interface` under the ABI version whose directory is named `version`, such as
+    /// `v5`.
     pub(crate) fn of_version(bpffs: &Path, version: &str, interface: &str) -> Self {
         let directory = versions(bpffs).join(version).join(escape(interface));
         Self { directory }
@@ -60,7 +61,8 @@ impl Pins {
         self.directory.join(name.to_ascii_lowercase())
     }
 
-    /// The names and pin paths of the maps that the next attachment reuses, except [`crate::mac_changes::MAPS`].
+    /// The names and pin paths of the maps that the next attachment reuses, except
+    /// [`crate::mac_changes::MAPS`].
     pub(crate) fn maps(&self) -> [(&'static str, PathBuf); 9] {
         [
             abi::COUNTERS,
@@ -112,8 +114,9 @@ impl Pins {
         self.directory.join("link-next")
     }
 
-    /// Removes all pins, and returns whether there were any. Links are removed first, so that the program stops
-    /// before its maps are removed. After a failure the other pins are still removed, and the first error is returned.
+    /// Removes all pins, and returns whether there were any. Links are removed first, so that the
+    /// program stops before its maps are removed. After a failure the other pins are still removed,
+    /// and the first error is returned.
     pub(crate) fn remove_all(&self) -> Result<bool, DatapathError> {
         let directory = &self.directory;
         let names = entries(directory).map_err(cannot(format!("list {}", directory.display())));

@@ -77,7 +77,8 @@ pub struct CheckCounter {
 /// The counts of failed checks on one interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Checks {
-    /// One counter for each check that a frame has failed, sorted by interface index, direction and check.
+    /// One counter for each check that a frame has failed, sorted by interface index, direction and
+    /// check.
     pub failed: Vec<CheckCounter>,
     /// Number of invalid frames that the program has dropped.
     pub dropped: u64,
@@ -196,7 +197,8 @@ pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathErr
         open(interface, bpffs, abi::NEIGHBOURS, TryFrom::try_from)?;
     // The map outlives an interface that is recreated under the same name.
     let index = if_nametoindex(interface).unwrap_or_default();
-    // If an entry is evicted during the read, the kernel restarts the iteration. `take` bounds that.
+    // If an entry is evicted during the read, the kernel restarts the iteration. `take` bounds
+    // that.
     let entries = map
         .iter()
         .take(2 * abi::NEIGHBOURS_MAX_ENTRIES)
@@ -257,8 +259,9 @@ pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, Datapa
     Ok(requested.collect())
 }
 
-/// The addresses with unanswered TCP SYNs or echo requests. Each comes with the time ([`now_ns`]) of the first attempt
-/// since the last packet from [`abi::Attempts::answered_by`], if there is one. Empty with XDP.
+/// The addresses with unanswered TCP SYNs or echo requests. Each comes with the time ([`now_ns`])
+/// of the first attempt since the last packet from [`abi::Attempts::answered_by`], if there is one.
+/// Empty with XDP.
 ///
 /// # Errors
 /// If nothing is attached, the attached program predates these maps, or they cannot be read.
@@ -283,8 +286,8 @@ pub fn unanswered(
     Ok(with_silence.collect())
 }
 
-/// Filters `macs` to those from which `interface` has received a unicast ARP reply, NA or RA for `address` since
-/// `since_ns` ([`now_ns`]). Looks up only their map entries.
+/// Filters `macs` to those from which `interface` has received a unicast ARP reply, NA or RA for
+/// `address` since `since_ns` ([`now_ns`]). Looks up only their map entries.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
@@ -383,8 +386,8 @@ pub struct Attachment {
     pub renamed: Option<String>,
 }
 
-/// The pinned attachments of our ABI version, sorted by interface. Skips a directory that has neither a program nor a
-/// link, or is set aside during a rename.
+/// The pinned attachments of our ABI version, sorted by interface. Skips a directory that has
+/// neither a program nor a link, or is set aside during a rename.
 ///
 /// # Errors
 /// If the pins cannot be listed.
@@ -416,7 +419,8 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
     Ok(attachments.collect())
 }
 
-/// The mode and ID of our program on the interface that a directory is named after; `None` if it does not run there.
+/// The mode and ID of our program on the interface that a directory is named after; `None` if it
+/// does not run there.
 fn running_program(found: &PinDirectory) -> Option<(Mode, u32)> {
     let interface_index = if_nametoindex(&*found.name).ok()?;
     if let Some(link) = links::ingress(&found.pins)

@@ -40,8 +40,8 @@ pub(super) fn lock(bpffs: &Path) -> (Option<File>, MutexGuard<'static, ()>) {
     (lock_file(bpffs), threads)
 }
 
-/// Locks bpffs against other processes. `None` if the lock is still held after [`LOCK_TIMEOUT`], or bpffs cannot be
-/// opened.
+/// Locks bpffs against other processes. `None` if the lock is still held after [`LOCK_TIMEOUT`], or
+/// bpffs cannot be opened.
 fn lock_file(bpffs: &Path) -> Option<File> {
     let directory = File::open(bpffs).ok()?;
     let deadline = Instant::now() + LOCK_TIMEOUT;

@@ -12,7 +12,8 @@ use secrecy::{ExposeSecret as _, SecretString};
 
 use crate::{credential_plugin::has_credentials, error::Error, warning::Warn};
 
-/// Merges kubeconfigs as kubectl does: the first file that defines a name or the current context wins.
+/// Merges kubeconfigs as kubectl does: the first file that defines a name or the current context
+/// wins.
 ///
 /// # Errors
 /// If kube cannot merge the files.

@@ -1,5 +1,5 @@
-//! Runs a kubeconfig's credential plugin (`exec`) as kubectl does: once, and again when its token expires. kube would
-//! run the plugin twice for each client, so a user would have to log in twice.
+//! Runs a kubeconfig's credential plugin (`exec`) as kubectl does: once, and again when its token
+//! expires. kube would run the plugin twice for each client, so a user would have to log in twice.
 
 use std::{
     io::{self, IsTerminal as _},

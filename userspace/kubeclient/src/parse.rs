@@ -74,8 +74,8 @@ fn parse_leniently(documents: &[Value]) -> Option<Kubeconfig> {
     serde_json::from_value(value).ok()
 }
 
-/// Recursively removes `null` fields and an empty `interactiveMode` from `value`, and adds the missing fields that kube
-/// requires as `""`. `key` is the name of the field that holds `value`.
+/// Recursively removes `null` fields and an empty `interactiveMode` from `value`, and adds the
+/// missing fields that kube requires as `""`. `key` is the name of the field that holds `value`.
 fn fill_defaults(value: &mut Value, key: &str) {
     match value {
         Value::Array(items) => {

@@ -33,7 +33,8 @@ pub(crate) struct Args {
     /// The output format [default: text]
     #[arg(short, long, global = true, value_name = "FORMAT")]
     pub(crate) output: Option<Format>,
-    /// Read the bundles in this folder or archive; for `check` also a must-gather, a sosreport or database files
+    /// Read the bundles in this folder or archive; for `check` also a must-gather, a sosreport or
+    /// database files
     #[arg(long, global = true, value_name = "PATH")]
     pub(crate) from: Vec<PathBuf>,
     #[command(flatten)]
@@ -168,7 +169,8 @@ pub(crate) struct Selection {
     /// The agents' namespace, or for `why` the pod's
     #[arg(short, long, global = true, value_parser = name)]
     pub(crate) namespace: Option<String>,
-    /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, that of the context, or neighsteer]
+    /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, that of the
+    /// context, or neighsteer]
     #[arg(long, global = true, hide_short_help = true, value_name = "NAMESPACE", value_parser = name)]
     pub(crate) agent_namespace: Option<String>,
     /// The labels of the agents' pods
@@ -189,10 +191,12 @@ pub(crate) struct Selection {
     /// How many nodes are queried at a time
     #[arg(long, global = true, hide_short_help = true, value_name = "NODES", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=512))]
     pub(crate) parallel: u16,
-    /// The timeout for one node, such as 500ms, 20s or 2m [default: 15s for status, incidents and neighbours, else 1m]
+    /// The timeout for one node, such as 500ms, 20s or 2m [default: 15s for status, incidents and
+    /// neighbours, else 1m]
     #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = duration)]
     pub(crate) request_timeout: Option<Duration>,
-    /// The deadline for all nodes [default: --request-timeout for each round of --parallel nodes, at least four]
+    /// The deadline for all nodes [default: --request-timeout for each round of --parallel nodes,
+    /// at least four]
     #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = duration)]
     pub(crate) timeout: Option<Duration>,
 }
@@ -218,7 +222,8 @@ impl Selection {
     }
 }
 
-/// The flags of kubectl that choose a cluster and a user. The struct has no `Debug`, which would print the token.
+/// The flags of kubectl that choose a cluster and a user. The struct has no `Debug`, which would
+/// print the token.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Cluster, as in kubectl")]
 pub(crate) struct Access {

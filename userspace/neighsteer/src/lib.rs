@@ -1,5 +1,5 @@
-//! A node agent for OVN-Kubernetes. It steers ARP and NDP to one gateway router, and mirrors that router's MAC bindings
-//! to the others.
+//! A node agent for OVN-Kubernetes. It steers ARP and NDP to one gateway router, and mirrors that
+//! router's MAC bindings to the others.
 //!
 //! [`agent`] contains the daemon's I/O tasks, and [`cli`] implements the commands. The I/O-free
 //! logic lives in the `neighsteer-ovn` crate. See docs/contributing/architecture.md for an

@@ -1,4 +1,5 @@
-//! Escapes control characters in text from databases and from the wire, so that a terminal prints it as one line.
+//! Escapes control characters in text from databases and from the wire, so that a terminal prints
+//! it as one line.
 
 use std::{borrow::Cow, fmt::Write as _};
 

@@ -4,8 +4,8 @@
 //! express a match on a single bit of the VLAN priority (PCP), so such a flow is dumped with a
 //! different match and the deletion misses it.
 //!
-//! A lasting flow is therefore written as two halves, one for each value of that bit. Together they match the same frames
-//! as the ordinary flow. This crate reads them as one [`Flow`].
+//! A lasting flow is therefore written as two halves, one for each value of that bit. Together they
+//! match the same frames as the ordinary flow. This crate reads them as one [`Flow`].
 
 use std::collections::HashMap;
 
@@ -92,7 +92,8 @@ fn is_pcp_flow(flow: &Flow) -> bool {
     flow.key() == pcp_flow(flow.cookie).key()
 }
 
-/// Converts a decoded half of a lasting flow back to the whole flow. Other programs' flows are unchanged.
+/// Converts a decoded half of a lasting flow back to the whole flow. Other programs' flows are
+/// unchanged.
 pub(crate) fn strip_pcp_match(mut flow: Flow) -> Flow {
     if flow.cookie.is_own() {
         let other = &mut flow.matches.other;

@@ -196,8 +196,9 @@ impl Switch {
         Ok(meters.flatten().collect())
     }
 
-    /// Deletes, then adds flows, in one atomic bundle. A deletion needs the exact cookie, table, priority and match.
-    /// Meters that the new flows use are added first; a rejected meter is ignored.
+    /// Deletes, then adds flows, in one atomic bundle. A deletion needs the exact cookie, table,
+    /// priority and match. Meters that the new flows use are added first; a rejected meter is
+    /// ignored.
     ///
     /// # Errors
     /// Fails if the bridge is unreachable or rejects a request. If the bundle is rejected, no flows

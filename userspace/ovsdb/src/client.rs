@@ -108,7 +108,8 @@ impl Client {
             .map_err(|_| TransactError::TimedOut { after })?
     }
 
-    /// Like [`Client::transact`], but commits only if this client holds the lock named `lock` (see [`Lock::name`]).
+    /// Like [`Client::transact`], but commits only if this client holds the lock named `lock` (see
+    /// [`Lock::name`]).
     ///
     /// The check happens on the server, so it is safe even if the client has lost the lock without
     /// noticing. The lock assertion is omitted from the results. If `operations` is empty, this

@@ -17,7 +17,8 @@ use super::{
     session::{Session, Transaction},
 };
 
-/// The task that owns a [`super::Client`]'s connection: it reconnects, sends transactions and receives row updates.
+/// The task that owns a [`super::Client`]'s connection: it reconnects, sends transactions and
+/// receives row updates.
 #[must_use = "nothing happens until it runs"]
 #[derive(Debug)]
 pub struct Driver {
@@ -27,7 +28,8 @@ pub struct Driver {
 }
 
 impl Drop for Driver {
-    /// Makes `Monitor::next` return `None` after the queued events, and resets all locks to `Unknown`.
+    /// Makes `Monitor::next` return `None` after the queued events, and resets all locks to
+    /// `Unknown`.
     fn drop(&mut self) {
         self.shared.close();
     }

@@ -26,8 +26,8 @@ pub struct Options {
     /// and after twice this long it disconnects. Zero disables the probe. `None` means
     /// [`Options::PROBE_INTERVAL`], or [`Options::LOCAL_PROBE_INTERVAL`] on Unix sockets.
     pub probe_interval: Option<Duration>,
-    /// The timeout for connecting to one server, including the TLS handshake. In `Snapshot::fetch_with`, it covers
-    /// reading the rows too.
+    /// The timeout for connecting to one server, including the TLS handshake. In
+    /// `Snapshot::fetch_with`, it covers reading the rows too.
     pub connect_timeout: Duration,
     /// The timeout for connecting and receiving the initial rows, which applies even if data is
     /// still arriving. Also used for condition changes and lock requests.
@@ -46,7 +46,8 @@ pub struct Options {
     pub dedicated_writer: bool,
     /// The delay after all remotes have failed, before they are tried again.
     pub backoff: Backoff,
-    /// Unused: the client never calls this function. The field exists for compatibility with earlier releases.
+    /// Unused: the client never calls this function. The field exists for compatibility with
+    /// earlier releases.
     #[deprecated(note = "it is never called: leave it out")]
     pub on_step: fn(usize),
 }

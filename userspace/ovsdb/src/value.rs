@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct Uuid(pub uuid::Uuid);
 
 impl Uuid {
-    /// All zeros. No row has this UUID; as a transaction ID, it means that a monitor cannot be resumed.
+    /// All zeros. No row has this UUID; as a transaction ID, it means that a monitor cannot be
+    /// resumed.
     pub const NIL: Self = Self(uuid::Uuid::nil());
 
     /// Generates a random UUID, for inserts where the client assigns it.
@@ -146,7 +147,8 @@ impl Datum {
             .into_iter()
             .map(|(key, value)| (key.into(), value.into()))
             .collect();
-        // Reverse, so that the last pair survives: the sort is stable, and `dedup_by` keeps the first.
+        // Reverse, so that the last pair survives: the sort is stable, and `dedup_by` keeps the
+        // first.
         pairs.reverse();
         pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
         pairs.dedup_by(|(a, _), (b, _)| a == b);

@@ -12,8 +12,8 @@ use crate::files;
 /// The JSON pointer of the agent's container in a DaemonSet.
 pub(super) const CONTAINER: &str = "/spec/template/spec/containers/0";
 
-/// A template that renders the notes. `helm template` leaves them out, and `helm install --dry-run` may contact the
-/// caller's cluster.
+/// A template that renders the notes. `helm template` leaves them out, and `helm install --dry-run`
+/// may contact the caller's cluster.
 const NOTES: &str = r#"notes: {{ include (print .Template.BasePath "/NOTES.txt") . | toJson }}"#;
 
 /// Runs every check in this module. The chart is copied into `scratch` where needed.

@@ -23,7 +23,8 @@ const STATE_FILE: &str = "cluster.json";
 /// The subcommands of `cluster`.
 #[derive(clap::Subcommand)]
 pub(crate) enum Subcommand {
-    /// Bring up a cluster that stays until `down`. Its nodes have the image; the chart is not installed
+    /// Bring up a cluster that stays until `down`. Its nodes have the image; the chart is not
+    /// installed
     Up(Shape),
     /// Bring up a cluster, run the manual's commands on it, and take it down
     Test {

@@ -80,7 +80,8 @@ impl Reader {
         }
     }
 
-    /// Adds a summary such as `ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s`.
+    /// Adds a summary such as `ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out;
+    /// finished in 0.00s`.
     fn take_result(&mut self, result: &str) {
         let number = |label: &str| {
             result

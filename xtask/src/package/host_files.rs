@@ -65,7 +65,8 @@ pub(super) fn components(host_files: &[HostFile]) -> anyhow::Result<Vec<Value>> 
     Ok(components)
 }
 
-/// Returns the copyright files of the packages that own these files, and the licences that they cite.
+/// Returns the copyright files of the packages that own these files, and the licences that they
+/// cite.
 pub(super) fn licences(host_files: &[HostFile]) -> anyhow::Result<String> {
     let owners = host_files.iter().map(|file| owner(&file.from));
     let mut notices = String::new();

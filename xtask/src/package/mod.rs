@@ -33,7 +33,8 @@ pub(crate) struct Args {
     /// Package for arm64 nodes and DPUs, after `cargo xtask arm64 --release`
     #[arg(long)]
     arm64: bool,
-    /// Then install the packages on this Debian with systemd beside a lab: steer, upgrade, kill, roll back, remove. Run the image, too
+    /// Then install the packages on this Debian with systemd beside a lab: steer, upgrade, kill,
+    /// roll back, remove. Run the image, too
     #[arg(long, value_name = "RELEASE", conflicts_with = "arm64")]
     install: Option<Release>,
     /// The Debian package to upgrade from [default: this build under an older version]
@@ -48,7 +49,8 @@ pub(crate) struct Args {
     /// Put this build of the agent into the image, for amd64 or arm64
     #[arg(long, value_name = "FILE", requires = "image", conflicts_with_all = ["arm64", "profile"])]
     agent: Option<PathBuf>,
-    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin, or take its programs from FOLDER. Repeatable
+    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin, or take its
+    /// programs from FOLDER. Repeatable
     #[arg(long, value_name = "TARGET[=FOLDER]")]
     plugin_target: Vec<String>,
 }

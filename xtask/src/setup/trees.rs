@@ -74,7 +74,8 @@ pub(crate) const NEWEST: Tree = Tree {
     ..NEWER
 };
 
-/// OVS and OVN from Debian experimental, downloaded only if `--ovn` names a release newer than sid's.
+/// OVS and OVN from Debian experimental, downloaded only if `--ovn` names a release newer than
+/// sid's.
 const EXPERIMENTAL: Tree = Tree {
     name: "experimental",
     description: "Open vSwitch and OVN of Debian's experimental",

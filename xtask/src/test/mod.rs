@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// The test that runs the classifier on arm64. We only cross-compile when it is selected.
-const ARM64_TEST: &str = "the_classifier_says_on_arm64_of_the_corpus_what_it_says_here";
+const ARM64_TEST: &str = "corpus_verdicts_match_on_arm64";
 
 /// Environment variable set by the launcher to describe any missing privileges.
 const MISSING_PRIVILEGES: &str = "XTASK_MISSING_PRIVILEGES";
@@ -42,10 +42,12 @@ pub(crate) struct Args {
     /// Run only these tiers [default: unit, doc, pure, and with root also kernel and smoke]
     #[arg(long, value_enum, value_delimiter = ',')]
     tier: Vec<Tier>,
-    /// Run every tier, and the classifier on arm64. This installs a second compiler and emulates virtual machines
+    /// Run every tier, and the classifier on arm64. This installs a second compiler and emulates
+    /// virtual machines
     #[arg(long, conflicts_with = "tier")]
     all_tiers: bool,
-    /// Run only tests whose name contains this text. Without --tier, this searches all lab tests too
+    /// Run only tests whose name contains this text. Without --tier, this searches all lab tests
+    /// too
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
     /// Run integration tests on a minimal Debian 12 system, isolated from the host's programs

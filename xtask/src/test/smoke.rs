@@ -8,44 +8,44 @@ use std::collections::BTreeSet;
 pub(super) const TESTS: [(&str, &str); 11] = [
     (
         "lab_agent",
-        "observing::an_observing_agent_counts_and_changes_nothing",
+        "observing::observer_counts_frames_and_changes_nothing",
     ),
     (
         "lab_agent",
-        "lifecycle::cleanup_takes_everything_of_ours_off_and_nothing_else",
+        "lifecycle::cleanup_reverts_only_the_agents_changes",
     ),
     (
         "lab_agent",
-        "dpu::modes::a_dpu_with_the_gate_on_does_everything_for_ipv4",
+        "dpu::modes::dpu_steers_and_mirrors_ipv4_with_gate_on",
     ),
-    ("lab_agent", "handover::an_agent_hands_over_after_a_reload"),
+    ("lab_agent", "handover::agent_hands_over_after_reload"),
     (
         "lab_diagnosis",
-        "kubectl::every_command_reads_the_answers_of_a_real_agent",
+        "kubectl::plugin_commands_work_with_real_agent",
     ),
     (
         "lab_diagnosis",
-        "why::shared_lookup::a_neighbour_of_the_source_is_known_to_followers_and_so_is_its_stale_mac",
+        "why::shared_lookup::followers_share_source_binding_even_when_stale",
     ),
     (
         "lab_healing",
-        "settings::a_pause_stops_healing_and_the_repair_after_it_is_visible",
+        "settings::pause_stops_healing_and_later_repair_is_reported",
     ),
     (
         "lab_incidents",
-        "sharing::one_request_that_two_hosts_reply_to_names_both",
+        "sharing::duplicate_replies_report_both_hosts",
     ),
     (
         "lab_mirroring",
-        "static_rows::reach::pods_reach_other_nodes_by_static_rows_through_a_new_mac_and_a_node_that_leaves",
+        "static_rows::reach::static_rows_track_node_mac_changes_and_removal",
     ),
     (
         "lab_resolving",
-        "ovn_25_03::a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac_is_not",
+        "ovn_25_03::redirect_applies_only_to_gateway_traffic",
     ),
     (
         "lab_tools",
-        "demo::the_demo_succeeds_on_a_small_node_and_prints_json",
+        "demo::demo_succeeds_on_small_node_and_prints_json",
     ),
 ];
 

@@ -57,7 +57,8 @@ pub(super) struct Job {
     /// The binary's path, relative to the shared directory.
     program: String,
     arguments: Vec<String>,
-    /// Whether the job runs an agent. Such a job needs OVN and takes longest, so its machine keeps the normal priority.
+    /// Whether the job runs an agent. Such a job needs OVN and takes longest, so its machine keeps
+    /// the normal priority.
     has_agent: bool,
 }
 

@@ -33,7 +33,8 @@ const PARTIAL: &str = "partial.json";
 #[derive(Parser)]
 #[command(name = "neighsteer-bench", bin_name = "cargo xtask bench")]
 struct Args {
-    /// Run only the scenarios whose name contains this text: frames, pings, rows, hosts, rest, programs, gateway, start, nodes, churn, zone, files
+    /// Run only the scenarios whose name contains this text: frames, pings, rows, hosts, rest,
+    /// programs, gateway, start, nodes, churn, zone, files
     #[arg(value_name = "SCENARIO", value_delimiter = ',')]
     names: Vec<String>,
     /// The same as SCENARIO
@@ -66,7 +67,8 @@ struct Args {
     /// Read an earlier run from this file instead of measuring
     #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "only", "networks", "ovn", "ovnkube"])]
     from: Option<PathBuf>,
-    /// Keep the scenarios of this earlier run that the new run lacks; the report names their version
+    /// Keep the scenarios of this earlier run that the new run lacks; the report names their
+    /// version
     #[arg(long, value_name = "FILE")]
     keep: Option<PathBuf>,
 }

@@ -12,7 +12,8 @@ use super::limits::Past;
 use super::pods::{RETRY, TRIES};
 use super::record::{Record, Seen};
 
-/// A longer delay means that a pod has waited for a retry or a timer, which take at least half a second.
+/// A longer delay means that a pod has waited for a retry or a timer, which take at least half a
+/// second.
 const NOTICEABLE: Duration = Duration::from_millis(400);
 /// Maximum delay that may be blamed on a busy machine. Stall time is summed over all threads, so it
 /// has to be capped to avoid hiding a retry.

@@ -71,7 +71,7 @@ fn dpu_mode_observes_uplink_and_host_with_gate_off() {
 }
 
 #[test]
-fn a_dpu_with_the_gate_on_does_everything_for_ipv4() {
+fn dpu_steers_and_mirrors_ipv4_with_gate_on() {
     check(Case {
         mode: "dpu",
         gate: true,

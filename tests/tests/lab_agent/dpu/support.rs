@@ -18,7 +18,8 @@ pub fn dpu(udns: u16, representor: &str) -> Rig {
     rig
 }
 
-/// Starts an agent in DPU mode with extra flags. The long check interval fails any test that relies on polling.
+/// Starts an agent in DPU mode with extra flags. The long check interval fails any test that relies
+/// on polling.
 pub fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let sysfs = rig.lab.sysfs().display().to_string();
     let mode = [

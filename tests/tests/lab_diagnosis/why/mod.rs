@@ -34,7 +34,8 @@ const MAC_B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 /// Allows for several retries, since a single `why` run can take 20 s.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Starts a node with OVN-Kubernetes' fan-out flows, two UDNs, and pods in the default network and the first UDN.
+/// Starts a node with OVN-Kubernetes' fan-out flows, two UDNs, and pods in the default network and
+/// the first UDN.
 fn node() -> Rig {
     let rig = Rig::build(Lab::builder(), 2, &[0, 1]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();

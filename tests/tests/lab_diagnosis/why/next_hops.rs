@@ -194,7 +194,8 @@ fn stale_ecmp_route_and_ignored_policy_are_reported() {
     }
 }
 
-/// Adds routes through a dead node and a dead router, and asserts that only the router causes an incident.
+/// Adds routes through a dead node and a dead router, and asserts that only the router causes an
+/// incident.
 fn assert_only_dead_router_raises_incident(rig: &Rig, node: [&str; 2], flags: &[&str]) {
     let router = Network::DEFAULT.gateway_router();
     let port = Network::DEFAULT.external_port();

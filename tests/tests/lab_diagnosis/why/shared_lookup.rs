@@ -54,7 +54,7 @@ fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
 }
 
 #[test]
-fn a_neighbour_of_the_source_is_known_to_followers_and_so_is_its_stale_mac() {
+fn followers_share_source_binding_even_when_stale() {
     let (rig, _agent) = node(&[], "active");
     let binding = "(shared lookup of the source's MAC_Binding)";
     expect_reports(

@@ -1,4 +1,5 @@
-//! Static bindings wait until the wire has confirmed a node's MAC: a fabric may answer for all nodes with its own.
+//! Static bindings wait until the wire has confirmed a node's MAC: a fabric may answer for all
+//! nodes with its own.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},

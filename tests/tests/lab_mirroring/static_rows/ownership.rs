@@ -72,7 +72,8 @@ fn wait_for_their_gate(nodes: &Nodes, is_on: bool) {
         });
 }
 
-/// Inserts rows of node IPs without a mark, as OVN-Kubernetes' gate and earlier releases write them.
+/// Inserts rows of node IPs without a mark, as OVN-Kubernetes' gate and earlier releases write
+/// them.
 fn write_unmarked_rows(nodes: &Nodes) {
     for (port, ip, mac) in nodes.wanted() {
         let ip = ip.to_string();

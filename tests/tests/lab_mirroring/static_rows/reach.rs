@@ -28,7 +28,8 @@ fn assert_reachable(nodes: &Nodes, addresses: &[IpAddr]) {
 
 fn start() -> Nodes {
     let rig = Rig::build(Lab::builder(), UDNS, &[UDNS]);
-    // The host has the routers' MAC. It would probe a node 5 s after it has answered that node's request.
+    // The host has the routers' MAC. It would probe a node 5 s after it has answered that node's
+    // request.
     let delay = format!("/proc/sys/net/ipv6/neigh/{BRIDGE}/delay_first_probe_time");
     let written = rig.lab.node_netns().enter(|| fs::write(delay, "3600"));
     written.unwrap().unwrap();
@@ -42,7 +43,7 @@ fn peer_addresses(nodes: &Nodes) -> Vec<IpAddr> {
 const NEW_MAC: Mac = Mac([0x02, 0xcc, 0, 0, 0, 1]);
 
 #[test]
-fn pods_reach_other_nodes_by_static_rows_through_a_new_mac_and_a_node_that_leaves() {
+fn static_rows_track_node_mac_changes_and_removal() {
     let mut nodes = start();
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();

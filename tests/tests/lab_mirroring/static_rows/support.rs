@@ -32,7 +32,8 @@ impl Nodes {
         }
     }
 
-    /// Works like [`Nodes::on`], but without OVN-Kubernetes' static bindings of the masquerade addresses.
+    /// Works like [`Nodes::on`], but without OVN-Kubernetes' static bindings of the masquerade
+    /// addresses.
     pub fn on_bare(rig: Rig, peers: u8) -> Self {
         let manifests = rig.lab.manifests().unwrap();
         let peers = (1..=peers)

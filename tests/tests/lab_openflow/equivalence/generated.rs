@@ -61,7 +61,8 @@ fn expected_receivers(
         Decision::Flood => {
             let mut receivers = bridge.everybody_but_followers(port);
             if gateway.is_some_and(|id| id != vlan || inner != 0) {
-                // The host's port is in the gateway's VLAN only, and no flood brings two tags to it.
+                // The host's port is in the gateway's VLAN only, and no flood brings two tags to
+                // it.
                 receivers.remove(&bridge.group.bridge);
             }
             Some(receivers)

@@ -1,5 +1,5 @@
-//! The design's flows on real bridges of every kind: decisions and `ofproto/trace` agree, and each frame
-//! reaches exactly the receivers that the design names.
+//! The design's flows on real bridges of every kind: decisions and `ofproto/trace` agree, and each
+//! frame reaches exactly the receivers that the design names.
 
 mod bridges;
 mod generated;
@@ -265,8 +265,8 @@ async fn a_followers_broadcast_request_reaches_no_other_follower() {
     }
 }
 
-/// The static entry is in VLAN 0, so that `NORMAL` floods the frame's VLAN: the source gets a second
-/// copy (whose integration bridge drops it), and the secondary localnets see it.
+/// The static entry is in VLAN 0, so that `NORMAL` floods the frame's VLAN: the source gets a
+/// second copy (whose integration bridge drops it), and the secondary localnets see it.
 #[tokio::test]
 async fn a_tagged_unicast_frame_without_a_gateway_vlan_is_steered_and_floods_its_vlan() {
     let Some(mut lab) = Lab::start(ours()).await else {

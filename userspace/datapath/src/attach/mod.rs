@@ -1,4 +1,5 @@
-//! Attaches and pins the eBPF programs, and replaces earlier ones atomically. A failed attempt leaves nothing behind.
+//! Attaches and pins the eBPF programs, and replaces earlier ones atomically. A failed attempt
+//! leaves nothing behind.
 
 use aya::programs::TcAttachType;
 use neighsteer_common::abi::{self, Settings};
@@ -57,8 +58,8 @@ pub fn attach(options: &AttachOptions) -> Result<Attached, DatapathError> {
     attach_object(options, load::OBJECT)
 }
 
-/// Attaches the embedded program to a member of an Open vSwitch bond, so that all members report through one
-/// [`MacChanges`](crate::MacChanges).
+/// Attaches the embedded program to a member of an Open vSwitch bond, so that all members report
+/// through one [`MacChanges`](crate::MacChanges).
 ///
 /// `bond` lists all members, and is empty for a standalone interface. The other members use the
 /// first member's maps, so attach them after it, and again whenever it is re-attached.

@@ -31,12 +31,13 @@ pub struct InterfaceEntries {
     pub counted: u64,
     /// Counted entries that are incomplete or failed.
     pub unresolved: u64,
-    /// Permanent and externally learnt entries, which do not count against `gc_thresh3` since Linux 5.0.
+    /// Permanent and externally learnt entries, which do not count against `gc_thresh3` since Linux
+    /// 5.0.
     pub exempt: u64,
 }
 
-/// The number of entries in a family's neighbour table across all network namespaces, and its `gc_thresh3`. Unlike
-/// `/proc`, this works in any namespace.
+/// The number of entries in a family's neighbour table across all network namespaces, and its
+/// `gc_thresh3`. Unlike `/proc`, this works in any namespace.
 ///
 /// # Errors
 /// If there is no neighbour table for this address family.

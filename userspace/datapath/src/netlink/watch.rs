@@ -53,7 +53,8 @@ impl LinkWatch {
         self.table.borrow_and_update().clone()
     }
 
-    /// Waits for a change since [`Self::table`] or this method last returned, even one that was undone. Cancel-safe.
+    /// Waits for a change since [`Self::table`] or this method last returned, even one that was
+    /// undone. Cancel-safe.
     ///
     /// # Errors
     /// If the background task has exited.

@@ -84,7 +84,8 @@ fn system_roots() -> Option<Vec<Vec<u8>>> {
     Some(roots.iter().map(|der| der.to_vec()).collect())
 }
 
-/// Always `None`, so that the operating system verifies the certificate, as it does for Go on macOS and Windows.
+/// Always `None`, so that the operating system verifies the certificate, as it does for Go on macOS
+/// and Windows.
 #[cfg(not(target_os = "linux"))]
 fn system_roots() -> Option<Vec<Vec<u8>>> {
     None

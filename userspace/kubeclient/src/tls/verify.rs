@@ -27,7 +27,8 @@ const NO_AUTHORITY: &str = "the certificate authority lacks CA:TRUE or keyCertSi
 /// Verifies the certificate presented by the API server.
 #[derive(Debug)]
 pub struct Verifier {
-    /// The trusted certificates in DER. `None` with `insecure-skip-tls-verify`, which accepts every server.
+    /// The trusted certificates in DER. `None` with `insecure-skip-tls-verify`, which accepts every
+    /// server.
     pub roots: Option<Vec<Vec<u8>>>,
     pub algorithms: WebPkiSupportedAlgorithms,
 }

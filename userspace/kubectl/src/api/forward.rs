@@ -18,7 +18,8 @@ const PORT_PREFIX_LEN: usize = 2;
 const MAX_HEAD: usize = 8 << 10;
 
 impl Api {
-    /// Sends a GET to a pod's port, and returns the HTTP status and the body. Fails as soon as the response exceeds `max_mib` MiB.
+    /// Sends a GET to a pod's port, and returns the HTTP status and the body. Fails as soon as the
+    /// response exceeds `max_mib` MiB.
     pub(crate) async fn forward(
         &self,
         (container, port): (&Container, u16),

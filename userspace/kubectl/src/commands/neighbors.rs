@@ -92,7 +92,8 @@ pub(super) async fn run(
     Ok((report, coverage))
 }
 
-/// Fills `owners` from the Nodes, EgressIPs and services. Returns a note for each kind that could not be listed.
+/// Fills `owners` from the Nodes, EgressIPs and services. Returns a note for each kind that could
+/// not be listed.
 async fn find_owners(api: &Api, owners: &mut Owners) -> Vec<Text> {
     let all = |path| Query {
         path,

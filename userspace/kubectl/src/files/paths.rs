@@ -119,7 +119,8 @@ pub(super) fn is_named_like_attachment(path: &Path) -> bool {
     )
 }
 
-/// Whether `path` is a leftover central database on a node that now has the interconnect database `current`.
+/// Whether `path` is a leftover central database on a node that now has the interconnect database
+/// `current`.
 pub(super) fn is_replaced_by(path: &Path, current: &Path) -> bool {
     current
         .ancestors()

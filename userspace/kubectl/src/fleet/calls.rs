@@ -30,7 +30,8 @@ impl Fleet {
         Ok((stdout, exit))
     }
 
-    /// Runs a command with `--output json` in the agent's pod, and returns the parsed JSON and the exit code.
+    /// Runs a command with `--output json` in the agent's pod, and returns the parsed JSON and the
+    /// exit code.
     pub(crate) async fn json<T: DeserializeOwned>(
         &self,
         agent: &Agent,
@@ -56,7 +57,8 @@ impl Fleet {
         let parsed = spawn_blocking(move || {
             let mut reader = BufReader::new(reader);
             let parsed = serde_json::from_reader::<_, T>(&mut reader);
-            // Drain the output even if the JSON is invalid: the exit code follows it and explains the failure.
+            // Drain the output even if the JSON is invalid: the exit code follows it and explains
+            // the failure.
             io::copy(&mut reader, &mut io::sink()).map(|_| parsed)
         });
         let arguments = [arguments, &JSON_FLAGS].concat();

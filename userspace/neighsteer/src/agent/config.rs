@@ -156,7 +156,8 @@ pub struct Connection {
     pub ovs_run_directory: PathBuf,
     /// The node's mode (ordinary node, DPU or DPU's host), and the settings for the two DPU modes.
     pub host: HostConfig,
-    /// How long the agent waits at start for each database's first snapshot, and for the chassis to be configured.
+    /// How long the agent waits at start for each database's first snapshot, and for the chassis to
+    /// be configured.
     pub startup_timeout: Duration,
 }
 

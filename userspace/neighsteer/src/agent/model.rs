@@ -25,8 +25,8 @@ pub struct DesiredBridge {
     pub plan: BridgePlan,
     /// OpenFlow port numbers keyed by untruncated name, excluding LOCAL.
     pub ports: BTreeMap<Arc<str>, OfPort>,
-    /// Whether `--flows complete` is set: the plan has all ARP and NDP flows, so OVN-Kubernetes must not manage the
-    /// bridge.
+    /// Whether `--flows complete` is set: the plan has all ARP and NDP flows, so OVN-Kubernetes
+    /// must not manage the bridge.
     pub alone: bool,
     /// Whether gateway routers have their first external port on the bridge.
     pub has_routers: bool,
@@ -38,7 +38,8 @@ impl DesiredBridge {
         self.plan.shares_no_flood && !self.has_routers
     }
 
-    /// Whether OVN-Kubernetes could steer the bridge: it has gateway routers, or is the egress-gateway bridge.
+    /// Whether OVN-Kubernetes could steer the bridge: it has gateway routers, or is the
+    /// egress-gateway bridge.
     pub(crate) const fn may_be_taken_over(&self) -> bool {
         self.has_routers || self.is_egress_gateway()
     }
@@ -51,7 +52,8 @@ pub struct Model {
     topology: Topology,
     /// This chassis' gateway routers, cached until the rows change.
     local_routers: OnceLock<Vec<LocalRouter>>,
-    /// On a DPU, the host's representors and address; `None` on other nodes. The next [`Model::rebuild`] uses it.
+    /// On a DPU, the host's representors and address; `None` on other nodes. The next
+    /// [`Model::rebuild`] uses it.
     pub(crate) dpu: Option<Dpu>,
     /// The most recent source for each bridge. This lets a group keep its source if it disappears
     /// briefly, for example while the switch restarts.
@@ -106,7 +108,8 @@ impl Model {
         bridges
     }
 
-    /// Applies changed rows, but does not rebuild the topology. Returns whether `rebuild` is needed.
+    /// Applies changed rows, but does not rebuild the topology. Returns whether `rebuild` is
+    /// needed.
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let mut changed = false;
         for change in changes {

@@ -231,8 +231,8 @@ impl StateFile {
         self.shared().change(|state| state.sources = sources)
     }
 
-    /// The external ports at which an earlier release may have written `Static_MAC_Binding` rows without our ownership
-    /// mark.
+    /// The external ports at which an earlier release may have written `Static_MAC_Binding` rows
+    /// without our ownership mark.
     #[must_use]
     pub fn static_ports(&self) -> BTreeSet<Arc<str>> {
         self.shared().state.static_ports.clone()

@@ -95,8 +95,9 @@ enum Command {
     Stats(commands::datapath::StatsArgs),
     /// Classify the frames of a pcap, a pcapng or hex text
     ///
-    /// Each frame gets one line: its kind, the decision of the steering flows, and what is odd about it. The
-    /// eBPF program uses the same classifier. This command needs no privilege and no kernel support.
+    /// Each frame gets one line: its kind, the decision of the steering flows, and what is odd
+    /// about it. The eBPF program uses the same classifier. This command needs no privilege and no
+    /// kernel support.
     ///
     /// A frame that cannot be read is left out. The exit code is then 1.
     Classify(commands::classify::ClassifyArgs),
@@ -106,8 +107,8 @@ enum Command {
     Bindings(commands::bindings::BindingsArgs),
     /// Show the hosts of the external network, and their MAC bindings
     ///
-    /// The eBPF program counts the ARP and NDP frames of each host by the address that it claims. This command
-    /// queries the running agent, and sends nothing.
+    /// The eBPF program counts the ARP and NDP frames of each host by the address that it claims.
+    /// This command queries the running agent, and sends nothing.
     Neighbors(commands::neighbors::NeighborsArgs),
     /// Show rates, incidents and neighbours, refreshed every two seconds
     Top(commands::top::TopArgs),
@@ -119,47 +120,51 @@ enum Command {
     Incidents(commands::incidents::IncidentsArgs),
     /// Show which gateway routers share a bridge, and which are left out
     ///
-    /// This command reads the databases once and writes nothing. A running agent adds how the followers resolve
-    /// node IPs.
+    /// This command reads the databases once and writes nothing. A running agent adds how the
+    /// followers resolve node IPs.
     Topology(commands::topology::TopologyArgs),
     /// Say whether each bridge needs steering, and how it differs from the design
     ///
-    /// The design is OKEP-6691 with steering on. This command reads flows (with any cookie), port flags, the
-    /// forwarding table and addresses of every bridge that gateway routers share. It traces the fields of four
-    /// frames. It sends, learns and changes nothing.
+    /// The design is OKEP-6691 with steering on. This command reads flows (with any cookie), port
+    /// flags, the forwarding table and addresses of every bridge that gateway routers share. It
+    /// traces the fields of four frames. It sends, learns and changes nothing.
     ///
-    /// A finding is a rule of the design that does not hold, a flow that hands neighbour or multicast traffic to
-    /// several gateway routers, or a frame that needs more than Open vSwitch's limit of 4096 resubmits.
+    /// A finding is a rule of the design that does not hold, a flow that hands neighbour or
+    /// multicast traffic to several gateway routers, or a frame that needs more than Open vSwitch's
+    /// limit of 4096 resubmits.
     Audit(commands::audit::AuditArgs),
     /// Show what happens to a frame: the classifier's decision beside the flows that it takes
     ///
-    /// The frame comes as hex, as a capture, or as a neighbour's message. Open vSwitch gets the fields of the
-    /// frame and never the frame itself: nothing is sent, learned or changed. The answer names the parts of the
-    /// frame that have no field. Exit code 1 if the decision and the flows disagree.
+    /// The frame comes as hex, as a capture, or as a neighbour's message. Open vSwitch gets the
+    /// fields of the frame and never the frame itself: nothing is sent, learned or changed. The
+    /// answer names the parts of the frame that have no field. Exit code 1 if the decision and the
+    /// flows disagree.
     Trace(Box<commands::trace::TraceArgs>),
     /// Say why a network, gateway router or pod cannot reach an address
     ///
-    /// This command follows the path to the address and back: route, the host on the wire, the router's binding,
-    /// the bridge's forwarding table, its flows. It stops at the first thing that is wrong, and says what to do.
-    /// Open incidents about the address are always listed.
+    /// This command follows the path to the address and back: route, the host on the wire, the
+    /// router's binding, the bridge's forwarding table, its flows. It stops at the first thing that
+    /// is wrong, and says what to do. Open incidents about the address are always listed.
     Why(Box<commands::why::WhyArgs>),
     /// Check that the agent finds what it needs here
     ///
-    /// This command checks the kernel, the databases, ovn-northd, the bridges and the running agent. It changes
-    /// nothing. Each line is ok, warning or error, and says what to do.
+    /// This command checks the kernel, the databases, ovn-northd, the bridges and the running
+    /// agent. It changes nothing. Each line is ok, warning or error, and says what to do.
     Doctor(Box<commands::doctor::DoctorArgs>),
     /// Record the node in one .tar.gz file, for a bug report or for reading elsewhere
     ///
-    /// The file has the agent's status, incidents, neighbours and recent frames; the flows, ports and traces of the
-    /// bridges; the database rows that neighsteer reads; versions and settings. It names networks, pods and addresses,
-    /// and has no key or token. This command changes nothing on the node.
+    /// The file has the agent's status, incidents, neighbours and recent frames; the flows, ports
+    /// and traces of the bridges; the database rows that neighsteer reads; versions and settings.
+    /// It names networks, pods and addresses, and has no key or token. This command changes nothing
+    /// on the node.
     ///
     /// `topology`, `audit`, `bindings`, `incidents` and `why` read the file with --from.
     Bundle(commands::bundle::BundleArgs),
     /// Show the agent's settings, and where each comes from
     ///
-    /// A setting has the name of the agent's flag, without the dashes in front. The command line overrides the
-    /// environment, and the environment overrides the file. The agent reads the file again at SIGHUP.
+    /// A setting has the name of the agent's flag, without the dashes in front. The command line
+    /// overrides the environment, and the environment overrides the file. The agent reads the file
+    /// again at SIGHUP.
     Config(commands::config::ConfigArgs),
     /// Remove neighsteer's flows, flags, entries, programs and pins
     Cleanup(commands::cleanup::CleanupArgs),

@@ -39,7 +39,8 @@ pub(crate) mod agent {
         pub enum News {
             /// Followers have sent ARP requests or NS.
             Asked(Arc<str>, Asked),
-            /// The bridge's packet-in connections are up again (`true`), or have been down for 15 s (`false`).
+            /// The bridge's packet-in connections are up again (`true`), or have been down for 15 s
+            /// (`false`).
             Heard(Arc<str>, bool),
         }
 

@@ -126,7 +126,8 @@ impl PacketIns {
     }
 }
 
-/// The task that receives one bridge's ARP and NDP packet-ins, reports the requests, and relays replies to followers.
+/// The task that receives one bridge's ARP and NDP packet-ins, reports the requests, and relays
+/// replies to followers.
 struct Listener {
     switch: Switch,
     bridge: Arc<str>,

@@ -205,8 +205,8 @@ impl Session {
         }
     }
 
-    /// Sends a request and returns every message up to the end of its reply, including events. Any OpenFlow error fails
-    /// the call, even one for an earlier request.
+    /// Sends a request and returns every message up to the end of its reply, including events. Any
+    /// OpenFlow error fails the call, even one for an earlier request.
     pub(crate) async fn list(&mut self, request: Request<'_>) -> Result<Vec<Message>, SwitchError> {
         let xid = self.send(request)?;
         let mut messages = Vec::new();

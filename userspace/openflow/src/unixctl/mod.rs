@@ -104,7 +104,8 @@ pub struct FdbEntry {
     pub is_static: bool,
 }
 
-/// A client for a daemon's control socket, like `ovs-appctl`. It holds the path and a timeout, but no connection.
+/// A client for a daemon's control socket, like `ovs-appctl`. It holds the path and a timeout, but
+/// no connection.
 #[derive(Clone, Debug)]
 pub struct UnixCtl {
     socket: PathBuf,

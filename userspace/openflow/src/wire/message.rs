@@ -75,7 +75,8 @@ pub enum Message {
     PortEvents(Vec<PortEvent>),
     /// A packet-in.
     Frame(FrameCopy),
-    /// Any other message, such as a barrier reply, or a packet-in from a reserved port other than LOCAL.
+    /// Any other message, such as a barrier reply, or a packet-in from a reserved port other than
+    /// LOCAL.
     Other,
 }
 
@@ -337,7 +338,8 @@ fn read_port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac, u3
     }))
 }
 
-/// Decodes a packet-in (OpenFlow 1.0 section 5.4.1); `Message::Other` if it is from a reserved port other than LOCAL.
+/// Decodes a packet-in (OpenFlow 1.0 section 5.4.1); `Message::Other` if it is from a reserved port
+/// other than LOCAL.
 fn read_frame(mut body: Reader<'_>) -> Result<Message, WireError> {
     const LOCAL: u16 = 0xfffe;
     // Skip the buffer ID and frame length.

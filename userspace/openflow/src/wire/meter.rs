@@ -19,8 +19,8 @@ const FLAGS: u16 = 0b1110;
 const IN_PACKETS: u16 = 0b10;
 const DROP: u16 = 1;
 
-/// Appends the body of a metered controller action, after its type and length. `id` is the controller ID, and `meter`
-/// the meter's ID.
+/// Appends the body of a metered controller action, after its type and length. `id` is the
+/// controller ID, and `meter` the meter's ID.
 pub(super) fn put_controller(id: u16, max_len: u16, meter: u32, to: &mut impl BufMut) {
     to.put_u32(NICIRA);
     to.put_u16(CONTROLLER2);

@@ -106,8 +106,8 @@ impl PipelineFlow {
     }
 }
 
-/// Decodes the registers and the Ethernet type of a packet-in (OpenFlow 1.3 section 7.4.1). The rest of the packet
-/// belongs to a tenant, and is not read.
+/// Decodes the registers and the Ethernet type of a packet-in (OpenFlow 1.3 section 7.4.1). The
+/// rest of the packet belongs to a tenant, and is not read.
 pub(super) fn read_packet_in(mut body: Reader<'_>) -> Result<Fields, WireError> {
     // Skip the buffer ID, packet length, reason, table and cookie.
     body.skip(4 + 2 + 1 + 1 + 8)?;

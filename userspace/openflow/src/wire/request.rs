@@ -34,7 +34,8 @@ const ADD: u8 = 0;
 const DELETE: u8 = 3;
 const DELETE_STRICT: u8 = 4;
 
-/// Flow monitor flags: list the flows, then report additions, deletions and modifications, with actions.
+/// Flow monitor flags: list the flows, then report additions, deletions and modifications, with
+/// actions.
 const OTHERS_CHANGES: u16 = 0b1_1111;
 /// Like `OTHERS_CHANGES`, but also reports this connection's own changes in full.
 const ALL_CHANGES: u16 = 0b11_1111;
@@ -96,9 +97,11 @@ pub(crate) enum Request<'a> {
     PipelineFlows(Option<Cookie>, &'a Fields),
     /// Like [`Request::FlowEvents`], for flows in one table whose match includes these fields.
     PipelineEvents(u8, &'a Fields),
-    /// List the flows with one of these matches or a narrower one, then report other connections' updates (1.3).
+    /// List the flows with one of these matches or a narrower one, then report other connections'
+    /// updates (1.3).
     FlowEvents(&'a [Match]),
-    /// Start a flow monitor: list this table's flows, then report each addition, deletion and modification (1.3).
+    /// Start a flow monitor: list this table's flows, then report each addition, deletion and
+    /// modification (1.3).
     TableEvents(u8),
     /// Delete the flows with this cookie from all tables (1.3).
     DeleteByCookie(Cookie),
@@ -181,7 +184,8 @@ impl Request<'_> {
         written.map(drop)
     }
 
-    /// Returns the `OFPT_*` message type. 18 is a barrier request in 1.0, and a multipart request in 1.3.
+    /// Returns the `OFPT_*` message type. 18 is a barrier request in 1.0, and a multipart request
+    /// in 1.3.
     const fn kind(self, version: Version) -> u8 {
         match (self, version) {
             (Self::Hello, _) => 0,

@@ -24,8 +24,8 @@ const SETTLE_MS: u64 = 5_000;
 /// that Linux sends later.
 const MOVED_MS: u64 = 20_000;
 
-/// Heals one bridge's stale MACs, and probes for the mirror and the static bindings. Call [`poll`](Self::poll) after each
-/// input, and at the [deadline](Self::next_deadline).
+/// Heals one bridge's stale MACs, and probes for the mirror and the static bindings. Call
+/// [`poll`](Self::poll) after each input, and at the [deadline](Self::next_deadline).
 #[derive(Debug, Default)]
 pub struct Healer {
     ipv4: Family,
@@ -122,7 +122,8 @@ impl Healer {
         family.egress_ips.reply((ip, mac));
     }
 
-    /// Runs the timers. If the output has frames, send them and then call [`confirm`](Self::confirm).
+    /// Runs the timers. If the output has frames, send them and then call
+    /// [`confirm`](Self::confirm).
     pub fn poll(&mut self, node: &impl Node, now: Millis) -> Output {
         if !self.is_sending {
             self.ipv4.poll(node, &mut self.output, now);

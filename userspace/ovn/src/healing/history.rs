@@ -81,7 +81,8 @@ impl LastResult {
         let is_due = match self.kind {
             ResultKind::Failed { retry_at, .. } => has_new_answers || now >= retry_at,
             _ if now.since(self.at) >= REACHABLE_TIME_MS => true,
-            // A pod's unanswered packets to the gateway itself must not delay the healing of all routed traffic.
+            // A pod's unanswered packets to the gateway itself must not delay the healing of all
+            // routed traffic.
             ResultKind::Healthy(silent) => {
                 has_new_answers && silent != path && path.0.is_unspecified()
             }

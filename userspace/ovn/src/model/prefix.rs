@@ -39,8 +39,9 @@ impl Prefix {
             && (prefix_bits ^ address_bits) & !self.host_mask(width) == 0
     }
 
-    /// Whether `address` is this network's first address (IPv6: subnet-router anycast, RFC 4291) or its IPv4 broadcast
-    /// address (RFC 919). Always false for IPv4 /31 and /32, and IPv6 /127 and /128.
+    /// Whether `address` is this network's first address (IPv6: subnet-router anycast, RFC 4291) or
+    /// its IPv4 broadcast address (RFC 919). Always false for IPv4 /31 and /32, and IPv6 /127 and
+    /// /128.
     #[must_use]
     pub fn is_reserved(self, address: IpAddr) -> bool {
         let (bits, width) = bits(address);

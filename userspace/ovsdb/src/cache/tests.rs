@@ -152,7 +152,8 @@ fn apply_changes(known: &mut BTreeMap<Uuid, Row>, changes: Vec<Change>) {
 }
 
 proptest! {
-    /// The cache equals the server's rows after each update, and after a snapshot that follows missed updates.
+    /// The cache equals the server's rows after each update, and after a snapshot that follows
+    /// missed updates.
     #[test]
     fn cache_matches_server_after_updates_and_snapshots(
         steps in proptest::collection::vec(

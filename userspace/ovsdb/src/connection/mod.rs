@@ -27,7 +27,8 @@ const READ_BYTES: usize = 64 * 1024;
 /// fails the connection.
 const MAX_UNREAD_BYTES: usize = 1024 * 1024;
 
-/// A JSON-RPC connection. It holds all buffers itself, which makes [`Connection::next`] cancel-safe.
+/// A JSON-RPC connection. It holds all buffers itself, which makes [`Connection::next`]
+/// cancel-safe.
 pub(crate) struct Connection {
     reader: ReadHalf<Box<dyn Transport>>,
     writer: WriteHalf<Box<dyn Transport>>,

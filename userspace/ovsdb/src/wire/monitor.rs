@@ -95,7 +95,8 @@ impl Serialize for MonitorCondition {
     }
 }
 
-/// Builds the `<monitor-cond-update-requests>` of `monitor_cond_change` from table names and their new conditions.
+/// Builds the `<monitor-cond-update-requests>` of `monitor_cond_change` from table names and their
+/// new conditions.
 pub(crate) fn condition_changes<'a>(
     changes: impl Iterator<Item = (&'a str, &'a MonitorCondition)>,
 ) -> BTreeMap<&'a str, [BTreeMap<&'static str, &'a MonitorCondition>; 1]> {

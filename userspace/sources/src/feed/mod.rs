@@ -33,7 +33,8 @@ pub struct NodeFeed {
 #[error("the task that watches Node objects has ended")]
 pub struct SourceEnded;
 
-/// Whether the objects from the API server or manifest files are up to date, with the last error and counters.
+/// Whether the objects from the API server or manifest files are up to date, with the last error
+/// and counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SourceStatus {
@@ -150,7 +151,8 @@ pub(super) fn feed(source: String, spawn: impl FnOnce(Publisher) -> JoinHandle<(
 #[error("no Node was found; any nodes that were known before are kept")]
 pub(super) struct NoNodes;
 
-/// The writing end of a `NodeFeed`: publishes Node and `UplinkState` objects, the read status and warnings.
+/// The writing end of a `NodeFeed`: publishes Node and `UplinkState` objects, the read status and
+/// warnings.
 #[derive(Debug)]
 pub(super) struct Publisher {
     inventory: watch::Sender<Option<Arc<Inventory>>>,
@@ -204,7 +206,8 @@ impl Object for UplinkState {
 }
 
 impl Publisher {
-    /// Replaces all objects of a kind. Publishes the inventory if they differ, and both kinds have been listed.
+    /// Replaces all objects of a kind. Publishes the inventory if they differ, and both kinds have
+    /// been listed.
     pub(super) fn replace<T: Object>(&self, all: BTreeMap<Arc<str>, T>) -> Result<(), NoNodes> {
         self.edit(|draft| draft.replace(all))
     }
@@ -329,7 +332,8 @@ impl Publisher {
         self.draft.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies `change` to the draft. Publishes the inventory if `change` returns `true` and both kinds are listed.
+    /// Applies `change` to the draft. Publishes the inventory if `change` returns `true` and both
+    /// kinds are listed.
     fn edit(
         &self,
         change: impl FnOnce(&mut Draft) -> Result<bool, NoNodes>,

@@ -35,7 +35,8 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Prepares to read manifests at `path`, which need not exist yet. Fails if it is a special file, such as a FIFO.
+    /// Prepares to read manifests at `path`, which need not exist yet. Fails if it is a special
+    /// file, such as a FIFO.
     pub(super) fn new(path: PathBuf) -> Result<Self, SourceError> {
         // Accept an unreadable path. The problem may be temporary, and is reported in the feed's
         // status.

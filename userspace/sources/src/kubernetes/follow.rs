@@ -63,7 +63,8 @@ struct Outage {
     recovered_at: Option<Instant>,
 }
 
-/// A list response with its items unparsed, so that a malformed object does not fail the whole list.
+/// A list response with its items unparsed, so that a malformed object does not fail the whole
+/// list.
 #[derive(Deserialize)]
 struct List<'a> {
     metadata: ListMeta,

@@ -51,8 +51,8 @@ pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceE
     })
 }
 
-/// Trims whitespace from the user's token, and decodes a token file that is not plain UTF-8. Fails if the file is
-/// unreadable, or the token is invalid in an HTTP header. Blocks on file I/O.
+/// Trims whitespace from the user's token, and decodes a token file that is not plain UTF-8. Fails
+/// if the file is unreadable, or the token is invalid in an HTTP header. Blocks on file I/O.
 pub(super) fn trim_token(user: &mut AuthInfo) -> Result<(), SourceError> {
     if let Some(token) = &mut user.token {
         *token = token.expose_secret().trim().into();

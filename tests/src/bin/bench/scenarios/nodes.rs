@@ -136,7 +136,8 @@ fn wait_for_static_rows(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyho
     }
 }
 
-/// Inserts a row and increments `nb_cfg` in one transaction, so that one iteration of northd is measured.
+/// Inserts a row and increments `nb_cfg` in one transaction, so that one iteration of northd is
+/// measured.
 fn add_one_row(lab: &Lab) -> anyhow::Result<()> {
     let sequence = |column: &str| {
         let rows = lab.with_database(Daemon::Northbound, |northbound| {

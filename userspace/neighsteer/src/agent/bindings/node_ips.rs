@@ -43,7 +43,8 @@ use crate::{
 /// Maximum number of new node warnings to log at once. The full list is available in `status`.
 const MAX_LOGGED_WARNINGS: usize = 10;
 
-/// Watches the Node objects, and maintains the followers' `Static_MAC_Binding` rows for the nodes' IPs.
+/// Watches the Node objects, and maintains the followers' `Static_MAC_Binding` rows for the nodes'
+/// IPs.
 #[derive(Debug)]
 pub struct NodeBindings {
     config: NodeConfig,
@@ -63,7 +64,8 @@ pub struct NodeBindings {
     /// The subset of `wanted` that [`Confirmations`] allows us to write.
     confirmed: Option<WantedBindings>,
     strategy: Option<(Strategy, Why)>,
-    /// `rows.can_write()` as of the last `follow_rows`. If false, other nodes' IPs that lack static bindings are mirrored.
+    /// `rows.can_write()` as of the last `follow_rows`. If false, other nodes' IPs that lack static
+    /// bindings are mirrored.
     could_write: bool,
     /// Whether to skip IPv6 bindings, for example on a DPU.
     ipv4_only: bool,

@@ -194,8 +194,8 @@ struct Writer {
 }
 
 impl Writer {
-    /// Maintains the flows until the sender of `wanted` is dropped. After an OpenFlow error it reconnects, and reports
-    /// the current redirects as failed instead of retrying them.
+    /// Maintains the flows until the sender of `wanted` is dropped. After an OpenFlow error it
+    /// reconnects, and reports the current redirects as failed instead of retrying them.
     async fn run(mut self) {
         let mut failures = 0;
         while self.wanted.has_changed().is_ok() {

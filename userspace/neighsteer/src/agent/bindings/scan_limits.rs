@@ -38,7 +38,8 @@ const RETRY: Backoff = Backoff {
     longest: Duration::from_secs(30),
 };
 
-/// Detects followers with too many unanswered ARP requests, and runs the task that rate-limits them in OVN.
+/// Detects followers with too many unanswered ARP requests, and runs the task that rate-limits them
+/// in OVN.
 #[derive(Debug)]
 pub(crate) struct Scans {
     pub(crate) scanners: Scanners,

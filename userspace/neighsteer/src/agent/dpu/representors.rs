@@ -133,8 +133,8 @@ impl HostSide {
         })
     }
 
-    /// Starts reading sysfs for the unknown interfaces and those in `to_reread`, unless a read is under
-    /// way. Returns whether any interface is unknown.
+    /// Starts reading sysfs for the unknown interfaces and those in `to_reread`, unless a read is
+    /// under way. Returns whether any interface is unknown.
     fn read_unknown(&mut self, rows: &Rows) -> bool {
         let mut names = external_interfaces(rows);
         let representors = &mut self.dpu.representors;

@@ -19,7 +19,8 @@ pub(super) async fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch
 }
 
 impl Driver {
-    /// On a DPU, rebuilds the groups and checks the eBPF attachments after interfaces were added, removed or renamed.
+    /// On a DPU, rebuilds the groups and checks the eBPF attachments after interfaces were added,
+    /// removed or renamed.
     pub(super) fn links_changed(&mut self) {
         let (Some(host), Some(links)) = (&mut self.host, &mut self.links) else {
             return;

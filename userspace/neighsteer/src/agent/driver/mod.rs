@@ -181,8 +181,8 @@ impl Driver {
         }
     }
 
-    /// Runs after each event: updates the resolvers, reconciles if the static bindings need a new plan, and sends the
-    /// transactions and probes that are due.
+    /// Runs after each event: updates the resolvers, reconciles if the static bindings need a new
+    /// plan, and sends the transactions and probes that are due.
     fn pump(&mut self) {
         let _activity = Activity::begin("making transactions");
         self.update_suspension();

@@ -12,8 +12,8 @@ use crate::{
 };
 
 impl Driver {
-    /// Looks for incidents, and posts them as Kubernetes events. Passes MACs seen by eBPF to the node probes and
-    /// mirrors.
+    /// Looks for incidents, and posts them as Kubernetes events. Passes MACs seen by eBPF to the
+    /// node probes and mirrors.
     pub(super) fn update_monitor(&mut self) {
         let _activity = Activity::begin("looking for incidents");
         while let Ok(probe) = self.control.probes.try_recv() {

@@ -23,8 +23,8 @@ impl Driver {
         self.update_redirects(None);
     }
 
-    /// Updates the conditions of the northbound OVSDB monitor, so that it covers the gateway routers' routes and
-    /// policies. Does nothing while the topology has no bridge group.
+    /// Updates the conditions of the northbound OVSDB monitor, so that it covers the gateway
+    /// routers' routes and policies. Does nothing while the topology has no bridge group.
     fn cover_routing(&mut self) {
         if self.model.topology().groups.is_empty() {
             return;

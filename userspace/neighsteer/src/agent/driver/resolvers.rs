@@ -57,8 +57,8 @@ impl Driver {
         }
     }
 
-    /// Passes each mirror the MACs that the eBPF program has seen for its neighbours, so that `MAC_Binding` rows are
-    /// corrected even if the announcement of a new MAC was missed.
+    /// Passes each mirror the MACs that the eBPF program has seen for its neighbours, so that
+    /// `MAC_Binding` rows are corrected even if the announcement of a new MAC was missed.
     pub(super) fn claim_counted(&mut self) {
         let Some(mirrors) = &mut self.mirrors else {
             return;

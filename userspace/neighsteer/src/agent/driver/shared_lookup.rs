@@ -32,8 +32,9 @@ impl Driver {
         }
     }
 
-    /// Updates each group's exceptions and muted followers. A suspended bridge keeps the lookup: while the southbound
-    /// database is down, a follower without a row could not resolve a neighbour.
+    /// Updates each group's exceptions and muted followers. A suspended bridge keeps the lookup:
+    /// while the southbound database is down, a follower without a row could not resolve a
+    /// neighbour.
     pub(super) fn update_lookup_groups(&self) {
         self.lookup.update_groups(|bridge, group| {
             let mirror = self.mirrors.as_ref().and_then(|all| all.of_bridge(bridge));

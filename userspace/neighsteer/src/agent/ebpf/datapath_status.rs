@@ -14,14 +14,15 @@ use crate::{
 pub struct DatapathStatus {
     /// The interface's name.
     pub interface: String,
-    /// The direction under which frames that arrive on the interface are counted: `ingress`, or `egress` for the host's
-    /// representor on a DPU.
+    /// The direction under which frames that arrive on the interface are counted: `ingress`, or
+    /// `egress` for the host's representor on a DPU.
     #[serde(deserialize_with = "word::one")]
     pub direction: Word,
     /// How the program is attached; `None` if it is not.
     #[serde(deserialize_with = "or_default")]
     pub mode: Option<Mode>,
-    /// What this interface's program does with invalid frames: `off`, `count`, or, only on an uplink, `drop`.
+    /// What this interface's program does with invalid frames: `off`, `count`, or, only on an
+    /// uplink, `drop`.
     #[serde(deserialize_with = "word::one")]
     pub validate: Word,
     /// The error from the last attach attempt, or a message that the interface does not exist.

@@ -39,7 +39,8 @@ pub(super) struct Bridge {
     /// The routers' MAC, VLAN, addresses and next hops according to the databases. `gateway` is
     /// rebuilt from this on every reading.
     configured: Gateway,
-    /// `configured`, plus the host's addresses, the service addresses and the routes' next hops as of the last reading.
+    /// `configured`, plus the host's addresses, the service addresses and the routes' next hops as
+    /// of the last reading.
     pub(super) gateway: Gateway,
     /// The most recently read service addresses.
     services: Arc<BTreeSet<IpAddr>>,
@@ -48,7 +49,8 @@ pub(super) struct Bridge {
     unanswered: BTreeMap<IpAddr, bool>,
     pub(super) next_hops: NextHops,
     pub(super) neighbors: NeighborTable,
-    /// This node's ARP requests and NS; `None` if they or their replies cannot be counted on the uplink.
+    /// This node's ARP requests and NS; `None` if they or their replies cannot be counted on the
+    /// uplink.
     pub(super) requests: Option<RequestTable>,
     pub(super) destinations: Destinations,
     /// Unanswered TCP SYNs and echo requests from `destinations` that cannot be attributed to a
@@ -60,7 +62,8 @@ pub(super) struct Bridge {
     host_traffic: HostTraffic,
     /// Counts merged across the interfaces behind a bond or patch port. Empty for a plain uplink.
     uplink: UplinkCounts,
-    /// The totals at the last reading, by interface. Their `senders` and `events` have been moved out.
+    /// The totals at the last reading, by interface. Their `senders` and `events` have been moved
+    /// out.
     pub(super) counted: BTreeMap<Arc<str>, Counted>,
     pub(super) host: BTreeMap<IpAddr, Mac>,
     pub(super) forwarding: Forwarding,
@@ -106,8 +109,9 @@ impl Bridge {
         self.growth = BindingGrowth::of(group, rows);
     }
 
-    /// Updates the bridge's neighbours, unanswered requests and carrier from a reading taken at `read_at`, and moves
-    /// its frame events to `events`. `nodes` has the cluster's nodes and this node's name.
+    /// Updates the bridge's neighbours, unanswered requests and carrier from a reading taken at
+    /// `read_at`, and moves its frame events to `events`. `nodes` has the cluster's nodes and this
+    /// node's name.
     pub(super) fn apply(
         &mut self,
         group: &BridgeGroup,

@@ -28,8 +28,8 @@ pub struct Reading {
     pub(super) kernel: Vec<KernelTableUse>,
 }
 
-/// The interfaces that the monitor reads for one bridge: the uplink and other ports for their eBPF counters, and
-/// `links` for their carrier.
+/// The interfaces that the monitor reads for one bridge: the uplink and other ports for their eBPF
+/// counters, and `links` for their carrier.
 #[derive(Debug, Default)]
 pub(super) struct Interfaces {
     pub(super) uplink: Vec<Arc<str>>,
@@ -45,7 +45,8 @@ pub(super) struct BridgeReading {
     pub(super) interfaces: Vec<(Arc<str>, Counted)>,
     /// The error, if an uplink interface could not be read.
     pub(super) error: Option<String>,
-    /// The kernel's neighbours on the bridge's own interface, without `STALE` and unresolved entries.
+    /// The kernel's neighbours on the bridge's own interface, without `STALE` and unresolved
+    /// entries.
     pub(super) host: BTreeMap<IpAddr, Mac>,
     /// The addresses of the bridge's own interface.
     pub(super) host_addresses: Vec<IpAddr>,

@@ -10,7 +10,8 @@ pub(crate) struct Entry {
     /// Number of gateway routers omitted from the counts in `listed` because their rows are not
     /// monitored.
     pub routers_not_read: usize,
-    /// The neighbour's ARP and NDP frames, the MACs in its bindings, and its answers to TCP SYNs and echo requests.
+    /// The neighbour's ARP and NDP frames, the MACs in its bindings, and its answers to TCP SYNs
+    /// and echo requests.
     pub record: Record,
 }
 

@@ -13,8 +13,8 @@ use crate::{
 };
 
 impl Neighbours {
-    /// Applies the counters, and updates the incidents. Returns those that started or ended, within the log's rate
-    /// limit.
+    /// Applies the counters, and updates the incidents. Returns those that started or ended, within
+    /// the log's rate limit.
     pub(crate) fn apply_counters(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
         let read_at = millis_from_ns(reading.now_ns);
         let now = self.clock.now();

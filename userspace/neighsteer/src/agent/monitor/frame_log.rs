@@ -35,10 +35,12 @@ pub struct KeptEvent {
     /// The kind of frame, such as `arp-reply`; or `redirect-start`, `redirect-end` or `repair`.
     #[serde(deserialize_with = "word::one")]
     pub kind: Word,
-    /// The classifier's decision: what steering flows would do with the frame, whether or not they are installed.
+    /// The classifier's decision: what steering flows would do with the frame, whether or not they
+    /// are installed.
     #[serde(deserialize_with = "word::one")]
     pub decision: Word,
-    /// The classifier's notes on the frame. Some mark it as invalid, so that `--validate drop` drops it.
+    /// The classifier's notes on the frame. Some mark it as invalid, so that `--validate drop`
+    /// drops it.
     #[serde(deserialize_with = "word::list")]
     pub notes: Vec<Word>,
     /// The frame's length on the wire, in bytes.

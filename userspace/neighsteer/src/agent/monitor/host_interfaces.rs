@@ -140,7 +140,8 @@ fn answers_for_others(interface: &str) -> bool {
         let own = read(interface);
         Some(all?.max(own?))
     };
-    // `arp_ignore` 0 and 3 allow replies for other interfaces; `rp_filter` 0 is off, and 2 is loose.
+    // `arp_ignore` 0 and 3 allow replies for other interfaces; `rp_filter` 0 is off, and 2 is
+    // loose.
     matches!(
         ["arp_ignore", "arp_filter", "rp_filter"].map(setting),
         [Some(0 | 3), Some(0), Some(0 | 2)]

@@ -47,8 +47,8 @@ pub(super) fn tables() -> Vec<KernelTableUse> {
     tables.collect()
 }
 
-/// The IPv4 and IPv6 neighbour tables with a breakdown of their entries; `overflows` is always 0. This uses netlink,
-/// and works in any network namespace.
+/// The IPv4 and IPv6 neighbour tables with a breakdown of their entries; `overflows` is always 0.
+/// This uses netlink, and works in any network namespace.
 pub(crate) fn listed_tables() -> Vec<KernelTableUse> {
     let tables = FAMILIES
         .into_iter()

@@ -75,14 +75,17 @@ pub use crate::released::monitor::*;
 /// normally read every 2 s.
 const STALL_MS: u64 = 4_000;
 
-/// The topology, mirrors and node addresses that incident detection borrows from the agent's main loop.
+/// The topology, mirrors and node addresses that incident detection borrows from the agent's main
+/// loop.
 #[derive(Clone, Copy, Debug)]
 pub struct Known<'a> {
     /// The bridges with their gateway routers.
     pub topology: &'a Topology,
-    /// The mirror of each bridge; `None` if the agent runs without steering (`--steer` or its feature gate).
+    /// The mirror of each bridge; `None` if the agent runs without steering (`--steer` or its
+    /// feature gate).
     pub mirrors: Option<&'a Mirrors>,
-    /// The nodes' addresses and MACs; `None` if the agent neither reads Node objects nor manages static bindings.
+    /// The nodes' addresses and MACs; `None` if the agent neither reads Node objects nor manages
+    /// static bindings.
     pub nodes: Option<&'a NodeBindings>,
 }
 
@@ -110,7 +113,8 @@ pub struct Neighbours {
     pub(super) node_checks: NodeChecks,
     budget: Budget,
     pending: Option<Pending>,
-    /// A second southbound connection, which only reads `MAC_Binding` rows. It exists while any group is not steered.
+    /// A second southbound connection, which only reads `MAC_Binding` rows. It exists while any
+    /// group is not steered.
     southbound: Option<Southbound>,
     tls: Option<TlsFiles>,
     /// Whether the programs see outgoing frames. XDP programs don't.
@@ -402,7 +406,8 @@ impl Neighbours {
         }
     }
 
-    /// The MAC of `address` in the kernel's neighbour table at the last reading; `None` if it was missing or `STALE`.
+    /// The MAC of `address` in the kernel's neighbour table at the last reading; `None` if it was
+    /// missing or `STALE`.
     pub(super) fn host_mac(&self, bridge: &str, address: IpAddr) -> Option<Mac> {
         self.bridges.get(bridge)?.host.get(&address).copied()
     }

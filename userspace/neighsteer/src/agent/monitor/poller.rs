@@ -1,4 +1,5 @@
-//! Runs the periodic reads in the background, so that a slow kernel or ovs-vswitchd never blocks the agent.
+//! Runs the periodic reads in the background, so that a slow kernel or ovs-vswitchd never blocks
+//! the agent.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -31,7 +32,8 @@ pub enum PollResult {
     Reading(Reading),
     /// The FDBs and meters of Open vSwitch.
     Tables(SwitchStats),
-    /// The gateway routers that a fanned-out frame does not reach. Never returned: the monitor applies these itself.
+    /// The gateway routers that a fanned-out frame does not reach. Never returned: the monitor
+    /// applies these itself.
     Missed(Missed),
 }
 

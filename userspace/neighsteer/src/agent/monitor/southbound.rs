@@ -88,7 +88,8 @@ impl Southbound {
         }
     }
 
-    /// The number of rows that each port had when [`MAX_ROWS`] was exceeded; empty after the backoff.
+    /// The number of rows that each port had when [`MAX_ROWS`] was exceeded; empty after the
+    /// backoff.
     pub(super) const fn overflow(&self) -> &BTreeMap<Arc<str>, usize> {
         &self.overflow
     }

@@ -60,8 +60,8 @@ impl NodeLock {
     /// since two agents with different state directories could otherwise write to the same switch.
     ///
     /// # Errors
-    /// If another process holds either lock, or `directory` cannot be locked. An I/O error on the switch's lock is only
-    /// logged.
+    /// If another process holds either lock, or `directory` cannot be locked. An I/O error on the
+    /// switch's lock is only logged.
     pub fn acquire(directory: &Path, ovs_run_directory: Option<&Path>) -> Result<Self, LockError> {
         Self::acquire_in(Path::new(SWITCH_LOCKS), directory, ovs_run_directory)
     }
@@ -96,8 +96,8 @@ fn switch_name(ovs_run_directory: &Path) -> Option<String> {
     if metadata.is_dir() { Some(name) } else { None }
 }
 
-/// The path of a switch's lock file in `SWITCH_LOCKS`, named after the device and inode of `ovs_run_directory`;
-/// `None` if that is not a directory.
+/// The path of a switch's lock file in `SWITCH_LOCKS`, named after the device and inode of
+/// `ovs_run_directory`; `None` if that is not a directory.
 #[must_use]
 pub fn switch_lock(ovs_run_directory: &Path) -> Option<PathBuf> {
     Some(Path::new(SWITCH_LOCKS).join(switch_name(ovs_run_directory)?))

@@ -14,8 +14,8 @@ use super::watchdog::{MAX_SILENT_CHECKS, PERIOD};
 /// How long `drop` waits for the thread, in case it is hung.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A thread with its own runtime. Dropping this cancels the tasks and waits for the thread, so that no task writes
-/// after the node's lock is released.
+/// A thread with its own runtime. Dropping this cancels the tasks and waits for the thread, so that
+/// no task writes after the node's lock is released.
 #[derive(Debug)]
 pub(crate) struct TaskThread {
     name: &'static str,

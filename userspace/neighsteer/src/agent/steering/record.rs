@@ -36,8 +36,8 @@ pub struct BridgeSteering {
     /// Number of service addresses whose ARP requests or NS our flows block from reaching the
     /// followers.
     pub service_addresses: usize,
-    /// How many service addresses exceed `MAX_SERVICE_ADDRESSES`. ARP requests and NS for them reach every gateway
-    /// router.
+    /// How many service addresses exceed `MAX_SERVICE_ADDRESSES`. ARP requests and NS for them
+    /// reach every gateway router.
     pub service_addresses_over_max: usize,
     /// Service addresses whose requests bypass all gateway routers, including the source.
     /// Gratuitous ARP is exempt.
@@ -80,7 +80,8 @@ impl BridgeSteering {
         self.converged && !self.standing_down && self.flows == 0 && changed == 0
     }
 
-    /// Updates this status and its counters from the result of reconciling the bridge, and logs what changed.
+    /// Updates this status and its counters from the result of reconciling the bridge, and logs
+    /// what changed.
     pub fn note(&mut self, desired: &DesiredBridge, result: anyhow::Result<Difference>) {
         self.checks += 1;
         self.converged = result.is_ok();

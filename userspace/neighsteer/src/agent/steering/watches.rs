@@ -111,7 +111,8 @@ impl Watches {
         self.state = State::Waiting(Instant::now() + wait);
     }
 
-    /// Writes flows in one round trip on the flow monitor's connection, or on a new connection if there is no monitor.
+    /// Writes flows in one round trip on the flow monitor's connection, or on a new connection if
+    /// there is no monitor.
     pub(super) async fn write(&mut self, flows: &[Flow]) -> Result<(), SwitchError> {
         let State::Watching(watches) = &mut self.state else {
             return self.switch.add_flows(&self.bridge, flows).await;

@@ -28,12 +28,13 @@ use crate::{
 pub struct AgentSettings {
     #[command(flatten)]
     gates: GateArgs,
-    /// Heal stale MACs: probe a neighbour from which nothing comes back, and announce an EgressIP to which nothing comes
-    /// back. Without --steer, this writes no flow and no row [default: on if the agent steers]
+    /// Heal stale MACs: probe a neighbour from which nothing comes back, and announce an EgressIP
+    /// to which nothing comes back. Without --steer, this writes no flow and no row [default: on if
+    /// the agent steers]
     #[arg(long, env = "NEIGHSTEER_HEAL", switch(), default_value = Resettable::Reset, help_heading = "Feature gates")]
     heal: Option<bool>,
-    /// overlay: install steering flows above those of ovnkube-node. complete: install all ARP and NDP flows,
-    /// for bridges without a manager
+    /// overlay: install steering flows above those of ovnkube-node. complete: install all ARP and
+    /// NDP flows, for bridges without a manager
     #[arg(
         long,
         env = "NEIGHSTEER_FLOWS",
@@ -73,7 +74,8 @@ pub struct AgentSettings {
         help_heading = "Datapath"
     )]
     validate: Validate,
-    /// Serve metrics, probes and a page on this loopback address, such as 127.0.0.1:9477 [default: none]
+    /// Serve metrics, probes and a page on this loopback address, such as 127.0.0.1:9477 [default:
+    /// none]
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = loopback, env = "NEIGHSTEER_HTTP")]
     http: Option<SocketAddr>,
     /// Serve metrics, and nothing else, on this address, such as 0.0.0.0:9478 [default: none]
@@ -105,23 +107,25 @@ pub struct AgentSettings {
         value_parser = seconds(1..=3600)
     )]
     startup_timeout: u64,
-    /// If another agent runs on this node, check that this one could take its place, and take over. An agent with this
-    /// flag hands over, and comes back if the new one ends; any other must end first. If a check fails, the exit code is 2
+    /// If another agent runs on this node, check that this one could take its place, and take over.
+    /// An agent with this flag hands over, and comes back if the new one ends; any other must end
+    /// first. If a check fails, the exit code is 2
     #[arg(long, env = "NEIGHSTEER_WAIT_FOR_LOCK", switch())]
     pub(crate) wait_for_lock: bool,
-    /// Give a gateway router that scans for addresses its own meter for ARP requests, so that other networks can still
-    /// resolve new neighbours. This writes the router's column copp, which ovnkube owns
+    /// Give a gateway router that scans for addresses its own meter for ARP requests, so that other
+    /// networks can still resolve new neighbours. This writes the router's column copp, which
+    /// ovnkube owns
     #[arg(long, env = "NEIGHSTEER_SCAN_LIMIT", switch())]
     scan_limit: bool,
     /// Give no router a meter of its own, even with --scan-limit
     #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT", switch())]
     no_scan_limit: bool,
-    /// Add no flows that rewrite a neighbour's old MAC after a failover. Each router then sends to the old MAC until
-    /// ovn-controller has applied its row
+    /// Add no flows that rewrite a neighbour's old MAC after a failover. Each router then sends to
+    /// the old MAC until ovn-controller has applied its row
     #[arg(long, env = "NEIGHSTEER_NO_REDIRECT", switch())]
     no_redirect: bool,
-    /// Write ordinary flows, which ovnkube-node deletes at each sync. Steering then has a short gap each time, and beside
-    /// OVN-Kubernetes up to v1.3 broadcasts are not steered
+    /// Write ordinary flows, which ovnkube-node deletes at each sync. Steering then has a short gap
+    /// each time, and beside OVN-Kubernetes up to v1.3 broadcasts are not steered
     #[arg(long, env = "NEIGHSTEER_NO_LASTING_FLOWS", switch())]
     no_lasting_flows: bool,
     /// An address that is never mirrored. Repeatable
@@ -164,13 +168,14 @@ fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
     }
 }
 
-/// The `--mirror` flags: which bindings the followers get, how often copies are refreshed, and the size limits.
+/// The `--mirror` flags: which bindings the followers get, how often copies are refreshed, and the
+/// size limits.
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Mirror")]
 pub struct MirrorArgs {
-    /// auto: followers use the source's bindings, and get rows for next hops and the neighbours that they keep using.
-    /// all: every follower gets a row for every neighbour. asked: a follower gets next hops, and resolves other
-    /// neighbours when it needs them
+    /// auto: followers use the source's bindings, and get rows for next hops and the neighbours
+    /// that they keep using. all: every follower gets a row for every neighbour. asked: a follower
+    /// gets next hops, and resolves other neighbours when it needs them
     #[arg(
         long = "mirror",
         value_enum,
@@ -183,8 +188,8 @@ pub struct MirrorArgs {
     /// Write no flows to OVN's integration bridge. --mirror auto then works like --mirror asked
     #[arg(long, env = "NEIGHSTEER_NO_SHARED_LOOKUP", switch())]
     no_shared_lookup: bool,
-    /// The time before a follower's row is refreshed again. At most three quarters of the age threshold
-    /// [default: half of the age threshold]
+    /// The time before a follower's row is refreshed again. At most three quarters of the age
+    /// threshold [default: half of the age threshold]
     #[arg(
         long,
         env = "NEIGHSTEER_MIRROR_COOLDOWN",
@@ -201,8 +206,8 @@ pub struct MirrorArgs {
         value_parser = seconds(1..=3600)
     )]
     mirror_compare_interval: u64,
-    /// For how long the agent keeps steering while it cannot write to the southbound database. UDNs miss failovers
-    /// in that time
+    /// For how long the agent keeps steering while it cannot write to the southbound database. UDNs
+    /// miss failovers in that time
     #[arg(
         long,
         env = "NEIGHSTEER_MIRROR_GRACE",

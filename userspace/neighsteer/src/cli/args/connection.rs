@@ -18,8 +18,8 @@ type List<T> = Vec<T>;
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Connections")]
 pub struct ConnectionArgs {
-    /// The Open_vSwitch database: `unix:<path>`, `tcp:<host>:<port>` or `ssl:<host>:<port>`. Separate the
-    /// members of a cluster by commas
+    /// The Open_vSwitch database: `unix:<path>`, `tcp:<host>:<port>` or `ssl:<host>:<port>`.
+    /// Separate the members of a cluster by commas
     #[arg(
         long,
         value_name = "REMOTE",
@@ -28,7 +28,8 @@ pub struct ConnectionArgs {
         env = "NEIGHSTEER_OVS_DB"
     )]
     ovs_db: List<Remote>,
-    /// OVN's northbound database. A socket in /var/run/ovn may also be in --ovs-rundir or /var/run/ovn-ic
+    /// OVN's northbound database. A socket in /var/run/ovn may also be in --ovs-rundir or
+    /// /var/run/ovn-ic
     #[arg(
         long,
         value_name = "REMOTE",

@@ -13,8 +13,8 @@ pub(super) const STEER: &str = "steer";
 pub(super) const SEGMENTATION: &str = "enable_network_segmentation";
 pub(super) const STEERING: &str = "disable_udn_arp_ndp_flood";
 
-/// The two feature gates, after `--steer` has been applied. clap's traits are implemented by hand, because the result
-/// depends on each value's source.
+/// The two feature gates, after `--steer` has been applied. clap's traits are implemented by hand,
+/// because the result depends on each value's source.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GateArgs {
     segmentation: bool,

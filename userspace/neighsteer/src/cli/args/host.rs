@@ -13,14 +13,14 @@ use crate::{
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Kind of node")]
 pub struct HostArgs {
-    /// full: the host, Open vSwitch and OVN are on this machine. dpu: the host is behind a representor; IPv4
-    /// only. dpu-host: Open vSwitch and OVN are on the DPU
+    /// full: the host, Open vSwitch and OVN are on this machine. dpu: the host is behind a
+    /// representor; IPv4 only. dpu-host: Open vSwitch and OVN are on the DPU
     #[arg(long, value_name = "MODE", default_value_t, env = "NEIGHSTEER_MODE")]
     pub(crate) mode: NodeMode,
     #[command(flatten)]
     representors: RepresentorArgs,
-    /// With --mode dpu-host: an interface that leads to the DPU. Repeatable [default: the interface of the
-    /// IPv4 default route]
+    /// With --mode dpu-host: an interface that leads to the DPU. Repeatable [default: the interface
+    /// of the IPv4 default route]
     #[arg(
         long,
         value_name = "INTERFACE",
@@ -34,8 +34,8 @@ pub struct HostArgs {
 /// The flags that identify a DPU's representors, for `attach` too.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RepresentorArgs {
-    /// On a DPU: the bridge port that leads to the host. BRIDGE is the default network's bridge unless
-    /// it is given. Repeatable [default: found in sysfs]
+    /// On a DPU: the bridge port that leads to the host. BRIDGE is the default network's bridge
+    /// unless it is given. Repeatable [default: found in sysfs]
     #[arg(
         long,
         value_name = "[BRIDGE=]INTERFACE",

@@ -1,4 +1,5 @@
-//! Flags that several commands share, and their sources: command line, environment and configuration file.
+//! Flags that several commands share, and their sources: command line, environment and
+//! configuration file.
 
 pub(crate) mod agent;
 mod command_groups;

@@ -16,8 +16,8 @@ use crate::{
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Node IPs")]
 pub struct NodeArgs {
-    /// The source of Node and UplinkState objects: `kubernetes`, or a file or directory of manifests. It
-    /// has the addresses and MACs of the other nodes [default: none]
+    /// The source of Node and UplinkState objects: `kubernetes`, or a file or directory of
+    /// manifests. It has the addresses and MACs of the other nodes [default: none]
     #[arg(long, value_name = "kubernetes|PATH", env = "NEIGHSTEER_NODES")]
     nodes: Option<PathBuf>,
     /// The kubeconfig for the API server [default: the service account of the pod]
@@ -35,8 +35,9 @@ pub struct NodeArgs {
     /// [default: external_ids:host-k8s-nodename of Open vSwitch]
     #[arg(long, value_name = "NAME", env = "NEIGHSTEER_NODE_NAME")]
     node_name: Option<String>,
-    /// static: every follower has a static binding for each node IP. asked: each gateway router resolves a
-    /// node by ARP or NDP when it needs it [default: asked; static if the two gates turn steering on without --steer]
+    /// static: every follower has a static binding for each node IP. asked: each gateway router
+    /// resolves a node by ARP or NDP when it needs it [default: asked; static if the two gates turn
+    /// steering on without --steer]
     #[arg(
         long,
         value_parser = deprecated::node_bindings(),
@@ -45,8 +46,8 @@ pub struct NodeArgs {
         env = "NEIGHSTEER_NODE_BINDINGS"
     )]
     node_bindings: Option<Strategy>,
-    /// The maximum number of static bindings on an OVN before 25.03. If more are needed, none are written, as with
-    /// --node-bindings asked
+    /// The maximum number of static bindings on an OVN before 25.03. If more are needed, none are
+    /// written, as with --node-bindings asked
     #[arg(
         long,
         env = "NEIGHSTEER_NODE_STATIC_ROWS",
@@ -55,8 +56,8 @@ pub struct NodeArgs {
         value_parser = Ranged::<usize>::new().range(0..=10_000_000)
     )]
     node_static_rows: usize,
-    /// A masquerade subnet besides the node's own and OVN-Kubernetes' defaults, such as a former one. No
-    /// address in it gets a static binding. Repeatable
+    /// A masquerade subnet besides the node's own and OVN-Kubernetes' defaults, such as a former
+    /// one. No address in it gets a static binding. Repeatable
     #[arg(
         long,
         env = "NEIGHSTEER_MASQUERADE_SUBNET",

@@ -12,7 +12,8 @@ use super::{
 };
 use crate::agent::chain;
 
-/// This process' settings, merged from the command line, the environment and the configuration file.
+/// This process' settings, merged from the command line, the environment and the configuration
+/// file.
 #[derive(Debug)]
 pub(crate) struct Parsed {
     /// The resolved value of each flag.

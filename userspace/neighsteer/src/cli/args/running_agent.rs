@@ -57,7 +57,8 @@ pub(crate) fn given(
         let name = flag.get_long()?;
         let raw = matches.try_get_raw(id).ok()??;
         let values = match id {
-            // The precedence of these flags depends on their sources, which are not sent, so send the resolved values.
+            // The precedence of these flags depends on their sources, which are not sent, so send
+            // the resolved values.
             gates::STEER | gates::STEERING => vec![gate(gates::STEERING).to_string()],
             gates::SEGMENTATION => vec![gate(gates::SEGMENTATION).to_string()],
             _ if is_explicit(matches, id) || file.source_of(name).is_some() => raw

@@ -26,7 +26,8 @@ pub(super) fn other(name: &str) -> Option<String> {
     Some(name.replace(from, to))
 }
 
-/// Returns " (did you mean …?)" with the known name that is closest to a mistyped one, or "" if none is close.
+/// Returns " (did you mean …?)" with the known name that is closest to a mistyped one, or "" if
+/// none is close.
 pub(super) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let distances = known
         .into_iter()

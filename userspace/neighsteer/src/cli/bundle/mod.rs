@@ -47,8 +47,8 @@ impl Bundle {
         }
     }
 
-    /// Adds a part that was read at `at_ms`. If `content` is an error or would exceed the bundle's size limit, the
-    /// manifest lists the part as missing, with the reason.
+    /// Adds a part that was read at `at_ms`. If `content` is an error or would exceed the bundle's
+    /// size limit, the manifest lists the part as missing, with the reason.
     pub(crate) fn add(&mut self, name: &str, at_ms: i64, content: Result<Vec<u8>, String>) {
         let used: usize = self.files.values().map(Vec::len).sum();
         let content = content.and_then(|bytes| {

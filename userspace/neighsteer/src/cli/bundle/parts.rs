@@ -88,7 +88,8 @@ pub(super) fn file_name(name: &str) -> String {
     encoded
 }
 
-/// A bundle's `host.json`: the node's mode, addresses, interfaces without carrier and, on a DPU, representors.
+/// A bundle's `host.json`: the node's mode, addresses, interfaces without carrier and, on a DPU,
+/// representors.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Host {

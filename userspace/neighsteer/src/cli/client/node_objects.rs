@@ -10,7 +10,8 @@ use crate::{
     sources::{self, SourceConfig},
 };
 
-/// Reads the Node and UplinkState objects once. Also returns a warning for each object that was skipped.
+/// Reads the Node and UplinkState objects once. Also returns a warning for each object that was
+/// skipped.
 pub(crate) async fn inventory(
     source: SourceConfig,
 ) -> anyhow::Result<(Arc<Inventory>, Vec<String>)> {

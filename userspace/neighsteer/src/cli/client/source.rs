@@ -43,7 +43,8 @@ use crate::{
 /// The flag that names a bundle.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct FromArgs {
-    /// Read the bundle in this archive or folder instead of the node; `-` is standard input. Needs no privilege
+    /// Read the bundle in this archive or folder instead of the node; `-` is standard input. Needs
+    /// no privilege
     #[arg(id = "bundle", long = "from", value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -129,7 +130,8 @@ impl Source {
         }
     }
 
-    /// Switches to a bundle's second recording of `MAC_Binding` rows. Returns false if there is none, or it is already in use.
+    /// Switches to a bundle's second recording of `MAC_Binding` rows. Returns false if there is
+    /// none, or it is already in use.
     pub(crate) fn advance(&mut self) -> bool {
         let Self::Recorded { bundle, bindings } = self else {
             return false;

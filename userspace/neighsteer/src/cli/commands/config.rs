@@ -28,7 +28,8 @@ pub(crate) struct ConfigArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
-    /// Show each setting of the agent, and where it comes from: the file, the environment or the command line
+    /// Show each setting of the agent, and where it comes from: the file, the environment or the
+    /// command line
     Show(Box<AgentSettings>),
 }
 

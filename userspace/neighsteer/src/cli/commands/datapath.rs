@@ -44,7 +44,8 @@ Examples:
 pub struct AttachArgs {
     /// The interface, such as the bridge's uplink
     interface: String,
-    /// Where the eBPF program runs. Use xdp with OVS's userspace datapath, which receives frames before tc
+    /// Where the eBPF program runs. Use xdp with OVS's userspace datapath, which receives frames
+    /// before tc
     #[arg(long, value_enum, default_value = "tc")]
     hook: Hook,
     #[command(flatten)]

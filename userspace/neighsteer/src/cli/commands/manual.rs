@@ -13,7 +13,8 @@ pub(crate) struct ManualArgs {
     directory: PathBuf,
 }
 
-/// Writes a man page for each command, and a completion script for each shell, into `args.directory`.
+/// Writes a man page for each command, and a completion script for each shell, into
+/// `args.directory`.
 pub(crate) fn write(args: &ManualArgs, command: &clap::Command) -> anyhow::Result<()> {
     let directory = &args.directory;
     let error_context = || format!("cannot write to {}", directory.display());

@@ -66,8 +66,8 @@ fn pages(mut cli: clap::Command) -> Result<[(&'static str, String); 4], fmt::Err
     ])
 }
 
-/// The visible, non-global flags of `neighsteer agent` that also have an environment variable and a key in the
-/// configuration file.
+/// The visible, non-global flags of `neighsteer agent` that also have an environment variable and a
+/// key in the configuration file.
 fn settings(cli: &clap::Command) -> impl Iterator<Item = &Arg> {
     let agent = cli.find_subcommand("agent").into_iter();
     let flags = agent.flat_map(visible_arguments);

@@ -22,11 +22,13 @@ pub struct Delivery {
     pub router: Option<Arc<str>>,
     /// Whether the router is the group's source.
     pub is_source: bool,
-    /// The name of the patch port on the traced bridge; `PEER of BRIDGE` if only the other end is known.
+    /// The name of the patch port on the traced bridge; `PEER of BRIDGE` if only the other end is
+    /// known.
     pub port: Arc<str>,
     /// The number of flow table lookups behind the port.
     pub lookups: usize,
-    /// Whether the frame causes a packet-in behind the port, from which ovn-controller may learn a binding.
+    /// Whether the frame causes a packet-in behind the port, from which ovn-controller may learn a
+    /// binding.
     pub learns: bool,
     /// Whether Open vSwitch reached its resubmit limit behind the port.
     pub cut_off: bool,
@@ -105,7 +107,8 @@ pub fn unrequested<'a>(
     })
 }
 
-/// A difference between what steering should do with a frame (the classifier's `Decision`) and the frame's trace.
+/// A difference between what steering should do with a frame (the classifier's `Decision`) and the
+/// frame's trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "disagreement", rename_all = "kebab-case")]
 pub enum Disagreement {

@@ -11,7 +11,8 @@ use crate::{
     openflow::{Action, Flow, Port},
 };
 
-/// A difference between a bridge and the steering design (OKEP-6691), as `neighsteer audit` reports it.
+/// A difference between a bridge and the steering design (OKEP-6691), as `neighsteer audit` reports
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "finding", rename_all = "kebab-case")]
 pub enum Finding {
@@ -208,7 +209,8 @@ pub struct FanOut {
     pub in_ports: BTreeSet<Arc<str>>,
 }
 
-/// The neighbours for which one follower's MAC binding is missing, expires too early, or has a wrong MAC.
+/// The neighbours for which one follower's MAC binding is missing, expires too early, or has a
+/// wrong MAC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error("{router} {}", self.text())]
 pub struct RouterRows {
@@ -251,7 +253,8 @@ impl RouterRows {
 pub struct Lookups {
     /// The kind of frame.
     pub frame: TrafficKind,
-    /// The number of flow table lookups. Open vSwitch stops at [`RESUBMIT_LIMIT`](super::RESUBMIT_LIMIT).
+    /// The number of flow table lookups. Open vSwitch stops at
+    /// [`RESUBMIT_LIMIT`](super::RESUBMIT_LIMIT).
     pub lookups: usize,
     /// Whether Open vSwitch reached its resubmit limit.
     pub over_limit: bool,

@@ -93,7 +93,8 @@ fn nicira_next_table(hex: &str, current_table: u8) -> Option<Option<u8>> {
         // ct. The table follows the flags (2 bytes) and zone (6 bytes), and 0xff means no
         // recirculation.
         35 => Some(table(20).filter(|table| *table != 0xff)),
-        // move, load, note, learn, dec_ttl, controller, the newer load and controller, ct_clear, check_pkt_larger
+        // move, load, note, learn, dec_ttl, controller, the newer load and controller, ct_clear,
+        // check_pkt_larger
         6 | 7 | 8 | 16 | 18 | 20 | 33 | 37 | 43 | 49 => Some(None),
         _ => None,
     }

@@ -14,7 +14,8 @@ pub const RESUBMIT_LIMIT: usize = neighsteer_contract::audit::RESUBMIT_LIMIT as 
 /// The parsed output of `ofproto/trace` for one frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Translation {
-    /// The highest number of flow table lookups in one translation. Conntrack starts a new translation.
+    /// The highest number of flow table lookups in one translation. Conntrack starts a new
+    /// translation.
     pub lookups: usize,
     /// Whether Open vSwitch reached its resubmit limit, and skipped the remaining actions.
     pub over_limit: bool,
@@ -211,7 +212,8 @@ impl DatapathPorts {
 }
 
 impl OpenSection {
-    /// Parses one line of a bridge's section into `visit`, and returns whether the line is a lookup.
+    /// Parses one line of a bridge's section into `visit`, and returns whether the line is a
+    /// lookup.
     fn parse_line(&mut self, visit: &mut Visit, column: usize, text: &str) -> bool {
         if let Some(step) = parse_lookup(text) {
             // Table numbers are padded to two digits.
@@ -254,7 +256,8 @@ fn parse_heading(text: &str) -> Option<&str> {
     text.strip_prefix("bridge(\"")?.strip_suffix("\")")
 }
 
-/// Parses a lookup line, such as `36. reg0=0x1,metadata=0x2, priority 100, cookie 0xab` or `0. No match.`
+/// Parses a lookup line, such as `36. reg0=0x1,metadata=0x2, priority 100, cookie 0xab` or
+/// `0. No match.`
 fn parse_lookup(text: &str) -> Option<Step> {
     let (table, rest) = text.split_once(". ")?;
     let mut step = Step {

@@ -42,10 +42,12 @@ pub struct Attempts {
     pub silent_since: Option<Millis>,
 }
 
-/// The TCP SYNs and echo requests (attempts) that this node has sent to one address, as counted by the eBPF program.
+/// The TCP SYNs and echo requests (attempts) that this node has sent to one address, as counted by
+/// the eBPF program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Destination {
-    /// All attempts since the last packet from the address. The count is 0 if the last attempt was answered.
+    /// All attempts since the last packet from the address. The count is 0 if the last attempt was
+    /// answered.
     pub all: Attempts,
     /// Unanswered attempts that were expected to succeed, as `(count, first, last)`. An answer is
     /// expected if the sender previously received one on the same TCP port or by ping.
@@ -90,7 +92,8 @@ impl Answers {
     }
 }
 
-/// The outgoing TCP SYNs and pings on one uplink, by destination. The eBPF program bounds the number of destinations.
+/// The outgoing TCP SYNs and pings on one uplink, by destination. The eBPF program bounds the
+/// number of destinations.
 #[derive(Clone, Debug, Default)]
 pub struct Destinations {
     entries: Vec<Destination>,

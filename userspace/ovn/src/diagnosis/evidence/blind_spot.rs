@@ -5,12 +5,14 @@ use std::fmt;
 
 use crate::model::topology::{BridgeGroup, Topology};
 
-/// Why the eBPF program on an uplink may miss the answers to this node's TCP SYNs, pings, ARP requests or NS.
+/// Why the eBPF program on an uplink may miss the answers to this node's TCP SYNs, pings, ARP
+/// requests or NS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlindSpot {
     /// Hardware offload is enabled in Open vSwitch, so packets can bypass the eBPF program.
     Offload,
-    /// The uplink is an Open vSwitch bond: a TCP SYN or ping and its answer may use different members.
+    /// The uplink is an Open vSwitch bond: a TCP SYN or ping and its answer may use different
+    /// members.
     Bond,
     /// No tc program is attached to the uplink, either because it is disabled or because the kernel
     /// rejected it.

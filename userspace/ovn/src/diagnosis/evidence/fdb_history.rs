@@ -29,7 +29,8 @@ pub struct FdbSnapshot {
     pub ports: Option<BTreeMap<FdbKey, Arc<str>>>,
 }
 
-/// A bridge's forwarding table over time: which MACs move between ports, and which are never learnt.
+/// A bridge's forwarding table over time: which MACs move between ports, and which are never
+/// learnt.
 #[derive(Clone, Debug, Default)]
 pub struct Forwarding {
     last: FdbSnapshot,

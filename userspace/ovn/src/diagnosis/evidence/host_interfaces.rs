@@ -23,7 +23,8 @@ pub struct HostInterfaces {
     pub responders: Vec<ArpResponder>,
 }
 
-/// An interface that answers ARP requests for the addresses of other interfaces, as Linux does by default.
+/// An interface that answers ARP requests for the addresses of other interfaces, as Linux does by
+/// default.
 #[derive(Clone, Debug)]
 pub struct ArpResponder {
     /// The interface's name.

@@ -53,8 +53,8 @@ impl NeighborTable {
         self.requests.read(counts, self.read_at);
     }
 
-    /// Updates the table from one reading of the eBPF maps. `frames` is the number of incoming ARP and NDP frames since
-    /// the last reading.
+    /// Updates the table from one reading of the eBPF maps. `frames` is the number of incoming ARP
+    /// and NDP frames since the last reading.
     pub fn read(
         &mut self,
         claimed: impl IntoIterator<Item = SenderCounts>,
@@ -263,8 +263,8 @@ impl NeighborTable {
             .fold(self.solicited, u64::min)
     }
 
-    /// The VLANs on which incoming frames have claimed an address within the last 10 s. Only the 64 lowest VLANs seen
-    /// are searched, since hosts can forge thousands.
+    /// The VLANs on which incoming frames have claimed an address within the last 10 s. Only the 64
+    /// lowest VLANs seen are searched, since hosts can forge thousands.
     pub(crate) fn vlans_of(&self, address: IpAddr, now: Millis) -> Vec<u16> {
         let has_recent_claim = |vlan: &u16| {
             let neighbour = self.get(VlanAddress {

@@ -44,7 +44,8 @@ const SHARING_CHANGES: usize = 3;
 /// OVN-Kubernetes.
 const REPLY_VALID_MS: u64 = 600_000;
 
-/// The MACs that have claimed one IP address in ARP or NDP frames, and whether they share the address or conflict.
+/// The MACs that have claimed one IP address in ARP or NDP frames, and whether they share the
+/// address or conflict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
     /// The claims on this address, newest first. A MAC can have more than one, for example one per
@@ -188,7 +189,8 @@ impl Neighbour {
         self.dispute = Some(Box::new(dispute));
     }
 
-    /// The MACs that have claimed the address within `DISPUTE_MS + SETTLED_MS`, even if it is not disputed.
+    /// The MACs that have claimed the address within `DISPUTE_MS + SETTLED_MS`, even if it is not
+    /// disputed.
     fn rivals(&self, now: Millis) -> BTreeSet<Mac> {
         self.macs(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
     }

@@ -13,7 +13,8 @@ use crate::{
     model::gateway::{Form, Received},
 };
 
-/// Maximum time from a request to its replies, in ms. Linux delays proxy ARP replies by up to 800 ms.
+/// Maximum time from a request to its replies, in ms. Linux delays proxy ARP replies by up to 800
+/// ms.
 pub(super) const REPLY_TIMEOUT_MS: u64 = 1_000;
 /// How quickly a host's kernel replies, in ms. This is too short for a failover to occur between
 /// two replies.
@@ -24,7 +25,8 @@ const REQUESTS_PER_SURPLUS: u64 = 4;
 /// Maximum number of (MAC, interface) pairs tracked during a probe.
 const MAX_REPLIERS: usize = 16;
 
-/// How the new ARP replies or NAs for one address compare with this node's requests, in one reading of the eBPF maps.
+/// How the new ARP replies or NAs for one address compare with this node's requests, in one reading
+/// of the eBPF maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
     /// Replies do not outnumber requests, within the `REQUESTS_PER_SURPLUS` tolerance. If request
@@ -64,7 +66,8 @@ pub(crate) struct OpenRequests {
 }
 
 impl OpenRequests {
-    /// Updates the open requests from the eBPF program's counts. `before` is the time of the last reading.
+    /// Updates the open requests from the eBPF program's counts. `before` is the time of the last
+    /// reading.
     pub(crate) fn read(&mut self, counts: Option<&[RequestCounts]>, before: Option<Millis>) {
         let previous = self.balances.take().unwrap_or_default();
         let balance = |counts: &RequestCounts| {
@@ -105,7 +108,8 @@ impl OpenRequests {
             .map(|(place, _)| *place)
     }
 
-    /// Matches the new replies in `claims` with the open requests for the address, and classifies them.
+    /// Matches the new replies in `claims` with the open requests for the address, and classifies
+    /// them.
     pub(crate) fn settle(&mut self, place: VlanAddress, claims: &[Claim], now: Millis) -> Replies {
         let repliers = claims.iter().filter(|claim| claim.port.is_some());
         let repliers = repliers.filter_map(|claim| Some((claim, claim.last_answer?)));
@@ -209,8 +213,8 @@ impl ProbeReplies {
         replies.cast_signed() - self.requests.cast_signed()
     }
 
-    /// Whether several MACs have replied, with at least two more replies than requests. A single surplus reply may be
-    /// for a request from before the probe.
+    /// Whether several MACs have replied, with at least two more replies than requests. A single
+    /// surplus reply may be for a request from before the probe.
     #[must_use]
     pub fn is_duplicate(&self) -> bool {
         self.repliers().len() > 1 && self.surplus() > 1

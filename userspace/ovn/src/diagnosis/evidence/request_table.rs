@@ -25,7 +25,8 @@ pub(crate) struct Series {
     pub(crate) since: Millis,
     pub(crate) last: Millis,
     pub(crate) requests: u64,
-    /// The number of requests in the first reading. After a stall they can be many seconds older than `since`.
+    /// The number of requests in the first reading. After a stall they can be many seconds older
+    /// than `since`.
     pub(crate) untimed: u64,
     /// The number of readings that contained new requests. A stall produces a single long reading,
     /// so it cannot be mistaken for a series.
@@ -84,7 +85,8 @@ pub struct RequestTable {
     deletions_read: usize,
     /// Start times for `why` probes that finished since the last reading.
     probes: BTreeMap<IpAddr, Millis>,
-    /// The last reading with more than `MAX_UNANSWERED` unanswered addresses that no router has a row for.
+    /// The last reading with more than `MAX_UNANSWERED` unanswered addresses that no router has a
+    /// row for.
     pub(crate) last_sweep: Option<Millis>,
 }
 
@@ -112,7 +114,8 @@ impl RequestTable {
         now: Millis,
     ) {
         if let Some(bindings) = bindings {
-            // A row that was added and deleted since the last reading shows that OVN has learnt from a reply.
+            // A row that was added and deleted since the last reading shows that OVN has learnt
+            // from a reply.
             for address in bindings.table().deletions.since(&mut self.deletions_read) {
                 if let Some(target) = self.targets.get_mut(&address) {
                     target.unlearnt = None;

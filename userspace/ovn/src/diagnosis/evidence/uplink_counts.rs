@@ -17,8 +17,8 @@ use crate::{base::time::Millis, ids::Mac, model::topology::BridgeGroup};
 /// MAC and address within this many ms.
 const REFLECTION_MS: u64 = 1_000;
 
-/// Identifies a sender: whether its frames are outgoing, the claimed address and MAC, and whether the Ethernet source
-/// differs from that MAC.
+/// Identifies a sender: whether its frames are outgoing, the claimed address and MAC, and whether
+/// the Ethernet source differs from that MAC.
 type Key = (bool, VlanAddress, Mac, bool);
 
 /// An interface's name, and the senders that its eBPF program has counted.
@@ -42,8 +42,8 @@ pub struct UplinkCounts {
 }
 
 impl UplinkCounts {
-    /// Merges a reading of all interfaces. Returns the senders as the group's bridge sees them, incoming ones first,
-    /// and the number of incoming frames since the last reading.
+    /// Merges a reading of all interfaces. Returns the senders as the group's bridge sees them,
+    /// incoming ones first, and the number of incoming frames since the last reading.
     pub fn read(
         &mut self,
         group: &BridgeGroup,

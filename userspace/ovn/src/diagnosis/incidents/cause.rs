@@ -40,7 +40,8 @@ pub enum Cause {
     StaleFlows,
     /// The flows drop a gateway router's ARP requests or NS, or the replies to them.
     FramesDropped,
-    /// No-flood flags keep NAs or announcements from gateway routers on a bridge that is not steered.
+    /// No-flood flags keep NAs or announcements from gateway routers on a bridge that is not
+    /// steered.
     NoFlood,
     /// Another program steers the bridge, and does not mirror.
     NotMirrored,
@@ -48,7 +49,8 @@ pub enum Cause {
     NodeAddressTaken,
     /// Several hosts claim one address.
     AddressDisputed,
-    /// Routers, the host or a Node object have an old MAC for a neighbour, or disagree on this node's MAC or addresses.
+    /// Routers, the host or a Node object have an old MAC for a neighbour, or disagree on this
+    /// node's MAC or addresses.
     OldMac,
     /// This node sends requests for a neighbour that does not answer.
     NoAnswer,
@@ -58,7 +60,8 @@ pub enum Cause {
     Scan,
     /// Hosts send more ARP and NDP than a network needs.
     Flood,
-    /// A frame for all gateway routers, or for all localnet ports, needs more resubmits than Open vSwitch allows.
+    /// A frame for all gateway routers, or for all localnet ports, needs more resubmits than Open
+    /// vSwitch allows.
     LookupLimit,
     /// A MAC address goes back and forth between ports of the bridge.
     MacMoves,

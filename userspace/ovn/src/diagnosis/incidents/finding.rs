@@ -19,7 +19,8 @@ pub struct Diagnosis {
     pub cause: Cause,
     /// The affected bridge; `None` if the fault concerns the whole node.
     pub bridge: Option<Arc<str>>,
-    /// The affected address, router or table. Cause, bridge and subject together identify an incident.
+    /// The affected address, router or table. Cause, bridge and subject together identify an
+    /// incident.
     pub subject: Affected,
     /// What is wrong.
     pub what: String,

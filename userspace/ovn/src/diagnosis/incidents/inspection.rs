@@ -88,7 +88,8 @@ pub enum AgentMode {
 pub struct Inspection<'a> {
     /// The data that was collected for the bridge.
     pub evidence: Evidence<'a>,
-    /// The model of the gateway routers: which frames they learn from, and which addresses are this node's.
+    /// The model of the gateway routers: which frames they learn from, and which addresses are this
+    /// node's.
     pub gateway: &'a Gateway,
     /// The routers' MAC bindings; `None` while they are not known.
     pub bindings: Option<Bindings<'a>>,

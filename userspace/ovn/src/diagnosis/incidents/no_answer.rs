@@ -33,8 +33,8 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// Whether a follower has kept requesting for longer than OVN buffers a packet. A single request may be a probe
-    /// whose row has just aged out.
+    /// Whether a follower has kept requesting for longer than OVN buffers a packet. A single
+    /// request may be a probe whose row has just aged out.
     const fn is_repeated(&self) -> bool {
         self.ms > BUFFER_TIMEOUT_MS
     }

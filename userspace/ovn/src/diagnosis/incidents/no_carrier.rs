@@ -19,8 +19,8 @@ const MIN_DOWN_MS: u64 = 1_000;
 /// This many carrier losses within [`FLAP_MS`] raise an incident, no matter how brief they are.
 const MIN_FLAPS: u64 = 3;
 const FLAP_MS: u64 = 10_000;
-/// How long after the carrier returns the switch port may still block, in ms. Spanning tree takes twice its forward
-/// delay (IEEE 802.1D: 15 s), except on an edge port.
+/// How long after the carrier returns the switch port may still block, in ms. Spanning tree takes
+/// twice its forward delay (IEEE 802.1D: 15 s), except on an edge port.
 const BLOCKING_MS: u64 = 35_000;
 /// Symptoms of carrier loss, which `no-carrier` supersedes.
 const EFFECTS: [Cause; 5] = [
@@ -102,7 +102,8 @@ impl Carrier {
         true
     }
 
-    /// An upper bound for how often the whole uplink lost its carrier between the last reading and `links`.
+    /// An upper bound for how often the whole uplink lost its carrier between the last reading and
+    /// `links`.
     fn new_losses(&self, links: &BTreeMap<Arc<str>, LinkState>) -> u64 {
         let changes = links.iter().filter_map(|(name, link)| {
             let before = self.links.get(name).unwrap_or(link);

@@ -177,7 +177,8 @@ impl Inspection<'_> {
         claim.is_some_and(|claim| claim.mac != attempts.mac && claim.last >= attempts.last)
     }
 
-    /// Whether the neighbour has replied with `attempts.mac` since the first attempt, and no request for it is overdue.
+    /// Whether the neighbour has replied with `attempts.mac` since the first attempt, and no
+    /// request for it is overdue.
     fn still_resolves(&self, neighbor: IpAddr, attempts: &Attempts) -> bool {
         let mut claims = self
             .neighbour(neighbor)

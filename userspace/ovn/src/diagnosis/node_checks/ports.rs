@@ -28,8 +28,8 @@ const RESTART_ADVICE: &str =
 
 /// How many followers have their flows dumped in each round.
 const FOLLOWERS_PER_ROUND: usize = 8;
-/// The priorities of the egress flows that ovnkube-node writes for every router: one for each IP family, and one for
-/// all other frames.
+/// The priorities of the egress flows that ovnkube-node writes for every router: one for each IP
+/// family, and one for all other frames.
 const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
 
 /// Returns match filters for the batch of followers selected by `round`. Flows are dumped in

@@ -85,7 +85,8 @@ struct Entry {
     replies: Replies,
     /// The MAC most recently reported to the rest of the agent.
     owner: Option<Mac>,
-    /// Whether `owner` is being probed, because another MAC has replied after it. The address may have moved again.
+    /// Whether `owner` is being probed, because another MAC has replied after it. The address may
+    /// have moved again.
     is_verifying_owner: bool,
     /// The most recently corrected router. The next round resumes after it.
     corrected: Option<OfPort>,

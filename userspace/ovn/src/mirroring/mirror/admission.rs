@@ -1,8 +1,8 @@
 //! Decides which neighbours are mirrored to every follower. Followers resolve all other neighbours
 //! themselves.
 //!
-//! A host on the wire can announce any number of addresses under any number of MACs, and each costs a
-//! row on every follower. So the number of admitted neighbours is bounded:
+//! A host on the wire can announce any number of addresses under any number of MACs, and each costs
+//! a row on every follower. So the number of admitted neighbours is bounded:
 //!
 //! * Next hops are always admitted and do not count towards the limit.
 //! * A neighbour stays admitted until its source row and follower rows are gone.
@@ -19,11 +19,13 @@ use crate::{base::time::Millis, ids::Mac};
 #[derive(Clone, Copy, Debug)]
 struct Admitted {
     mac: Mac,
-    /// When the neighbour stops counting against the limit; `None` while the source has a row that is mirrored.
+    /// When the neighbour stops counting against the limit; `None` while the source has a row that
+    /// is mirrored.
     until: Option<Millis>,
 }
 
-/// Limits the number of mirrored neighbours. Those within the limit are *admitted*; the others wait.
+/// Limits the number of mirrored neighbours. Those within the limit are *admitted*; the others
+/// wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Admission {
     /// The limit for admitted neighbours. Next hops are admitted beyond it.
@@ -76,8 +78,8 @@ impl Admission {
         is_admitted
     }
 
-    /// Records that the source has lost its row for a neighbour. A waiting one is removed. An admitted one counts
-    /// against the limit until `until`, which a repeated call does not extend.
+    /// Records that the source has lost its row for a neighbour. A waiting one is removed. An
+    /// admitted one counts against the limit until `until`, which a repeated call does not extend.
     pub(super) fn forget(&mut self, ip: IpAddr, until: Millis) {
         self.waiting.remove(&ip);
         if let Some(entry) = self.admitted.get_mut(&ip) {
@@ -115,8 +117,8 @@ impl Admission {
         admitted
     }
 
-    /// Whether the total limit allows one more address with this MAC. The last quarter of `max` is reserved for MACs
-    /// that have few addresses.
+    /// Whether the total limit allows one more address with this MAC. The last quarter of `max` is
+    /// reserved for MACs that have few addresses.
     fn has_room_for(&self, mac: Mac) -> bool {
         let address_count = self.by_mac.get(&mac).copied().unwrap_or(0);
         let max = if address_count < (self.max / 32).max(8) {

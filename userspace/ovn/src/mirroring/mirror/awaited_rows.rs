@@ -150,8 +150,8 @@ impl Requests {
         self.waiting.len()
     }
 
-    /// The routers that have run out of tokens, each with its number of untracked requests since `purge` last removed
-    /// its token bucket.
+    /// The routers that have run out of tokens, each with its number of untracked requests since
+    /// `purge` last removed its token bucket.
     pub(super) fn excess(&self) -> impl Iterator<Item = (Slot, u64)> {
         self.budgets
             .iter()

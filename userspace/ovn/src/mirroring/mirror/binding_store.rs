@@ -91,7 +91,8 @@ impl Table {
             .max_by_key(|(row, _)| (row.timestamp, row.uuid))
     }
 
-    /// The source's binding for a neighbour: its newest row with a readable MAC, even one that is never mirrored.
+    /// The source's binding for a neighbour: its newest row with a readable MAC, even one that is
+    /// never mirrored.
     pub(super) fn source_binding(&self, ip: IpAddr) -> Option<SourceBinding> {
         let (slot, datapath) = self.source?;
         let (row, mac) = self.binding(Key { ip, slot }, Some(datapath))?;
@@ -137,7 +138,8 @@ impl Table {
         self.rows.rows_at(key.slot, key.ip).next().is_some()
     }
 
-    /// The newest timestamp of a port's rows for a neighbour, in ms since the epoch; `None` without a row.
+    /// The newest timestamp of a port's rows for a neighbour, in ms since the epoch; `None` without
+    /// a row.
     pub(super) fn timestamp(&self, key: Key) -> Option<i64> {
         self.rows
             .rows_at(key.slot, key.ip)

@@ -19,7 +19,8 @@ use crate::{base::time::Now, ids::Mac};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RowState {
-    /// The row has the source's MAC, and the mirror would not refresh it now. It may still be about to expire.
+    /// The row has the source's MAC, and the mirror would not refresh it now. It may still be about
+    /// to expire.
     Right,
     /// The row has the source's MAC, but needs a refresh: it would expire before the source's.
     Stale,

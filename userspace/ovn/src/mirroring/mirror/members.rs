@@ -71,7 +71,8 @@ pub struct GroupMembers {
     /// Addresses that are never mirrored because they belong to this node or to a node with static
     /// bindings.
     pub node_ips: Arc<BTreeSet<IpAddr>>,
-    /// Addresses that are not copied, because routers resolve them on demand. Their rows are still corrected.
+    /// Addresses that are not copied, because routers resolve them on demand. Their rows are still
+    /// corrected.
     pub nodes: Arc<BTreeSet<IpAddr>>,
     /// Which followers get rows.
     pub recipients: Recipients,

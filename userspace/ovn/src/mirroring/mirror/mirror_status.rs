@@ -9,7 +9,8 @@ use super::{
     queue::QueueDepth,
 };
 
-/// One mirror's mode, row counts, queue depths and counters, for `neighsteer status` and the metrics.
+/// One mirror's mode, row counts, queue depths and counters, for `neighsteer status` and the
+/// metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {

@@ -23,7 +23,8 @@ pub enum MirrorTo {
     All,
     /// Followers get next hops, and resolve other neighbours on demand.
     Asked,
-    /// Followers use the source's bindings, and get next hops and the neighbours that they keep using.
+    /// Followers use the source's bindings, and get next hops and the neighbours that they keep
+    /// using.
     #[default]
     Auto,
 }

@@ -53,7 +53,8 @@ impl Cause {
         }
     }
 
-    /// Whether a packet may be waiting for the rows. True for a new binding even if it is queued as backfill.
+    /// Whether a packet may be waiting for the rows. True for a new binding even if it is queued as
+    /// backfill.
     pub(super) const fn is_urgent(self) -> bool {
         matches!(self.lane(), Lane::Urgent)
     }
@@ -64,7 +65,8 @@ impl Cause {
 pub(super) enum Lane {
     /// A packet may be waiting for the rows.
     Urgent,
-    /// A follower is new, the agent has just started, or a binding is new while `requests_go_first` is set.
+    /// A follower is new, the agent has just started, or a binding is new while `requests_go_first`
+    /// is set.
     Backfill,
     /// A row is missing or wrong.
     Repair,

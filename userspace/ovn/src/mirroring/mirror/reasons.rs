@@ -12,14 +12,15 @@ pub enum Reason {
     NewBinding,
     /// The neighbour has a new MAC, according to the source's row or an ARP or NDP frame.
     MacChange,
-    /// The timestamp is renewed: a follower's row would expire before the source's, or the source's row is much older
-    /// than one that a follower uses.
+    /// The timestamp is renewed: a follower's row would expire before the source's, or the source's
+    /// row is much older than one that a follower uses.
     Refresh,
     /// The row was missing, and no more specific reason applies.
     Fill,
     /// The row was deleted while the source's row still existed.
     PutBack,
-    /// The row was missing when the follower joined or the agent started, or the follower keeps using the neighbour.
+    /// The row was missing when the follower joined or the agent started, or the follower keeps
+    /// using the neighbour.
     Backfill,
     /// The follower's MAC differed from the source's.
     Correction,

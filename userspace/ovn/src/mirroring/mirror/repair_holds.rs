@@ -67,7 +67,8 @@ impl Holds {
         until
     }
 
-    /// Records that a row is about to be written. Only a reinsertion or a correction delays the next one of its kind.
+    /// Records that a row is about to be written. Only a reinsertion or a correction delays the
+    /// next one of its kind.
     pub(super) fn record_write(&mut self, key: Key, reason: Reason, now: Millis) {
         match reason {
             Reason::PutBack => {

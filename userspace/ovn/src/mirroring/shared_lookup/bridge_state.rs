@@ -127,7 +127,8 @@ impl Lookup {
             .find(|monitor| self.monitors.insert(monitor.clone()))
     }
 
-    /// Applies a flow monitor's event or a packet-in. Returns whether the flows have to be planned again.
+    /// Applies a flow monitor's event or a packet-in. Returns whether the flows have to be planned
+    /// again.
     ///
     /// # Errors
     /// Fails if the lookup must be torn down and set up again on a new connection.

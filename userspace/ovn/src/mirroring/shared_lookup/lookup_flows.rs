@@ -79,7 +79,8 @@ pub(super) fn common(binding_table: u8) -> [PipelineFlow; 4] {
             vec![Resubmit(binding_table)],
         ),
         flow(REPORT_TABLE, 2, missed(), Vec::new()),
-        // A forged binding must not make a follower flood its packets. The follower resolves instead.
+        // A forged binding must not make a follower flood its packets. The follower resolves
+        // instead.
         flow(
             REPORT_TABLE,
             2,

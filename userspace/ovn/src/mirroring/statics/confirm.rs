@@ -22,7 +22,8 @@ enum State {
     Unknown,
     /// The address resolved to a MAC that differs from its Node object. No new rows are written.
     Contradicted,
-    /// A probe has found the address only at a MAC that also serves a next hop or another node. Its rows are deleted.
+    /// A probe has found the address only at a MAC that also serves a next hop or another node. Its
+    /// rows are deleted.
     Proxied,
     /// Rows are written because some already exist, or because other nodes are confirmed.
     Presumed,
@@ -118,8 +119,8 @@ impl Confirmations {
         is_changed
     }
 
-    /// Checks the Node objects' MACs on a bridge against `resolved`, which returns the MACs that the host and the
-    /// source have for an address. Returns whether to call `plan` again.
+    /// Checks the Node objects' MACs on a bridge against `resolved`, which returns the MACs that
+    /// the host and the source have for an address. Returns whether to call `plan` again.
     ///
     /// Any host can forge a reply, so rows are only removed after a probe. The address must be
     /// listed in `failovers`, and the MAC that answers for it must also serve a next hop or another

@@ -1,4 +1,5 @@
-//! Decides whether a port's static bindings for one address are kept, inserted, replaced, or deleted as stale.
+//! Decides whether a port's static bindings for one address are kept, inserted, replaced, or
+//! deleted as stale.
 
 use std::net::IpAddr;
 

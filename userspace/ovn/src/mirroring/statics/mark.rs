@@ -17,15 +17,18 @@ const TAG: [u8; 4] = [0x8e, 0x65, 0xa9, 0x67];
 /// Who wrote a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
-    /// neighsteer: the row's UUID is from `marked_uuid`, and its MAC and `override_dynamic_mac` are unchanged.
+    /// neighsteer: the row's UUID is from `marked_uuid`, and its MAC and `override_dynamic_mac` are
+    /// unchanged.
     Ours,
-    /// An earlier neighsteer release, which did not mark its rows: see [`claim_earlier`](super::claim_earlier).
+    /// An earlier neighsteer release, which did not mark its rows: see
+    /// [`claim_earlier`](super::claim_earlier).
     Earlier,
     /// Another program, or an unknown one. Such a row is never changed or deleted.
     Foreign,
 }
 
-/// A new UUID that marks a static binding as neighsteer's: six random bytes, a fixed tag, then `mac`.
+/// A new UUID that marks a static binding as neighsteer's: six random bytes, a fixed tag, then
+/// `mac`.
 #[must_use]
 pub fn marked_uuid(mac: Mac) -> Uuid {
     let mut bytes = Uuid::random().0.into_bytes();
@@ -43,7 +46,8 @@ pub fn marked_mac(uuid: Uuid) -> Option<String> {
     head.ends_with(&TAG).then(|| spelling(Mac(*mac)))
 }
 
-/// A MAC in upper case, as in our static bindings. OVN-Kubernetes writes lower case, so its updates can be detected.
+/// A MAC in upper case, as in our static bindings. OVN-Kubernetes writes lower case, so its updates
+/// can be detected.
 pub(super) fn spelling(mac: Mac) -> String {
     mac.to_string().to_ascii_uppercase()
 }

@@ -48,7 +48,8 @@ struct Address {
 }
 
 impl Address {
-    /// Schedules a probe at time `at` for `mac`, which has claimed the address. An earlier scheduled time is kept.
+    /// Schedules a probe at time `at` for `mac`, which has claimed the address. An earlier
+    /// scheduled time is kept.
     fn queue(&mut self, key: Key, mac: Mac, at: Millis, waiting: &mut BTreeSet<(Millis, Key)>) {
         let due = self.due.map_or(at, |due| due.min(at));
         if let Some(previous) = self.due.replace(due) {
@@ -192,8 +193,8 @@ impl Failovers {
         self.addresses.keys()
     }
 
-    /// Records that a frame, received at time `at`, has claimed `ip` for `mac`. Schedules a probe if the address is
-    /// watched and its rows have another MAC.
+    /// Records that a frame, received at time `at`, has claimed `ip` for `mac`. Schedules a probe
+    /// if the address is watched and its rows have another MAC.
     ///
     /// Multicast and zero MACs are ignored, as are frames older than the last claim or the last MAC
     /// change in the Node object.

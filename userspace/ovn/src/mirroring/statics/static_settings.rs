@@ -35,7 +35,8 @@ impl Default for Settings {
     }
 }
 
-/// Whether the agent writes all needed static bindings, only maintains the existing ones, or deletes its rows.
+/// Whether the agent writes all needed static bindings, only maintains the existing ones, or
+/// deletes its rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {

@@ -14,7 +14,8 @@ pub struct Status {
     pub synced: bool,
     /// Whether the nodes are known.
     pub nodes_known: bool,
-    /// Whether the agent writes all needed static bindings, only maintains the existing ones, or deletes its rows.
+    /// Whether the agent writes all needed static bindings, only maintains the existing ones, or
+    /// deletes its rows.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub mode: Mode,
     /// The number of managed router ports for each `Treatment`, such as follower or paused.

@@ -205,8 +205,8 @@ fn next_hops(inventory: &Inventory, own_names: &BTreeSet<&Arc<str>>) -> BTreeSet
     next_hops.copied().collect()
 }
 
-/// The subnets and this node's addresses on a bridge's external network. The subnets come from the northbound database,
-/// so they do not change when ovs-vswitchd restarts.
+/// The subnets and this node's addresses on a bridge's external network. The subnets come from the
+/// northbound database, so they do not change when ovs-vswitchd restarts.
 struct ExternalNetwork {
     /// Whether this is the default network's bridge, and not an uplink's.
     is_default: bool,

@@ -24,7 +24,8 @@ struct Address<P, R> {
     rows: Vec<(P, R)>,
 }
 
-/// MAC binding rows, indexed by IP address and by UUID. `P` identifies a router port, `R` holds a row's stored columns.
+/// MAC binding rows, indexed by IP address and by UUID. `P` identifies a router port, `R` holds a
+/// row's stored columns.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<P, R> {
     by_ip: BTreeMap<IpAddr, AddressId>,

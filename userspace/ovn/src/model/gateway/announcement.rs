@@ -121,7 +121,8 @@ fn is_plain_ndp(packet: &[u8]) -> bool {
         return false;
     };
     let message = message.get(..length.into()).unwrap_or_default();
-    // An NS (135) with a source MAC option (1), or an NA (136) with a target MAC option (2) or none.
+    // An NS (135) with a source MAC option (1), or an NA (136) with a target MAC option (2) or
+    // none.
     match message.split_at_checked(24) {
         Some(([135, 0, ..], [1, 1, mac @ ..]) | ([136, 0, ..], [2, 1, mac @ ..])) => {
             mac.len() == 6 && mac != [0; 6]

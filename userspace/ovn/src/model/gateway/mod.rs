@@ -71,7 +71,8 @@ impl Gateway {
         }
     }
 
-    /// Adds the addresses that OVN announces for the routers: EgressIPs, other NAT addresses and load balancer VIPs.
+    /// Adds the addresses that OVN announces for the routers: EgressIPs, other NAT addresses and
+    /// load balancer VIPs.
     #[must_use]
     pub fn with_nat_addresses(mut self, rows: &Rows) -> Self {
         let announced = rows.nat_addresses.values().flatten();

@@ -30,7 +30,8 @@ impl Role {
         matches!(self, Self::Node | Self::Nat | Self::Host | Self::Masquerade)
     }
 
-    /// Whether the address belongs to another host on the external network, which routers resolve with ARP or NDP.
+    /// Whether the address belongs to another host on the external network, which routers resolve
+    /// with ARP or NDP.
     #[must_use]
     pub const fn is_neighbor(self) -> bool {
         matches!(self, Self::NextHop | Self::Neighbor)

@@ -19,7 +19,8 @@ pub enum ObjectError {
     /// `metadata.name` is missing or isn't a valid Kubernetes name (RFC 1123).
     #[error("it has no valid metadata.name")]
     NoName,
-    /// A required field is missing or invalid, or the object's `apiVersion` or `kind` is misspelled.
+    /// A required field is missing or invalid, or the object's `apiVersion` or `kind` is
+    /// misspelled.
     #[error("{name} has no {field}")]
     Missing {
         /// The object's name.
@@ -84,7 +85,8 @@ pub(super) fn entries<'a>(
     }
 }
 
-/// Parses up to [`MAX_ENTRIES`] entries of a list with `read`. An invalid entry is skipped, and added to `problems`.
+/// Parses up to [`MAX_ENTRIES`] entries of a list with `read`. An invalid entry is skipped, and
+/// added to `problems`.
 pub(super) fn first_entries<T>(
     value: Option<&Value>,
     what: &'static str,

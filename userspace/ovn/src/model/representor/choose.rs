@@ -37,7 +37,8 @@ impl SwitchPort {
     }
 }
 
-/// The inputs for finding the host's port on a DPU: each interface's eswitch port, and `--host-representor`.
+/// The inputs for finding the host's port on a DPU: each interface's eswitch port, and
+/// `--host-representor`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Representors {
     configured: Configured,

@@ -55,7 +55,8 @@ pub(crate) struct Routes {
 pub(crate) enum Exit<'a> {
     /// The next hop is in use and reached through this port.
     Used(&'a RouterPort),
-    /// The next hop is behind this port, but northd does not use it because its BFD session is down.
+    /// The next hop is behind this port, but northd does not use it because its BFD session is
+    /// down.
     BfdDown(&'a RouterPort),
     /// The rule's `output_port` doesn't exist on the router, or none of its ports is in the next
     /// hop's subnet.

@@ -107,8 +107,8 @@ impl Routing {
         }
     }
 
-    /// Recomputes the next hops after [`apply`](Self::apply). Returns the northbound monitor conditions that must
-    /// change, by table.
+    /// Recomputes the next hops after [`apply`](Self::apply). Returns the northbound monitor
+    /// conditions that must change, by table.
     pub fn update(&mut self, _rows: &Rows) -> Vec<(&'static str, MonitorCondition)> {
         if !mem::take(&mut self.has_changed) {
             return Vec::new();

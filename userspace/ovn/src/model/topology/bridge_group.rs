@@ -42,8 +42,8 @@ pub struct BridgeGroup {
     /// Up to 16 additional untagged system ports, such as VM ports. Excludes the uplink and bonds.
     /// Empty on a DPU.
     pub other_ports: Vec<Arc<str>>,
-    /// The patch ports of secondary localnet networks, sorted by port number. Empty unless the source is the default
-    /// network's router.
+    /// The patch ports of secondary localnet networks, sorted by port number. Empty unless the
+    /// source is the default network's router.
     pub secondary: Vec<IngressPort>,
     /// The router that receives steered ARP and NDP traffic. Its bindings are mirrored to the
     /// followers.

@@ -39,7 +39,8 @@ pub struct ServerClock {
 /// The timestamps seen during one window, as offsets: timestamp − monotonic instant.
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
-    /// The highest offset among timestamps that were at most `TOLERANCE_MS` ahead of the node's clock.
+    /// The highest offset among timestamps that were at most `TOLERANCE_MS` ahead of the node's
+    /// clock.
     plausible: Option<i64>,
     /// The two highest readings that were more than [`TOLERANCE_MS`] ahead of the node's clock, in
     /// descending order of offset. Timestamps are deduplicated so that a repeated or copied row

@@ -37,7 +37,8 @@ impl Waiter {
 struct Sent {
     frame: Frame,
     at: Millis,
-    /// The last port whose request was merged with this one since `at`; `None` if no resend is needed.
+    /// The last port whose request was merged with this one since `at`; `None` if no resend is
+    /// needed.
     merged: Option<OfPort>,
 }
 

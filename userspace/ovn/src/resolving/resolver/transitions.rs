@@ -77,13 +77,15 @@ pub struct Counters {
     pub repeated: u64,
     /// Pending requests evicted because the router requested too many other addresses.
     pub displaced: u64,
-    /// Requests that were served but not reported to the mirror, because the report was full for their port.
+    /// Requests that were served but not reported to the mirror, because the report was full for
+    /// their port.
     pub unreported_requests: u64,
     /// Senders' MACs that were not reported to the mirror, because the report was full.
     pub unreported_claims: u64,
 }
 
-/// A neighbour's cached reply, which answers further requests for that neighbour for up to `FRESH_MS`.
+/// A neighbour's cached reply, which answers further requests for that neighbour for up to
+/// `FRESH_MS`.
 #[derive(Debug)]
 struct CachedReply {
     frame: Frame,

@@ -24,7 +24,8 @@ const CHASSIS_KEY: &str = "neighsteer-chassis";
 const ROUTER_KEY: &str = "neighsteer-router";
 const ORIGINAL_POLICY_KEY: &str = "neighsteer-former-copp";
 
-/// The OVSDB monitor request for the northbound routers, `Copp` and `Meter` rows that [`difference`] needs.
+/// The OVSDB monitor request for the northbound routers, `Copp` and `Meter` rows that
+/// [`difference`] needs.
 #[must_use]
 pub fn request() -> MonitorRequest {
     let policy = ["name", "meters", "external_ids"];

@@ -23,7 +23,8 @@ pub struct BridgePlan {
     /// receive flooded ARP and NDP.
     pub flood: BTreeSet<OfPort>,
     /// Whether OVN-Kubernetes, if it manages the bridge, sets no-flood on the followers' ports too.
-    /// It does so only on bridges that carry the default network, which include the egress-gateway bridge.
+    /// It does so only on bridges that carry the default network, which include the egress-gateway
+    /// bridge.
     pub shares_no_flood: bool,
     /// The static FDB entry that makes `NORMAL` deliver frames for the shared MAC to the host.
     pub static_fdb: Option<StaticFdb>,

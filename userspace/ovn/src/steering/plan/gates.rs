@@ -6,8 +6,8 @@ use std::fmt;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-/// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood`, which turns steering on,
-/// `no-lasting-flows` and `no-shared-lookup`.
+/// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood`, which turns steering
+/// on, `no-lasting-flows` and `no-shared-lookup`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     disable_udn_arp_ndp_flood: bool,
@@ -78,16 +78,17 @@ impl Gates {
     }
 }
 
-/// The value of `--flows`: whether the agent adds its flows to ovnkube-node's, or installs all ARP and NDP flows.
+/// The value of `--flows`: whether the agent adds its flows to ovnkube-node's, or installs all ARP
+/// and NDP flows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Install {
-    /// Steering flows above those of a manager such as ovnkube-node, and flows that shadow its fan-out of broadcast
-    /// ARP and multicast NA. With the gate off: no flows.
+    /// Steering flows above those of a manager such as ovnkube-node, and flows that shadow its
+    /// fan-out of broadcast ARP and multicast NA. With the gate off: no flows.
     #[default]
     Overlay,
-    /// All ARP and NDP flows, for a bridge without a manager. With the gate on: steering, a check of the routers'
-    /// source MAC, and a catch-all. With the gate off: OVN-Kubernetes' fan-out.
+    /// All ARP and NDP flows, for a bridge without a manager. With the gate on: steering, a check
+    /// of the routers' source MAC, and a catch-all. With the gate off: OVN-Kubernetes' fan-out.
     Complete,
 }
 

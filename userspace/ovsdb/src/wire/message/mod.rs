@@ -134,7 +134,8 @@ fn write_parts(output: &mut BytesMut, parts: &[&[u8]]) {
     }
 }
 
-/// Serialises the params of a request. NaN and infinite reals become `null`, which the server refuses.
+/// Serialises the params of a request. NaN and infinite reals become `null`, which the server
+/// refuses.
 pub(crate) fn write_params<T: Serialize>(params: &T) -> Vec<u8> {
     let mut buffer = Vec::with_capacity(256);
     if let Err(error) = serde_json::to_writer(&mut buffer, params) {

@@ -223,7 +223,8 @@ enum WrittenType {
     },
 }
 
-/// The type of a column's keys or values in the schema's JSON (`<base-type>`). Its constraints are ignored.
+/// The type of a column's keys or values in the schema's JSON (`<base-type>`). Its constraints are
+/// ignored.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum WrittenBase {
@@ -273,7 +274,8 @@ impl From<WrittenType> for ColumnType {
     }
 }
 
-/// Extracts the layouts of the requested tables from a `get_schema` result, in the order of `request`.
+/// Extracts the layouts of the requested tables from a `get_schema` result, in the order of
+/// `request`.
 ///
 /// # Errors
 /// Fails if the schema is malformed or is missing a requested table or required column. Other

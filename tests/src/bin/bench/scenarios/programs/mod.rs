@@ -116,7 +116,8 @@ where
         let mut best = vec![Duration::MAX; programs.len()];
         for _ in 0..rounds {
             for (best, (_, program)) in best.iter_mut().zip(programs) {
-                // The kernel reports whole nanoseconds per run, which is too coarse for an empty program.
+                // The kernel reports whole nanoseconds per run, which is too coarse for an empty
+                // program.
                 let start = thread_cpu_time()?;
                 let options = TestRunOptions {
                     data_in: Some(&frame),

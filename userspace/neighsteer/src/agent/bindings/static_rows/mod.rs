@@ -164,8 +164,8 @@ impl StaticRows {
         self.is_dirty = true;
     }
 
-    /// Sets the router ports, their wanted bindings, and whether rows are written, retained or deleted. New `targets`
-    /// take effect once the OVSDB monitor has delivered their rows.
+    /// Sets the router ports, their wanted bindings, and whether rows are written, retained or
+    /// deleted. New `targets` take effect once the OVSDB monitor has delivered their rows.
     pub fn plan(&mut self, targets: Vec<Target>, wanted: Option<&WantedBindings>, mode: Mode) {
         let now = self.now();
         self.machine.set_wanted(wanted, now);

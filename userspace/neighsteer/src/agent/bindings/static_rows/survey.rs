@@ -101,8 +101,8 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Reads the static bindings, and determines which are ours. `recorded` are the ports that an earlier release listed in
-    /// the state file.
+    /// Reads the static bindings, and determines which are ours. `recorded` are the ports that an
+    /// earlier release listed in the state file.
     ///
     /// # Errors
     /// Fails if the northbound database doesn't respond.

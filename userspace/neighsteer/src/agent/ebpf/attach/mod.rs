@@ -172,7 +172,8 @@ impl Attachments {
         self.want_only(representors.chain(others).chain(uplinks));
     }
 
-    /// Replaces the wanted interfaces with these. [`Attachments::check`] then attaches their programs.
+    /// Replaces the wanted interfaces with these. [`Attachments::check`] then attaches their
+    /// programs.
     pub fn want_only(&mut self, interfaces: impl Iterator<Item = (Arc<str>, Behind)>) {
         let wanted = interfaces
             .filter_map(|(name, behind)| Some((name.to_string(), self.options(&name, behind)?)));
@@ -223,8 +224,8 @@ impl Attachments {
         }
     }
 
-    /// Schedules background jobs that find lost programs, and attach to each wanted interface whose program is missing
-    /// or outdated. An outdated program is replaced without a gap.
+    /// Schedules background jobs that find lost programs, and attach to each wanted interface whose
+    /// program is missing or outdated. An outdated program is replaced without a gap.
     pub fn check(&mut self) {
         self.is_survey_due = true;
         self.start_next();

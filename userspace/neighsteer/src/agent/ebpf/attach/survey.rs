@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, mem, path::PathBuf};
 
 use crate::datapath::{self, State};
 
-/// The input and result of [`Survey::run`], which checks in the kernel which interfaces still have their eBPF program.
+/// The input and result of [`Survey::run`], which checks in the kernel which interfaces still have
+/// their eBPF program.
 #[derive(Debug)]
 pub struct Survey {
     pub(super) bpffs: PathBuf,

@@ -5,7 +5,8 @@ use crate::{
     openflow::Switch,
 };
 
-/// The inputs for reconciling one bridge's flows, no-flood flags and static FDB entry with its plan.
+/// The inputs for reconciling one bridge's flows, no-flood flags and static FDB entry with its
+/// plan.
 pub struct Bridge<'a> {
     /// The bridge's name.
     pub name: &'a str,

@@ -37,8 +37,8 @@ pub struct Difference {
     pub flows: FlowChanges,
     /// The no-flood flags to set (`true`) or clear, by port.
     pub no_flood: BTreeMap<OfPort, bool>,
-    /// The IDs of our meters to delete; empty while any steering flow is wanted. Meters remain when a manager removes
-    /// our flows.
+    /// The IDs of our meters to delete; empty while any steering flow is wanted. Meters remain when
+    /// a manager removes our flows.
     pub meters: Vec<u32>,
     /// All wanted flows for service addresses, installed or not.
     pub services: ServiceFlows,

@@ -49,7 +49,8 @@ pub(crate) struct AwaitsManager;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Agent,
-    /// `cleanup` also clears harmful no-flood flags on a bridge that shows no other trace of an agent.
+    /// `cleanup` also clears harmful no-flood flags on a bridge that shows no other trace of an
+    /// agent.
     Cleanup,
 }
 

@@ -1,4 +1,5 @@
-//! Restores our flows as soon as another program deletes or changes them, or the steering lease has expired.
+//! Restores our flows as soon as another program deletes or changes them, or the steering lease has
+//! expired.
 
 use std::{mem, time::Duration};
 

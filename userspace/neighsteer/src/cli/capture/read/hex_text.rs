@@ -158,7 +158,8 @@ impl<'a> HexText<'a> {
             self.may_be_other_format &= 10 * digits <= 8 * all;
             self.is_cut |= line.contains("[|");
             self.add_plain_line(plain(text));
-            // A frame with a typo (over 95% hex digits) is an error, not the description of the dump that follows.
+            // A frame with a typo (over 95% hex digits) is an error, not the description of the
+            // dump that follows.
             if digits >= HEADER_DIGITS && 20 * digits > 19 * all && !line.starts_with([' ', '\t']) {
                 self.reject_description();
             }
@@ -256,8 +257,8 @@ impl<'a> HexText<'a> {
 }
 
 impl Dump {
-    /// Adds a line to the dump, or returns `false` if the line is not part of it. `text` is the line without its
-    /// comment.
+    /// Adds a line to the dump, or returns `false` if the line is not part of it. `text` is the
+    /// line without its comment.
     fn take(&mut self, line: &str, text: &str, number: u64) -> bool {
         let bytes = match self.layout {
             Layout::BareArray if !text.trim_start().starts_with("0x") => return false,
@@ -301,8 +302,8 @@ impl Dump {
         true
     }
 
-    /// Parses a row's bytes, and fails unless its offset equals the frame's length so far. After a `*` line, first
-    /// appends copies of the last row up to `offset`.
+    /// Parses a row's bytes, and fails unless its offset equals the frame's length so far. After a
+    /// `*` line, first appends copies of the last row up to `offset`.
     fn row(&mut self, row: Row<'_>, offset: Option<usize>) -> Result<Vec<u8>, String> {
         if row.has_words() {
             let problem = "it has words of several bytes, whose order is unknown: use `hexdump -C` or `od \
@@ -360,8 +361,8 @@ fn without_formatting(line: String) -> String {
     line.replace('\u{a0}', " ")
 }
 
-/// Whether a line is empty, or a summary that tcpdump or `xxd -i` prints after the last frame. A leading `^C` is
-/// ignored.
+/// Whether a line is empty, or a summary that tcpdump or `xxd -i` prints after the last frame. A
+/// leading `^C` is ignored.
 fn is_summary(line: &str) -> bool {
     let line = line.trim_start_matches("^C");
     let after_count = line.trim_start_matches(|c: char| c.is_ascii_digit());

@@ -22,7 +22,8 @@ pub struct CapturedFrame {
     pub source: Option<Mac>,
     /// The destination MAC. Not available in cooked captures.
     pub destination: Option<Mac>,
-    /// Whether the frame was captured with Linux's cooked header (SLL or SLL2), as on the interface `any`.
+    /// Whether the frame was captured with Linux's cooked header (SLL or SLL2), as on the interface
+    /// `any`.
     pub is_cooked: bool,
 }
 

@@ -71,7 +71,8 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Fails if a record claims more than `limit` bytes. Called before the record's content is read.
+    /// Fails if a record claims more than `limit` bytes. Called before the record's content is
+    /// read.
     fn check_length(&self, length: usize, limit: usize) -> Result<(), CaptureError> {
         if length <= limit {
             return Ok(());

@@ -57,7 +57,8 @@ const REQUEST_FILE: &str = "handover.lock";
 /// leading `_` distinguishes it from the `NEIGHSTEER_` settings.
 pub(super) const STANDBY_VARIABLE: &str = "_NEIGHSTEER_STANDBY";
 
-/// The handover of the node's lock from a running agent to a new one (`--wait-for-lock`). Both agents use this type.
+/// The handover of the node's lock from a running agent to a new one (`--wait-for-lock`). Both
+/// agents use this type.
 pub(super) struct Handover {
     config: Config,
     /// The open [`REQUEST_FILE`]. If this is `None`, the agent can neither make nor detect
@@ -114,8 +115,8 @@ impl Handover {
         }
     }
 
-    /// Returns once a new agent requests the node's lock. Poll this future while the agent starts and runs: it also
-    /// withdraws this agent's own request.
+    /// Returns once a new agent requests the node's lock. Poll this future while the agent starts
+    /// and runs: it also withdraws this agent's own request.
     pub(super) async fn requested(&self) {
         let Some(requests) = &self.requests else {
             return pending().await;
@@ -147,7 +148,8 @@ impl Handover {
         self.is_requested() || is_locked(&self.config) || self.is_requested()
     }
 
-    /// Whether another agent has an exclusive lock on the request file. Also releases this agent's own lock on it.
+    /// Whether another agent has an exclusive lock on the request file. Also releases this agent's
+    /// own lock on it.
     pub(super) fn is_requested(&self) -> bool {
         self.requests.as_ref().is_some_and(|requests| {
             let lock_attempt = requests.try_lock_shared();

@@ -35,8 +35,9 @@ use crate::{
     },
 };
 
-/// Runs the daemon until SIGTERM or SIGINT. SIGHUP restarts it with the current settings, if they are valid. With
-/// `waits_for_lock`, it takes over from a running agent, and hands over to a new one.
+/// Runs the daemon until SIGTERM or SIGINT. SIGHUP restarts it with the current settings, if they
+/// are valid. With `waits_for_lock`, it takes over from a running agent, and hands over to a new
+/// one.
 pub(super) async fn run(
     config: Config,
     waits_for_lock: bool,
@@ -90,7 +91,8 @@ pub(super) async fn run(
             tokio::select! {
                 waited = handover.wait_for_lock() => waited?,
                 () = &mut stop => {
-                    // After a reload, an agent in standby must not request the lock from its successor.
+                    // After a reload, an agent in standby must not request the lock from its
+                    // successor.
                     enter_standby.set(should_restart.get() && std::env::var_os(STANDBY_VARIABLE).is_some());
                     return Ok(());
                 }

@@ -32,7 +32,8 @@ pub struct BindingsArgs {
     /// Also list followers whose rows are all right
     #[arg(long, conflicts_with = "watch")]
     pub(crate) all: bool,
-    /// Print the state of each bridge, then one line for each change. Changes within 100 ms are one line
+    /// Print the state of each bridge, then one line for each change. Changes within 100 ms are one
+    /// line
     #[arg(long, conflicts_with = "bundle")]
     pub(crate) watch: bool,
     #[command(flatten)]

@@ -108,7 +108,8 @@ pub(super) async fn has_differences(source: &Source) -> bool {
 
 fn faults(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<(String, IpAddr, RowState)> {
     let mut faults = differences(reports);
-    // Without a mirror each router resolves only what it needs, so missing and stale rows are normal.
+    // Without a mirror each router resolves only what it needs, so missing and stale rows are
+    // normal.
     faults.retain(|(.., state)| !is_unmirrored || *state == RowState::Wrong);
     faults
 }

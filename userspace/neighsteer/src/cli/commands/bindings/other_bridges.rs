@@ -1,4 +1,5 @@
-//! Recognises `MAC_Binding` rows that a gateway router learned on another bridge, and kept when it moved.
+//! Recognises `MAC_Binding` rows that a gateway router learned on another bridge, and kept when it
+//! moved.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -22,7 +23,8 @@ pub struct OtherSources<'a> {
 }
 
 impl<'a> OtherSources<'a> {
-    /// Collects the rows that belong to `sources`, which are pairs of a bridge and its source router.
+    /// Collects the rows that belong to `sources`, which are pairs of a bridge and its source
+    /// router.
     #[must_use]
     pub fn of(sources: &[(&'a str, &Member)], rows: &[&BindingRow]) -> Self {
         let mut result = Self::default();

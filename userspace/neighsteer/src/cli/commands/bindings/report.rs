@@ -15,7 +15,8 @@ use crate::{
 /// Follower row counts, grouped by how each row compares with the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Tally {
-    /// Rows with the source's MAC that are not due for a refresh. They may still be about to expire.
+    /// Rows with the source's MAC that are not due for a refresh. They may still be about to
+    /// expire.
     pub(super) right: usize,
     /// Absent rows that are not needed, because the follower uses the shared lookup.
     pub(super) shared: usize,
@@ -84,21 +85,25 @@ pub(super) struct SourceBinding {
     pub(super) node: bool,
     /// Always `source`. Earlier releases also had `node`.
     pub(super) origin: &'static str,
-    /// Why the row's address or MAC is never mirrored; `None` if it may be mirrored, or if `mac` is `None`.
+    /// Why the row's address or MAC is never mirrored; `None` if it may be mirrored, or if `mac` is
+    /// `None`.
     pub(super) refused: Option<Skip>,
-    /// The other bridge on which the router learned this row before it moved here, if any. See [`report()`].
+    /// The other bridge on which the router learned this row before it moved here, if any. See
+    /// [`report()`].
     pub(super) learned_on: Option<String>,
     /// Follower row counts for this neighbour.
     pub(super) followers: Tally,
 }
 
-/// A follower's row that is missing, stale, wrong, or left by a former router with the same port name.
+/// A follower's row that is missing, stale, wrong, or left by a former router with the same port
+/// name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Difference {
     pub(super) ip: IpAddr,
     pub(super) state: RowState,
     pub(super) mac: Option<Mac>,
-    /// The time since the row was last refreshed, in ms; `None` if the row is missing or has no timestamp.
+    /// The time since the row was last refreshed, in ms; `None` if the row is missing or has no
+    /// timestamp.
     pub(super) age_ms: Option<i64>,
 }
 

@@ -87,13 +87,15 @@ struct Watcher<'a> {
     host: Option<HostSide>,
     watch: Watch,
     clock: Clock,
-    /// The node IPs and followers that the running agent left out of mirroring when this command started.
+    /// The node IPs and followers that the running agent left out of mirroring when this command
+    /// started.
     agent: NotMirrored,
-    /// The routers of each selected bridge. Copied to `self.watch` once their `MAC_Binding` rows have arrived.
+    /// The routers of each selected bridge. Copied to `self.watch` once their `MAC_Binding` rows
+    /// have arrived.
     groups: BTreeMap<Arc<str>, GroupMembers>,
     covered: CoveredPorts,
-    /// When to print the collected changes; `None` if there are none, or requested `MAC_Binding` rows have yet to
-    /// arrive.
+    /// When to print the collected changes; `None` if there are none, or requested `MAC_Binding`
+    /// rows have yet to arrive.
     print_at: Option<Instant>,
     /// The names of the databases that are disconnected.
     disconnected: BTreeSet<&'static str>,
@@ -165,8 +167,8 @@ impl Watcher<'_> {
         }
     }
 
-    /// Rebuilds `groups` from the topology, and sets the OVSDB monitor's condition to those routers' `MAC_Binding`
-    /// rows.
+    /// Rebuilds `groups` from the topology, and sets the OVSDB monitor's condition to those
+    /// routers' `MAC_Binding` rows.
     fn regroup(&mut self) -> anyhow::Result<()> {
         let groups = self.model.topology().groups.iter();
         let wanted = |bridge: &str| self.args.bridge.as_ref().is_none_or(|name| name == bridge);

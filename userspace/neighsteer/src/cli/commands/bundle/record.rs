@@ -39,8 +39,9 @@ use crate::{
 
 const MAX_STATE_BYTES: u64 = 8 << 20;
 
-/// Records the agent, the databases and ovs-vswitchd. `addresses` are traced before other neighbours. Unreadable parts
-/// are listed as missing; fails if neither the agent nor `Open_vSwitch` answers.
+/// Records the agent, the databases and ovs-vswitchd. `addresses` are traced before other
+/// neighbours. Unreadable parts are listed as missing; fails if neither the agent nor
+/// `Open_vSwitch` answers.
 pub(super) async fn node(
     state_dir: &Path,
     addresses: &[IpAddr],

@@ -101,8 +101,8 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
     model
 }
 
-/// If a follower's `MAC_Binding` row differs from the source's, waits 4 s and adds a second copy of the rows to the
-/// bundle: the mirror's write may have been in flight.
+/// If a follower's `MAC_Binding` row differs from the source's, waits 4 s and adds a second copy of
+/// the rows to the bundle: the mirror's write may have been in flight.
 pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model: &Model) -> Bundle {
     let bundle = Arc::new(bundle);
     let differs = bindings::has_differences(&Source::from(Arc::clone(&bundle))).await;

@@ -1,4 +1,5 @@
-//! Records the state of ovs-vswitchd: flows, ports, FDBs, and the traces that `audit` and `why` need.
+//! Records the state of ovs-vswitchd: flows, ports, FDBs, and the traces that `audit` and `why`
+//! need.
 
 use std::{
     net::IpAddr,

@@ -10,14 +10,16 @@ use serde::Serialize;
 
 use crate::ids::Mac;
 
-/// The addresses in an ARP or NDP message. A field is `None` for an ICMPv6 Redirect, for other protocols, or if it was
-/// not captured.
+/// The addresses in an ARP or NDP message. A field is `None` for an ICMPv6 Redirect, for other
+/// protocols, or if it was not captured.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Addresses {
-    /// The address that the message binds to `sender_mac`. In a Neighbor Advertisement this is the target address.
+    /// The address that the message binds to `sender_mac`. In a Neighbor Advertisement this is the
+    /// target address.
     sender_ip: Option<IpAddr>,
     sender_mac: Option<Mac>,
-    /// The address that an ARP request or a Neighbor Solicitation resolves; `None` for ARP probes and announcements.
+    /// The address that an ARP request or a Neighbor Solicitation resolves; `None` for ARP probes
+    /// and announcements.
     target_ip: Option<IpAddr>,
     #[serde(skip)]
     act: Option<Act>,

@@ -32,12 +32,12 @@ pub struct CleanupArgs {
     /// Only print what would be removed. The agent may be running
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Keep the static bindings of node IPs. They never age. Before OVN 25.03 a row for a deleted router port
-    /// stops northd
+    /// Keep the static bindings of node IPs. They never age. Before OVN 25.03 a row for a deleted
+    /// router port stops northd
     #[arg(long)]
     pub(super) keep_rows: bool,
-    /// A masquerade subnet besides those of the node's routes and OVN-Kubernetes' defaults, such as a former
-    /// one. Its static bindings are not reported. Repeatable
+    /// A masquerade subnet besides those of the node's routes and OVN-Kubernetes' defaults, such as
+    /// a former one. Its static bindings are not reported. Repeatable
     #[arg(
         long,
         env = "NEIGHSTEER_MASQUERADE_SUBNET",

@@ -34,15 +34,16 @@ Examples:
   neighsteer flows --diff
       compare them with the installed flows; the exit code is 1 if they differ")]
 pub struct FlowsArgs {
-    /// Only this bridge [default: every bridge that gateway routers share, and the integration bridge as comments]
+    /// Only this bridge [default: every bridge that gateway routers share, and the integration
+    /// bridge as comments]
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
-    /// overlay: the steering flows above those of ovnkube-node. complete: all ARP and NDP flows, for bridges
-    /// that ovnkube-node does not manage
+    /// overlay: the steering flows above those of ovnkube-node. complete: all ARP and NDP flows,
+    /// for bridges that ovnkube-node does not manage
     #[arg(long, value_name = "SET", default_value_t)]
     flows: Install,
-    /// Compare with the installed flows: + is missing, - is not wanted, ! belongs to another program and has
-    /// the match and priority of a desired flow
+    /// Compare with the installed flows: + is missing, - is not wanted, ! belongs to another
+    /// program and has the match and priority of a desired flow
     #[arg(long)]
     diff: bool,
     #[command(flatten)]
@@ -59,7 +60,8 @@ struct BridgeFlows {
     flows: Vec<Flow>,
     #[serde(skip)]
     installed: Vec<InstalledFlow>,
-    /// With `--diff`: the additions and deletions that turn the installed flows into the desired ones.
+    /// With `--diff`: the additions and deletions that turn the installed flows into the desired
+    /// ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     changes: Option<FlowChanges>,
     /// The integration bridge flows for this bridge's followers. These are nested rather than

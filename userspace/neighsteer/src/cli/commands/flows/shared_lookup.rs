@@ -26,7 +26,8 @@ pub(super) struct LookupFlows {
     bridge: Arc<str>,
     flows: Vec<Flow>,
     meters: BTreeSet<u32>,
-    /// With `--diff`: the additions and deletions that turn the installed flows into the desired ones.
+    /// With `--diff`: the additions and deletions that turn the installed flows into the desired
+    /// ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     changes: Option<FlowChanges>,
 }

@@ -38,7 +38,8 @@ pub struct TopologyArgs {
     state: StateArgs,
 }
 
-/// The output of `topology`: the bridges with their routers, and the running agent's strategy for node IPs.
+/// The output of `topology`: the bridges with their routers, and the running agent's strategy for
+/// node IPs.
 #[derive(Serialize)]
 struct Report<'a> {
     #[serde(flatten)]

@@ -129,7 +129,8 @@ fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
     let via = via.map_or_else(String::new, |port| format!(" by {port}"));
     writeln!(output, "{indent}{}{via}", visit.bridge)?;
     for step in &visit.steps {
-        // `ofproto/trace` prints "drop" for a resubmit that finds no flow, although the other actions still apply.
+        // `ofproto/trace` prints "drop" for a resubmit that finds no flow, although the other
+        // actions still apply.
         if visit.depth == 0 && OUR_TABLES.contains(&step.table) && step.actions == ["drop"] {
             writeln!(
                 output,

@@ -222,8 +222,8 @@ impl<'a> Examiner<'a> {
         Ok(entries)
     }
 
-    /// Traces the router's ARP request or NS. On a live node, a trace that finds no lease is repeated once, after
-    /// [`LEASE_GAP`].
+    /// Traces the router's ARP request or NS. On a live node, a trace that finds no lease is
+    /// repeated once, after [`LEASE_GAP`].
     async fn request(&self, tracer: &mut Tracer<'_>, frames: &Frames<'_>) -> anyhow::Result<Trace> {
         let trace = tracer.trace(&frames.request()).await?;
         if !trace.lacks_lease() || self.source.bundle().is_some() {

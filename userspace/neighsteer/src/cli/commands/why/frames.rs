@@ -18,7 +18,8 @@ const ANY_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 /// The input of one `ofproto/trace`: the ingress port and the frame's header fields.
 pub(super) type Frame = (Port, Fields);
 
-/// Builds the frames that `why` traces between one router and one neighbour: request, reply and ping. Nothing is sent.
+/// Builds the frames that `why` traces between one router and one neighbour: request, reply and
+/// ping. Nothing is sent.
 pub(super) struct Frames<'a> {
     group: &'a BridgeGroup,
     patch: Port,
@@ -46,7 +47,8 @@ impl<'a> Frames<'a> {
         }
     }
 
-    /// The router's ping to `destination`, sent to the neighbour's MAC. `source` defaults to the node's address.
+    /// The router's ping to `destination`, sent to the neighbour's MAC. `source` defaults to the
+    /// node's address.
     pub(super) fn packet(&self, source: Option<IpAddr>, destination: IpAddr) -> Frame {
         let Self { group, mac, .. } = self;
         let (protocol, from, to, kind) = match destination {

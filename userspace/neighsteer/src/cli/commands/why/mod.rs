@@ -130,7 +130,8 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     }
 }
 
-/// Runs `why --passive` for the agent's HTTP endpoint `/why`, and returns the report as JSON. No frame is sent.
+/// Runs `why --passive` for the agent's HTTP endpoint `/why`, and returns the report as JSON. No
+/// frame is sent.
 pub(crate) fn passive(
     request: WhyRequest,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<serde_json::Value>>>> {
@@ -150,8 +151,8 @@ pub(crate) fn passive(
     })
 }
 
-/// Runs the checks up to the first failure. Returns the report, and the route's neighbours: its next hops, or the
-/// address itself if it is on-link.
+/// Runs the checks up to the first failure. Returns the report, and the route's neighbours: its
+/// next hops, or the address itself if it is on-link.
 async fn examine(
     args: &Question,
     source: &Source,

@@ -78,7 +78,8 @@ pub(super) async fn explain(
             .iter_mut()
             .find(|check| check.part == Part::Binding && check.outcome <= Outcome::Ok);
         match binding_check {
-            // Only ovn-controller turns a row into flows, and the row may have changed since it stopped.
+            // Only ovn-controller turns a row into flows, and the row may have changed since it
+            // stopped.
             Some(check) if !must_learn && fault.is(Cause::DaemonDown) => {
                 let found = format!(
                     "{}, but {}, so the router's flows may have an older MAC or none",

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 /// The sender and the address that `why` checks.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Question {
-    /// A UDN as NAMESPACE/NAME, a cluster UDN, `default`, a namespace, a pod as NAMESPACE/POD, or a gateway router
+    /// A UDN as NAMESPACE/NAME, a cluster UDN, `default`, a namespace, a pod as NAMESPACE/POD, or a
+    /// gateway router
     #[arg(value_name = "NETWORK|ROUTER|POD")]
     pub(super) from: String,
     /// The address that the network or pod cannot reach

@@ -30,7 +30,8 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// Addresses from the documentation ranges. Their traces stand in for any destination behind a next hop.
+/// Addresses from the documentation ranges. Their traces stand in for any destination behind a next
+/// hop.
 pub(super) const REMOTE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 77)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 0x77)),

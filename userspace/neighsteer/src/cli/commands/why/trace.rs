@@ -24,7 +24,8 @@ pub(super) struct Tracer<'a> {
     pub(super) control: Control<'a>,
 }
 
-/// A frame's parsed `ofproto/trace` output, and the networks behind patch ports that the frame reaches.
+/// A frame's parsed `ofproto/trace` output, and the networks behind patch ports that the frame
+/// reaches.
 pub(super) struct Trace(pub(super) Translation, Vec<Delivery>);
 
 impl Tracer<'_> {
@@ -77,7 +78,8 @@ impl Trace {
                 .any(|step| step.table == RESOLVER_LEASE.table && step.priority.is_none())
     }
 
-    /// The first matched flow that outputs the frame, or else the last matched flow; `None` if none matched.
+    /// The first matched flow that outputs the frame, or else the last matched flow; `None` if none
+    /// matched.
     fn deciding_step(&self) -> Option<&Step> {
         let is_output = |action: &String| {
             action.starts_with("output:")

@@ -197,7 +197,8 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
     ))
 }
 
-/// Parses a log level. Also accepts `warning`, `err` and `dbg`, as syslog and Open vSwitch spell them.
+/// Parses a log level. Also accepts `warning`, `err` and `dbg`, as syslog and Open vSwitch spell
+/// them.
 fn level(word: &str) -> Option<LevelFilter> {
     match word.trim().to_ascii_lowercase().as_str() {
         "" => None,

@@ -25,7 +25,8 @@ const UNFRAGMENTED: &str = "no";
 const FIRST_FRAGMENT: &str = "first";
 const LATER_FRAGMENT: &str = "later";
 
-/// Skips IPv6 extension headers, and returns the protocol, `nw_frag` and the payload; `None` if a header is truncated.
+/// Skips IPv6 extension headers, and returns the protocol, `nw_frag` and the payload; `None` if a
+/// header is truncated.
 fn skip_extension_headers(
     mut protocol: u8,
     mut payload: &[u8],

@@ -52,7 +52,8 @@ fn unanswered(address: &str, first: Millis, last: Millis) -> Destination {
 }
 
 impl Segment {
-    /// Simulates five unanswered attempts in four seconds, and returns the hosts reported as silent.
+    /// Simulates five unanswered attempts in four seconds, and returns the hosts reported as
+    /// silent.
     fn attempt(&mut self, address: &str, change: impl Fn(&mut Destination)) -> Vec<String> {
         let mut destination = unanswered(address, self.now.at, self.now.at.after(2 * PERIOD));
         change(&mut destination);

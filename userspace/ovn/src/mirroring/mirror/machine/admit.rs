@@ -116,7 +116,8 @@ impl Mirror {
             .collect()
     }
 
-    /// The source's age threshold for a neighbour in ms, or `LIFE_WITHOUT_AGING_MS` if there is none.
+    /// The source's age threshold for a neighbour in ms, or `LIFE_WITHOUT_AGING_MS` if there is
+    /// none.
     fn row_lifetime_ms(&self, ip: IpAddr) -> u64 {
         let source = self.group.members.source.as_ref();
         let age = source.and_then(|source| source.age_ms(ip));

@@ -16,7 +16,8 @@ impl Mirror {
         &self.table
     }
 
-    /// A lookup of the source's and the followers' MAC bindings by address; empty if the group has no source.
+    /// A lookup of the source's and the followers' MAC bindings by address; empty if the group has
+    /// no source.
     pub(crate) fn router_rows(&self) -> RouterRows<'_> {
         let members = &self.group.members;
         let routers = members

@@ -100,8 +100,8 @@ impl Mirror {
         })
     }
 
-    /// Records how long a neighbour's new binding took to reach the followers, if any row was written. Does nothing
-    /// while the neighbour is queued as urgent or its rows are being written.
+    /// Records how long a neighbour's new binding took to reach the followers, if any row was
+    /// written. Does nothing while the neighbour is queued as urgent or its rows are being written.
     pub(super) fn record_latency(&mut self, ip: IpAddr, now: Now) {
         let is_queued_as_urgent = self
             .queue

@@ -21,7 +21,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) struct View {
     pub(super) source_binding: SourceBinding,
-    /// Whether the source has a row. If not, the MAC is from an ARP or NDP frame: rows are corrected, but not inserted.
+    /// Whether the source has a row. If not, the MAC is from an ARP or NDP frame: rows are
+    /// corrected, but not inserted.
     pub(super) has_source_row: bool,
     pub(super) source_age: Option<u64>,
     /// Inserts are delayed until this time because OVN is creating rows for the neighbour.

@@ -158,7 +158,8 @@ impl Mirror {
         }
     }
 
-    /// The source's binding for `ip`. If an ARP or NDP frame has claimed another MAC, that replaces the row's MAC.
+    /// The source's binding for `ip`. If an ARP or NDP frame has claimed another MAC, that replaces
+    /// the row's MAC.
     pub(super) fn binding(&self, ip: IpAddr) -> Option<SourceBinding> {
         let mut binding = self.table.source_binding(ip)?;
         binding.mac = self.macs.follower_mac(ip).unwrap_or(binding.mac);

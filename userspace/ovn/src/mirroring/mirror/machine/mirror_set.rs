@@ -16,8 +16,8 @@ use crate::{
 /// The members of each bridge's group, by bridge name.
 type Groups = BTreeMap<Arc<str>, GroupMembers>;
 
-/// One mirror for each bridge. Each stores only the rows of its own routers, and rows follow a router that moves to
-/// another bridge.
+/// One mirror for each bridge. Each stores only the rows of its own routers, and rows follow a
+/// router that moves to another bridge.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct MirrorSet {

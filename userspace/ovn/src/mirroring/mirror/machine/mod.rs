@@ -164,7 +164,8 @@ impl Mirror {
         self.writer.in_flight().count() < self.settings.in_flight
     }
 
-    /// The mirror's mode, row counts, queue depths and counters, for `neighsteer status` and the metrics.
+    /// The mirror's mode, row counts, queue depths and counters, for `neighsteer status` and the
+    /// metrics.
     #[must_use]
     pub fn status(&self, now: Now) -> Status {
         let source = self.group.members.source.as_ref();

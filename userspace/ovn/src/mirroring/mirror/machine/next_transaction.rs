@@ -152,8 +152,8 @@ impl Mirror {
         has_suspects
     }
 
-    /// Fills `draft` with the writes for the neighbours in a lane, oldest first. If the urgent lane is long, its newest
-    /// neighbours get half of the transaction.
+    /// Fills `draft` with the writes for the neighbours in a lane, oldest first. If the urgent lane
+    /// is long, its newest neighbours get half of the transaction.
     fn take_lane(&mut self, lane: Lane, now: Now, draft: &mut Draft) {
         let max = self.settings.rows.max(1);
         let followers = self.group.followers.len();
@@ -208,7 +208,8 @@ impl Mirror {
         self.record_latency(ip, now);
     }
 
-    /// The first router, at slot `from` or later, whose row for `ip` may need a write. It can be the source.
+    /// The first router, at slot `from` or later, whose row for `ip` may need a write. It can be
+    /// the source.
     fn next_follower(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
         if !self.is_for_all(ip) {
             let user = self.next_user(Key { ip, slot: from });
@@ -255,7 +256,8 @@ impl Mirror {
 }
 
 impl Draft {
-    /// Whether the transaction has fewer than `max` rows, and fewer than `MAX_EVALUATED_ROWS` were evaluated for it.
+    /// Whether the transaction has fewer than `max` rows, and fewer than `MAX_EVALUATED_ROWS` were
+    /// evaluated for it.
     const fn has_room(&self, max: usize) -> bool {
         self.rows.len() < max && self.evaluated < MAX_EVALUATED_ROWS
     }

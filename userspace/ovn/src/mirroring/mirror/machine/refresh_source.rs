@@ -12,7 +12,8 @@ use crate::{
     },
 };
 
-/// The source's row is refreshed once a follower's row is newer by more than a tenth of the age threshold.
+/// The source's row is refreshed once a follower's row is newer by more than a tenth of the age
+/// threshold.
 const AGE_DIVISOR: u64 = 10;
 
 impl Mirror {

@@ -151,8 +151,8 @@ impl Mirror {
         }
     }
 
-    /// Forgets a deleted `MAC_Binding` row. A follower's row may be inserted again after a delay. If it was the
-    /// source's row, the followers keep theirs.
+    /// Forgets a deleted `MAC_Binding` row. A follower's row may be inserted again after a delay.
+    /// If it was the source's row, the followers keep theirs.
     pub fn remove(&mut self, uuid: Uuid, now: Now) {
         let Some((slot, ip)) = self.table.find(uuid) else {
             return;

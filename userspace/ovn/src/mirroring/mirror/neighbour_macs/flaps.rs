@@ -30,10 +30,11 @@ struct Mover {
     minute_start: Millis,
     moves_this_minute: u32,
     last: Millis,
-    /// A leaky bucket: each MAC change adds [`SETTLED_MS`]. Writes are delayed only if it is over `BURST` changes
-    /// ahead.
+    /// A leaky bucket: each MAC change adds [`SETTLED_MS`]. Writes are delayed only if it is over
+    /// `BURST` changes ahead.
     rate_used_until: Millis,
-    /// The number of back-offs since the neighbour was last steady. During one, rapid MAC changes are mirrored late.
+    /// The number of back-offs since the neighbour was last steady. During one, rapid MAC changes
+    /// are mirrored late.
     backoffs: u32,
     /// The end of the latest back-off for this neighbour's MAC changes.
     until: Millis,
@@ -53,7 +54,8 @@ pub struct Moving {
     pub ip: IpAddr,
     /// The previous MAC and the current one.
     pub macs: [Mac; 2],
-    /// How often the MAC has changed. The count restarts after a minute without a change, once any back-off has ended.
+    /// How often the MAC has changed. The count restarts after a minute without a change, once any
+    /// back-off has ended.
     pub moves: u32,
 }
 
@@ -151,7 +153,8 @@ impl Moves {
         })
     }
 
-    /// Forgets the neighbours whose MAC has not changed for `STEADY_MS`, and whose back-off has ended.
+    /// Forgets the neighbours whose MAC has not changed for `STEADY_MS`, and whose back-off has
+    /// ended.
     pub(in crate::mirroring::mirror) fn purge(&mut self, now: Millis) {
         self.movers.retain(|_, mover| !mover.is_steady(now));
     }
@@ -200,7 +203,8 @@ mod tests {
     const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
     const MACS: [Mac; 2] = [Mac([2, 0, 0, 0, 0, 1]), Mac([2, 0, 0, 0, 0, 2])];
 
-    /// Changes the MAC every `every_ms` for ten minutes. Returns the start of each back-off, in seconds.
+    /// Changes the MAC every `every_ms` for ten minutes. Returns the start of each back-off, in
+    /// seconds.
     fn backoffs(every_ms: u64) -> Vec<u64> {
         let mut moves = Moves::default();
         let mut now = Millis(0);

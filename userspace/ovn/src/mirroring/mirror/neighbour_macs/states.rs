@@ -177,7 +177,8 @@ impl State {
             (Kept { old, new, frame }, SourceRow(Some(mac))) if mac == new => match frame {
                 NsForOtherHost => Split { old, new },
                 _ if age < LATE_WRITE_MS => return None,
-                // ovn-controller was busy, or the frame was repeated. The old MAC may be dead by now.
+                // ovn-controller was busy, or the frame was repeated. The old MAC may be dead by
+                // now.
                 Stray::Reply => probing(new, Stray::EarlierReply),
                 _ => probing(new, frame),
             },

@@ -120,7 +120,8 @@ impl StaticBindings {
         }
     }
 
-    /// Stores a new or changed `Static_MAC_Binding` row, and schedules a write if one is now needed.
+    /// Stores a new or changed `Static_MAC_Binding` row, and schedules a write if one is now
+    /// needed.
     pub fn upsert(&mut self, row: &StaticRow, now: Millis) {
         let port = self.ports.intern(&row.port);
         let Some(ip) = row.ip else {
@@ -150,8 +151,8 @@ impl StaticBindings {
         }
     }
 
-    /// Takes over an unmarked row that an earlier neighsteer release wrote, so that it may be replaced or deleted. Does
-    /// nothing if the row no longer has this MAC.
+    /// Takes over an unmarked row that an earlier neighsteer release wrote, so that it may be
+    /// replaced or deleted. Does nothing if the row no longer has this MAC.
     pub fn adopt(&mut self, uuid: Uuid, mac: Option<Mac>) {
         let Some((port, ip, row)) = self.table.find(uuid) else {
             return;
@@ -168,7 +169,8 @@ impl StaticBindings {
         }
     }
 
-    /// Forgets a deleted `Static_MAC_Binding` row, and schedules an insert if the row is still needed.
+    /// Forgets a deleted `Static_MAC_Binding` row, and schedules an insert if the row is still
+    /// needed.
     pub fn remove(&mut self, uuid: Uuid, now: Millis) {
         if let Some(((_, owner), (port, ip))) =
             self.port_and_owner(uuid).zip(self.table.remove(uuid))
@@ -196,8 +198,8 @@ impl StaticBindings {
         }
     }
 
-    /// Stops writing until `synced`, because the northbound connection is lost. Keeps the known rows, and drops the
-    /// pending writes: all rows are evaluated again after the next snapshot.
+    /// Stops writing until `synced`, because the northbound connection is lost. Keeps the known
+    /// rows, and drops the pending writes: all rows are evaluated again after the next snapshot.
     pub fn disconnected(&mut self) {
         self.synced = false;
         self.writer.disconnected(&mut self.counters.errors);
@@ -268,8 +270,8 @@ impl StaticBindings {
         }
     }
 
-    /// Schedules the immediate deletion of our rows at a port that is leaving, gone or recreated. For any other port,
-    /// cancels that deletion.
+    /// Schedules the immediate deletion of our rows at a port that is leaving, gone or recreated.
+    /// For any other port, cancels that deletion.
     fn update_urgency(&mut self, id: PortId) {
         if self.synced && self.is_urgent(id) {
             self.urgent.insert(id);
@@ -279,7 +281,8 @@ impl StaticBindings {
         }
     }
 
-    /// Schedules a write if one is needed after a row's removal, and forgets the port if it is no longer needed.
+    /// Schedules a write if one is needed after a row's removal, and forgets the port if it is no
+    /// longer needed.
     fn row_gone(&mut self, port: PortId, ip: IpAddr, now: Millis) {
         self.row_changed(Key { port, ip }, now);
         self.settle(port);
@@ -342,8 +345,8 @@ impl StaticBindings {
     }
 }
 
-/// The addresses whose wanted binding was added, removed or changed; `None` if the set of bridges differs, so that any
-/// address may be affected.
+/// The addresses whose wanted binding was added, removed or changed; `None` if the set of bridges
+/// differs, so that any address may be affected.
 fn changed_ips(
     previous: &BTreeMap<Arc<str>, BridgeBindings>,
     new: &BTreeMap<Arc<str>, BridgeBindings>,

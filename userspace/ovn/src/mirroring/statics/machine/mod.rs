@@ -61,7 +61,8 @@ pub struct StaticBindings {
     unreadable: BTreeMap<Uuid, PortId>,
     /// The wanted bindings by bridge name; `None` if the nodes are not known.
     wanted: Option<BTreeMap<Arc<str>, BridgeBindings>>,
-    /// The addresses whose rows or wanted binding have changed. They move to `ready` when `window` ends.
+    /// The addresses whose rows or wanted binding have changed. They move to `ready` when `window`
+    /// ends.
     changed: BTreeSet<IpAddr>,
     window: Option<Window>,
     /// Addresses to evaluate on every port for the next transaction.

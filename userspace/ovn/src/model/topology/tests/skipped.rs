@@ -10,7 +10,8 @@ fn skipped(topology: &Topology) -> Vec<String> {
     topology.skipped.iter().map(ToString::to_string).collect()
 }
 
-/// Applies `change` to a healthy node, checks that its group is intact, and returns the skip reasons.
+/// Applies `change` to a healthy node, checks that its group is intact, and returns the skip
+/// reasons.
 fn skipped_after(change: impl Fn(&mut Node)) -> Vec<String> {
     let mut node = Node::new(&[Network::default_network(), Network::user_defined("good", 3)]);
     change(&mut node);

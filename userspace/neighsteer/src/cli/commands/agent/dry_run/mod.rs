@@ -241,7 +241,8 @@ pub(in crate::cli) fn mode(config: &Config, model: &Model) -> Mode {
     }
 }
 
-/// Simulates a mirror that starts with `rows`. Returns its writes, sorted by neighbour, and its status.
+/// Simulates a mirror that starts with `rows`. Returns its writes, sorted by neighbour, and its
+/// status.
 fn simulate_mirror(
     members: GroupMembers,
     mode: Option<Mode>,

@@ -47,9 +47,11 @@ pub struct Watch {
     pub(super) shared: BTreeSet<Arc<str>>,
     /// Each bridge's neighbours as they were last reported.
     reported: BTreeMap<Arc<str>, BTreeMap<IpAddr, Neighbour>>,
-    /// The neighbours with unreported changes, each with the time of its first change in ms since the Unix epoch.
+    /// The neighbours with unreported changes, each with the time of its first change in ms since
+    /// the Unix epoch.
     changed: BTreeMap<IpAddr, i64>,
-    /// The bridges whose routers have changed, each with the time of its first change in ms since the Unix epoch.
+    /// The bridges whose routers have changed, each with the time of its first change in ms since
+    /// the Unix epoch.
     regrouped: BTreeMap<Arc<str>, i64>,
 }
 
