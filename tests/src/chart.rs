@@ -73,17 +73,19 @@ impl Pod {
     pub fn host_folders(&self) -> Vec<(&str, &str)> {
         let volumes = expect_array(&self.0["spec"]["volumes"]);
         let host_volumes = volumes.filter(|volume| volume["hostPath"].is_object());
-        let mounts = host_volumes.flat_map(|volume| {
-            let mounts = expect_array(&self.container()["volumeMounts"]);
-            let mounts = mounts.filter(|mount| mount["name"] == volume["name"]);
-            mounts.map(|mount| {
-                (
-                    expect_str(&volume["hostPath"]["path"]),
-                    expect_str(&mount["mountPath"]),
-                )
+        host_volumes
+            .flat_map(|volume| {
+                let mounts = expect_array(&self.container()["volumeMounts"]);
+                mounts
+                    .filter(|mount| mount["name"] == volume["name"])
+                    .map(|mount| {
+                        (
+                            expect_str(&volume["hostPath"]["path"]),
+                            expect_str(&mount["mountPath"]),
+                        )
+                    })
             })
-        });
-        mounts.collect()
+            .collect()
     }
 
     fn container(&self) -> &Value {

@@ -379,8 +379,12 @@ impl DatabaseServer {
     pub fn history(&self) -> Result<Vec<serde_json::Value>, DatabaseError> {
         let text = fs::read_to_string(&self.data).map_err(failed("read the file"))?;
         // Skip the length header before each record, and the first record, which is the schema.
-        let records = text.lines().filter(|line| line.starts_with('{')).skip(1);
-        let parsed: Result<_, serde_json::Error> = records.map(serde_json::from_str).collect();
+        let parsed: Result<_, serde_json::Error> = text
+            .lines()
+            .filter(|line| line.starts_with('{'))
+            .skip(1)
+            .map(serde_json::from_str)
+            .collect();
         parsed.map_err(|error| failed("read the file")(error.into()))
     }
 

@@ -34,11 +34,11 @@ pub fn queries() -> anyhow::Result<Vec<String>> {
     let panels = dashboard["panels"]
         .as_array()
         .context("dashboard is missing `panels`")?;
-    let targets = panels
+    let queries = panels
         .iter()
         .filter_map(|panel| panel["targets"].as_array())
-        .flatten();
-    let queries = targets.filter_map(|target| target["expr"].as_str());
+        .flatten()
+        .filter_map(|target| target["expr"].as_str());
     Ok(rules.chain(queries).map(ToOwned::to_owned).collect())
 }
 
@@ -47,14 +47,15 @@ pub fn queries() -> anyhow::Result<Vec<String>> {
 /// # Errors
 /// If the server does not respond.
 pub fn http_get(namespace: &Namespace, address: &str, path: &str) -> io::Result<String> {
-    let response = namespace.enter(|| {
-        let mut stream = TcpStream::connect(address)?;
-        write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        Ok(response)
-    });
-    response.map_err(io::Error::other)?
+    namespace
+        .enter(|| {
+            let mut stream = TcpStream::connect(address)?;
+            write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
+            let mut response = String::new();
+            stream.read_to_string(&mut response)?;
+            Ok(response)
+        })
+        .map_err(io::Error::other)?
 }
 
 /// A Prometheus server running in the node's namespace. It scrapes the agent once per second and

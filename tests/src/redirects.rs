@@ -114,14 +114,16 @@ impl<'a> Failovers<'a> {
     /// # Errors
     /// If a lab operation fails.
     pub fn announce(&self, owners: &[(IpAddr, Mac)]) -> Result<()> {
-        let frames = owners.iter().flat_map(|&(ip, mac)| match ip {
-            IpAddr::V4(ip) => {
-                let reply = Arp::reply(mac, ip, BROADCAST, ip).frame(BROADCAST);
-                vec![arp_announcement(mac, ip), reply.to_bytes()]
-            }
-            IpAddr::V6(ip) => vec![unsolicited_advertisement(mac, ip)],
-        });
-        let mut frames: Vec<_> = frames.collect();
+        let mut frames: Vec<_> = owners
+            .iter()
+            .flat_map(|&(ip, mac)| match ip {
+                IpAddr::V4(ip) => {
+                    let reply = Arp::reply(mac, ip, BROADCAST, ip).frame(BROADCAST);
+                    vec![arp_announcement(mac, ip), reply.to_bytes()]
+                }
+                IpAddr::V6(ip) => vec![unsolicited_advertisement(mac, ip)],
+            })
+            .collect();
         if let Some(vlan) = self.vlan {
             for frame in &mut frames {
                 // The 802.1Q tag follows the two MACs.
@@ -141,9 +143,11 @@ impl<'a> Failovers<'a> {
         let bind_address = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         from.enter(|| UdpSocket::bind(bind_address)?.send_to(payload.as_bytes(), (to, 9)))??;
         Ok(wait_until(RESEND_INTERVAL, "the datagram", || {
-            let mut frames = self.capture.frames().into_iter();
-            let frame = frames.find(|frame| frame.ends_with(payload.as_bytes()));
-            frame.context("datagram not captured yet")
+            self.capture
+                .frames()
+                .into_iter()
+                .find(|frame| frame.ends_with(payload.as_bytes()))
+                .context("datagram not captured yet")
         })?)
     }
 

@@ -423,8 +423,12 @@ impl Rig {
 
     /// Returns the agent's planned flows on br-ex.
     pub fn our_flows(&self) -> Vec<String> {
-        let flows = self.lab.whole_flows("br-ex").unwrap();
-        flows.into_iter().filter(|flow| is_planned(flow)).collect()
+        self.lab
+            .whole_flows("br-ex")
+            .unwrap()
+            .into_iter()
+            .filter(|flow| is_planned(flow))
+            .collect()
     }
 }
 

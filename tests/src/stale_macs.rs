@@ -128,8 +128,8 @@ impl Stream {
             limit.saturating_sub(fault.elapsed()),
             "a stream to recover",
             || {
-                let mut exchanges = self.exchanges().into_iter();
-                exchanges
+                self.exchanges()
+                    .into_iter()
                     .find(|(start, _)| *start > fault)
                     .map(|(_, end)| end)
                     .ok_or("no exchange")

@@ -35,6 +35,10 @@ fn object() -> PathBuf {
         "ebpf/objects/neighsteer.bpf.o"
     };
     let package = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();
-    let workspace = Path::new(&package).ancestors().nth(2).map(Path::to_owned);
-    workspace.unwrap_or_default().join(name)
+    Path::new(&package)
+        .ancestors()
+        .nth(2)
+        .map(Path::to_owned)
+        .unwrap_or_default()
+        .join(name)
 }

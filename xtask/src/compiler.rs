@@ -101,8 +101,9 @@ fn inspect(origin: String, rustc: PathBuf) -> Option<Compiler> {
 
 /// Parses the LLVM major version from `rustc -vV` output.
 fn llvm_major(version: &str) -> Option<u32> {
-    let mut lines = version.lines();
-    let version = lines.find_map(|line| line.strip_prefix("LLVM version: "))?;
+    let version = version
+        .lines()
+        .find_map(|line| line.strip_prefix("LLVM version: "))?;
     version.split('.').next()?.parse().ok()
 }
 

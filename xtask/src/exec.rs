@@ -117,10 +117,9 @@ fn check(command: &Command, status: ExitStatus, output: &str) -> anyhow::Result<
 
 /// Returns the last `max_lines` lines, each indented and preceded by a newline.
 pub(crate) fn tail(text: &str, max_lines: usize) -> String {
-    let last = text
-        .lines()
-        .skip(text.lines().count().saturating_sub(max_lines));
-    last.map(|line| format!("\n  {}", line.trim_end()))
+    text.lines()
+        .skip(text.lines().count().saturating_sub(max_lines))
+        .map(|line| format!("\n  {}", line.trim_end()))
         .collect()
 }
 

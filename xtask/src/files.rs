@@ -44,8 +44,9 @@ pub(crate) fn make_folder(dir: &Path) -> anyhow::Result<()> {
 
 /// Copies a file.
 pub(crate) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let result = fs::copy(from, to).map(drop);
-    result.with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
+    fs::copy(from, to)
+        .map(drop)
+        .with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
 }
 
 /// Copies a directory recursively, preserving links, ownership and timestamps.
@@ -79,8 +80,10 @@ pub(crate) fn remove(dir: &Path) -> anyhow::Result<()> {
 
 /// Lists a directory's entries. A missing directory is treated as empty.
 pub(crate) fn list(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = fs::read_dir(dir).into_iter().flatten();
-    entries.filter_map(|entry| Some(entry.ok()?.path()))
+    fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| Some(entry.ok()?.path()))
 }
 
 /// Returns the final path component.

@@ -61,8 +61,9 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// Returns the names of all targets, sorted.
 fn targets(workspace: &Workspace) -> Vec<String> {
     let files = files::list(&workspace.root.join("fuzz/fuzz_targets"));
-    let names = files.filter_map(|file| Some(files::name(&file).strip_suffix(".rs")?.to_owned()));
-    let mut names: Vec<_> = names.collect();
+    let mut names: Vec<_> = files
+        .filter_map(|file| Some(files::name(&file).strip_suffix(".rs")?.to_owned()))
+        .collect();
     names.sort();
     names
 }

@@ -17,18 +17,20 @@ fn read(file: &[u8], split: usize) -> Result<Contents, FileError> {
 }
 
 fn with_headers(data: &[u8]) -> Vec<u8> {
-    let records = data.split_inclusive(|byte| *byte == b'\n').map(|line| {
-        let hash: String = Sha1::digest(line)
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
-        [
-            format!("OVSDB JSON {} {hash}\n", line.len()).as_bytes(),
-            line,
-        ]
-        .concat()
-    });
-    records.flatten().collect()
+    data.split_inclusive(|byte| *byte == b'\n')
+        .map(|line| {
+            let hash: String = Sha1::digest(line)
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect();
+            [
+                format!("OVSDB JSON {} {hash}\n", line.len()).as_bytes(),
+                line,
+            ]
+            .concat()
+        })
+        .flatten()
+        .collect()
 }
 
 pub(super) fn run(data: &[u8]) {

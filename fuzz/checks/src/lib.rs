@@ -68,7 +68,6 @@ pub const TARGETS: [Target; 9] = [
 /// # Panics
 /// If an invariant is violated, or there is no such target.
 pub fn run(name: &str, data: &[u8]) {
-    let mut targets = TARGETS.iter();
-    let target = targets.find(|target| target.name == name);
+    let target = TARGETS.iter().find(|target| target.name == name);
     (target.expect("unknown fuzz target").run)(data);
 }

@@ -82,8 +82,8 @@ fn parse_input(data: &[u8]) -> Option<Contents> {
 }
 
 fn table(name: &str) -> Table {
-    let mut tables = Table::ALL.into_iter();
-    tables
+    Table::ALL
+        .into_iter()
         .find(|table| table.name() == name)
         .expect("monitored")
 }

@@ -15,10 +15,10 @@ fn fuzz_dir() -> PathBuf {
 }
 
 fn file_names(dir: &Path) -> BTreeSet<String> {
-    let entries = fs::read_dir(dir).unwrap_or_else(|error| {
-        panic!("cannot read {}: {error}", dir.display());
-    });
-    entries
+    fs::read_dir(dir)
+        .unwrap_or_else(|error| {
+            panic!("cannot read {}: {error}", dir.display());
+        })
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect()
 }

@@ -130,8 +130,11 @@ impl Cluster {
             .into_owned()
             .collect();
         let values = |name: &str| {
-            let pairs = query.iter().filter(|(key, _)| key == name);
-            pairs.map(|(_, value)| value.clone()).collect::<Vec<_>>()
+            query
+                .iter()
+                .filter(|(key, _)| key == name)
+                .map(|(_, value)| value.clone())
+                .collect::<Vec<_>>()
         };
         match parts {
             [_, pod, "portforward"] => {
@@ -189,12 +192,18 @@ impl Cluster {
 
     /// Returns one page of a list. `selector` supports only `KEY=VALUE` terms.
     fn page(&self, path: &str, selector: &str, start: usize, limit: usize) -> Value {
-        let objects = self.objects.get(path).into_iter().flatten();
-        let objects = objects.filter(|object| {
-            let mut terms = selector.split(',').filter_map(|term| term.split_once('='));
-            terms.all(|(key, value)| object["metadata"]["labels"][key] == value)
-        });
-        let mut objects = objects.skip(start);
+        let mut objects = self
+            .objects
+            .get(path)
+            .into_iter()
+            .flatten()
+            .filter(|object| {
+                selector
+                    .split(',')
+                    .filter_map(|term| term.split_once('='))
+                    .all(|(key, value)| object["metadata"]["labels"][key] == value)
+            })
+            .skip(start);
         let items: Vec<_> = objects.by_ref().take(limit).collect();
         let metadata = match objects.next() {
             Some(_) => json!({"continue": (start + items.len()).to_string()}),

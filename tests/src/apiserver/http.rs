@@ -52,11 +52,11 @@ impl Request {
 
     /// Returns a query parameter. Only slashes are decoded, since clients escape nothing else here.
     pub(super) fn parameter(&self, name: &str) -> Option<String> {
-        let mut pairs = self
+        let (_, value) = self
             .query
             .split('&')
-            .filter_map(|pair| pair.split_once('='));
-        let (_, value) = pairs.find(|(key, _)| *key == name)?;
+            .filter_map(|pair| pair.split_once('='))
+            .find(|(key, _)| *key == name)?;
         Some(value.replace("%2F", "/").replace("%2f", "/"))
     }
 }

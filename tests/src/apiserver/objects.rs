@@ -36,10 +36,12 @@ impl Objects {
     pub(super) fn answer(&mut self, request: &Request) -> Option<(u16, Value)> {
         let path = &*request.path;
         match &*request.method {
-            "GET" => {
-                let known = self.0.get(path).cloned();
-                known.or_else(|| discovery(path)).map(|body| (200, body))
-            }
+            "GET" => self
+                .0
+                .get(path)
+                .cloned()
+                .or_else(|| discovery(path))
+                .map(|body| (200, body)),
             "POST" => {
                 let is_served = KINDS.iter().any(|(group, name, _, is_namespaced)| {
                     let rest = path.strip_prefix(&root(group));
@@ -82,14 +84,16 @@ fn discovery(path: &str) -> Option<Value> {
         return Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}));
     }
     let (group, ..) = KINDS.iter().find(|(group, ..)| root(group) == path)?;
-    let kinds = KINDS.iter().filter(|(kind_group, ..)| kind_group == group);
-    let resources = kinds.map(|(_, name, kind, is_namespaced)| {
-        json!({
-            "name": name, "singularName": "", "kind": kind, "namespaced": is_namespaced,
-            "verbs": ["create", "delete", "get"],
+    let resources: Vec<Value> = KINDS
+        .iter()
+        .filter(|(kind_group, ..)| kind_group == group)
+        .map(|(_, name, kind, is_namespaced)| {
+            json!({
+                "name": name, "singularName": "", "kind": kind, "namespaced": is_namespaced,
+                "verbs": ["create", "delete", "get"],
+            })
         })
-    });
-    let resources: Vec<Value> = resources.collect();
+        .collect();
     Some(json!({
         "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group, "resources": resources,
     }))

@@ -59,8 +59,10 @@ impl Store {
     pub(super) fn remove(&mut self, path: &'static str, name: &str) {
         self.version += 1;
         let collection = self.collections.entry(path).or_default();
-        let removed = collection.objects.remove(name);
-        let mut object = removed.unwrap_or_else(|| panic!("{path} has no {name}"));
+        let mut object = collection
+            .objects
+            .remove(name)
+            .unwrap_or_else(|| panic!("{path} has no {name}"));
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
         collection.record(self.version, "DELETED", path, object);
     }
@@ -104,8 +106,8 @@ impl Store {
 
     /// Checks whether a resource is served. By default, only nodes are.
     pub(super) fn serves(&self, path: &str) -> bool {
-        let configured = self.collections.get(path);
-        configured
+        self.collections
+            .get(path)
             .and_then(|collection| collection.is_served)
             .unwrap_or(path == NODES)
     }
@@ -125,11 +127,10 @@ impl Store {
             return Page::Expired;
         }
         let empty = BTreeMap::new();
-        let objects = self
+        let rest: Vec<(&String, &Value)> = self
             .collections
             .get(path)
-            .map(|collection| &collection.objects);
-        let rest: Vec<(&String, &Value)> = objects
+            .map(|collection| &collection.objects)
             .unwrap_or(&empty)
             .iter()
             .filter(|(name, _)| last.is_empty() || name.as_str() > last)
@@ -148,12 +149,14 @@ impl Store {
 
     /// Returns the events that are newer than `version`.
     pub(super) fn since(&self, path: &str, version: u64) -> Vec<(u64, Value)> {
-        let events = self
-            .collections
+        self.collections
             .get(path)
-            .map(|collection| &collection.events);
-        let events = events.into_iter().flatten();
-        events.filter(|event| event.0 > version).cloned().collect()
+            .map(|collection| &collection.events)
+            .into_iter()
+            .flatten()
+            .filter(|event| event.0 > version)
+            .cloned()
+            .collect()
     }
 }
 

@@ -63,8 +63,8 @@ impl Addresses {
 
     /// Builds one unicast ARP reply from each neighbour.
     fn replies(&self) -> Vec<Vec<u8>> {
-        let neighbours = (1..=FRAMES).map(|number| self.neighbour(number));
-        neighbours
+        (1..=FRAMES)
+            .map(|number| self.neighbour(number))
             .map(|(mac, ip)| frames::arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4))
             .collect()
     }

@@ -232,8 +232,9 @@ impl Display for Report {
         ]];
         lines.extend(self.lines());
         let width = |column: usize| {
-            let cells = lines.iter().filter_map(|line| line.get(column));
-            cells
+            lines
+                .iter()
+                .filter_map(|line| line.get(column))
                 .map(|cell| cell.chars().count())
                 .max()
                 .unwrap_or_default()

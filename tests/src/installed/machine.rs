@@ -23,17 +23,18 @@ impl Machine {
     /// Boots the Debian root filesystem at `root`. Its contents may be modified.
     pub(super) fn boot(lab: &Lab, root: &Path) -> Result<Self> {
         let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
-        let cgroup_root = mounts.lines().find_map(|line| {
-            let mut fields = line.split(' ').skip(1);
-            let mount_point = fields.next()?;
-            if fields.next()? == "cgroup2" {
-                Some(mount_point)
-            } else {
-                None
-            }
-        });
-        let cgroup_root =
-            cgroup_root.ok_or_else(|| LabError::Other("no cgroup2 is mounted".to_owned()))?;
+        let cgroup_root = mounts
+            .lines()
+            .find_map(|line| {
+                let mut fields = line.split(' ').skip(1);
+                let mount_point = fields.next()?;
+                if fields.next()? == "cgroup2" {
+                    Some(mount_point)
+                } else {
+                    None
+                }
+            })
+            .ok_or_else(|| LabError::Other("no cgroup2 is mounted".to_owned()))?;
         let cgroup = Path::new(cgroup_root).join(format!("neighsteer-{}", lab.state().id));
         fs::create_dir(&cgroup).map_err(LabError::io("make", cgroup.display()))?;
 
@@ -47,8 +48,9 @@ impl Machine {
 
         wait_until(TIMEOUT, "systemd to be up", || {
             // The state is `degraded` if the kernel has no modules to load.
-            let state = machine.run("systemctl is-system-running | grep -E 'running|degraded'");
-            state.map_err(|error| error.to_string())
+            machine
+                .run("systemctl is-system-running | grep -E 'running|degraded'")
+                .map_err(|error| error.to_string())
         })?;
         Ok(machine)
     }

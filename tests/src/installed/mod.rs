@@ -94,10 +94,9 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     })?;
     reload_with("steer = false\n")?;
     wait_until(TIMEOUT, "the bridge to be as before", || {
-        let is_restored = lab
-            .bridge_state()
-            .and_then(|now| expect("the bridge", &now, &before));
-        is_restored.map_err(|error| error.to_string())
+        lab.bridge_state()
+            .and_then(|now| expect("the bridge", &now, &before))
+            .map_err(|error| error.to_string())
     })?;
     // The older package may not support the `steer` setting.
     reload_with(GATES)?;
@@ -209,21 +208,22 @@ impl Service<'_> {
 
     fn wait_for_steering(&self) -> Result<()> {
         self.wait("an agent that steers", |status| {
-            let bridges = status["steering"].as_array().into_iter().flatten();
-            let mut bridges = bridges.filter(|bridge| bridge["bridge"] == BRIDGE);
-            let is_steered =
-                bridges.any(|bridge| bridge["converged"] == true && bridge["flows"] != 0);
+            let is_steered = status["steering"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|bridge| bridge["bridge"] == BRIDGE)
+                .any(|bridge| bridge["converged"] == true && bridge["flows"] != 0);
             is_steered && status["datapath"][0]["mode"].is_string()
         })
     }
 
     /// Sets `WatchdogSec` for the next start.
     fn set_watchdog(&self) -> Result<()> {
-        let write_result = self.0.run(&format!(
+        self.0.run(&format!(
             "mkdir -p {DROP_INS} && printf '[Service]\\nWatchdogSec={WATCHDOG:?}\\n' > {DROP_INS}/watchdog.conf \
              && systemctl daemon-reload"
-        ));
-        write_result.map(drop)
+        )).map(drop)
     }
 
     fn ensure_watchdog_override(&self) -> Result<()> {
@@ -277,10 +277,9 @@ impl Service<'_> {
     fn steered_replies(&self) -> Result<u64> {
         let stats = self.query("stats")?;
         let counters = stats.as_array().into_iter().flatten();
-        let counters = counters
-            .filter_map(|interface| interface["counters"].as_array())
-            .flatten();
         let replies = counters
+            .filter_map(|interface| interface["counters"].as_array())
+            .flatten()
             .filter(|counter| counter["kind"] == "arp-reply" && counter["decision"] == "steer-arp");
         Ok(replies
             .filter_map(|counter| counter["packets"].as_u64())

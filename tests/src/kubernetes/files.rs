@@ -30,10 +30,10 @@ pub(super) fn write(directory: &Path, nodes: &[Node]) -> Result<()> {
         let file = directory.join(name);
         let mut options = OpenOptions::new();
         options.create(true).write(true).truncate(true).mode(mode);
-        let result = options
+        options
             .open(&file)
-            .and_then(|mut handle| handle.write_all(text.as_bytes()));
-        result.with_context(|| format!("cannot write {}", file.display()))
+            .and_then(|mut handle| handle.write_all(text.as_bytes()))
+            .with_context(|| format!("cannot write {}", file.display()))
     };
 
     let authority = Authority::new("lab")?;

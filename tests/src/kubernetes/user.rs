@@ -63,8 +63,8 @@ impl User {
             .command("sh")
             .args(["-ec", line])
             .stdin(Stdio::null())
-            .output();
-        let output = output.with_context(|| format!("cannot run `{line}`"))?;
+            .output()
+            .with_context(|| format!("cannot run `{line}`"))?;
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let stdout = text(&output.stdout);
         let stderr = text(&output.stderr);

@@ -110,8 +110,9 @@ impl Lab {
                 .copied()
                 .ok_or_else(|| LabError::Other(format!("no port {name} on the lab's bridges")))
         };
-        let mut bond_port = [UPLINK_PATCH, MEMBERS[1]].into_iter();
-        let bond_port = bond_port.find(|name| ports.contains_key(*name));
+        let bond_port = [UPLINK_PATCH, MEMBERS[1]]
+            .into_iter()
+            .find(|name| ports.contains_key(*name));
         Ok(BridgePorts {
             release: self.state.release,
             vlan: self.state.vlan,
@@ -162,8 +163,9 @@ impl Lab {
     /// If the bridge does not respond.
     pub fn flow_counters(&self, parts: &[&str]) -> Result<(u64, usize)> {
         let text = self.ofctl_on(BRIDGE, &["dump-flows", "--no-names"], &[])?;
-        let flows = text.lines();
-        let flows = flows.filter(|line| parts.iter().all(|part| line.contains(*part)));
+        let flows = text
+            .lines()
+            .filter(|line| parts.iter().all(|part| line.contains(*part)));
         let count = flows.clone().filter_map(whole_flow).count();
         let packets = flows.filter_map(|line| {
             let (_, packets) = line.split_once("n_packets=")?;
@@ -281,8 +283,9 @@ impl Lab {
     pub fn static_fdb_entry(&self) -> Result<Option<String>> {
         let mac = BRIDGE_MAC.to_string();
         let text = self.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE])?;
-        let mut lines = text.lines();
-        let line = lines.find(|line| line.contains(&mac) && line.contains("static"));
+        let line = text
+            .lines()
+            .find(|line| line.contains(&mac) && line.contains("static"));
         let port = line.and_then(|line| line.split_whitespace().next());
         Ok(port.map(ToOwned::to_owned))
     }

@@ -143,8 +143,7 @@ impl Lab {
     /// If ovs-vswitchd does not respond or the counter does not exist.
     pub fn coverage(&self, counter: &str) -> Result<u64> {
         let text = self.appctl(Daemon::Vswitchd, &["coverage/read-counter", counter])?;
-        let count = text.trim().parse();
-        count.map_err(|_| LabError::Unexpected {
+        text.trim().parse().map_err(|_| LabError::Unexpected {
             what: "a coverage counter",
             text,
         })

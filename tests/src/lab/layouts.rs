@@ -153,10 +153,9 @@ impl Lab {
 
         let patches = wait_until(TIMEOUT, "the routers' second patch ports", || {
             let patch = |network| self.ofport(&format!("patch-{}-to-br-int", localnet(network)));
-            let patches = self
-                .networks()
-                .map(|network| Ok((network, patch(network)?)));
-            patches.collect::<Result<_>>()
+            self.networks()
+                .map(|network| Ok((network, patch(network)?)))
+                .collect::<Result<_>>()
         })?;
         let uplink = self.ofport(uplink)?;
         let ports = BridgePorts {

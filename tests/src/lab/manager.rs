@@ -151,9 +151,9 @@ impl Lab {
     /// # Errors
     /// If the rate is 0, or a port is missing.
     pub fn churn(&self, per_second: u32) -> Result<Manager> {
-        let interval = Duration::from_secs(1).checked_div(per_second);
-        let interval =
-            interval.ok_or_else(|| LabError::Other("churn needs a rate above 0".to_owned()))?;
+        let interval = Duration::from_secs(1)
+            .checked_div(per_second)
+            .ok_or_else(|| LabError::Other("churn needs a rate above 0".to_owned()))?;
         let directory = self.directory().to_owned();
         let replace = self.replacer();
         let uplink = self.bridge_ports()?.uplink;

@@ -80,8 +80,9 @@ impl Lab {
                 "addr replace {address}/112 dev {BRIDGE} nodad preferred_lft 0"
             );
         }
-        let fixed = subnets(self.state.ipv6).flat_map(|subnet| [subnet.next_hop, subnet.router]);
-        let fixed = fixed.map(|(ip, mac)| (ip.to_owned(), mac.to_owned()));
+        let fixed = subnets(self.state.ipv6)
+            .flat_map(|subnet| [subnet.next_hop, subnet.router])
+            .map(|(ip, mac)| (ip.to_owned(), mac.to_owned()));
         let routers = networks
             .flat_map(|network| self.masquerade_addresses(network))
             .map(|ip| (ip.to_string(), derived_mac(ip).to_string()));

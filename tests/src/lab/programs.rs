@@ -159,12 +159,12 @@ impl Programs {
     fn release(&self) -> Result<OvnVersion> {
         let text = run(Command::new(self.path("ovn-controller")).arg("--version"))?;
         let version = text.split_whitespace().nth(1);
-        let release =
-            version.and_then(|version| OvnVersion::parse_release(version.rsplit_once('.')?.0));
-        release.ok_or(LabError::Unexpected {
-            what: "ovn-controller's version",
-            text,
-        })
+        version
+            .and_then(|version| OvnVersion::parse_release(version.rsplit_once('.')?.0))
+            .ok_or(LabError::Unexpected {
+                what: "ovn-controller's version",
+                text,
+            })
     }
 
     /// Returns the path of the wrapper script for an Open vSwitch or OVN program.
@@ -188,8 +188,9 @@ impl AsRef<Path> for Schema {
     /// If OVN 23.03 is not installed.
     fn as_ref(&self) -> &Path {
         static FILES: LazyLock<[PathBuf; 3]> = LazyLock::new(|| {
-            let programs = OvnVersion::V23_03.programs();
-            let programs = programs.unwrap_or_else(|error| panic!("{error}"));
+            let programs = OvnVersion::V23_03
+                .programs()
+                .unwrap_or_else(|error| panic!("{error}"));
             [Schema::OpenVswitch, Schema::Northbound, Schema::Southbound]
                 .map(|schema| programs.schema(schema))
         });

@@ -33,8 +33,12 @@ impl Lab {
         vlan: Option<u16>,
     ) -> Result<String> {
         let ports = self.bridge_ports()?;
-        let others = ports.patches.iter().filter(|(other, _)| *other != network);
-        let mut others: Vec<_> = others.map(|(_, port)| *port).collect();
+        let mut others: Vec<_> = ports
+            .patches
+            .iter()
+            .filter(|(other, _)| *other != network)
+            .map(|(_, port)| *port)
+            .collect();
         for localnet in &self.secondaries {
             others.push(self.ofport(&localnet.patch_port())?);
         }

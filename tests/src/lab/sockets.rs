@@ -33,9 +33,9 @@ impl Lab {
             .filter_map(|socket| Some((socket.inode, socket.path?)))
             .collect();
         let user = format!("pid={pid},");
-        let clients =
-            sockets().filter(|socket| socket.path.is_none() && socket.users.contains(&user));
-        let peers = clients.filter_map(|socket| servers.get(socket.peer).copied());
+        let peers = sockets()
+            .filter(|socket| socket.path.is_none() && socket.users.contains(&user))
+            .filter_map(|socket| servers.get(socket.peer).copied());
         Ok(peers.map(ToOwned::to_owned).collect())
     }
 }

@@ -101,8 +101,10 @@ impl StaticBinding {
     /// Returns whether this is one of [`Lab::masquerade_bindings`].
     #[must_use]
     pub fn is_masquerade(&self) -> bool {
-        let mut all = SUBNETS.iter().flat_map(|subnet| subnet.rows(Network(1)));
-        all.any(|(ip, _)| ip == self.ip)
+        SUBNETS
+            .iter()
+            .flat_map(|subnet| subnet.rows(Network(1)))
+            .any(|(ip, _)| ip == self.ip)
     }
 }
 

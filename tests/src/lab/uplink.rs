@@ -41,10 +41,10 @@ impl Lab {
     /// # Errors
     /// Same as [`Lab::move_to_uplink`].
     pub fn move_to_named_uplink(&self, networks: &[u16]) -> Result<()> {
-        let mappings = networks
+        let mappings: Vec<String> = networks
             .iter()
-            .map(|id| format!("{}:{UPLINK_BRIDGE}", Network(*id).name()));
-        let mappings: Vec<String> = mappings.collect();
+            .map(|id| format!("{}:{UPLINK_BRIDGE}", Network(*id).name()))
+            .collect();
         self.add_uplink_bridge(&mappings.join(","))?;
         self.move_networks(networks, Network::name)
     }
@@ -100,8 +100,9 @@ impl Lab {
 
         wait_until(PORTS_TIMEOUT, "patch ports to move", || {
             self.sync().map_err(|error| error.to_string())?;
-            let new_ports = self.vsctl(["list-ports", UPLINK_BRIDGE]);
-            let new_ports = new_ports.map_err(|error| error.to_string())?;
+            let new_ports = self
+                .vsctl(["list-ports", UPLINK_BRIDGE])
+                .map_err(|error| error.to_string())?;
             let missing = |port: &&String| !new_ports.lines().any(|line| line == **port);
             match patch_ports.iter().find(missing) {
                 None => Ok(()),
@@ -139,7 +140,9 @@ impl Lab {
     /// If the port does not exist or has no number yet.
     pub fn ofport(&self, port: &str) -> Result<u32> {
         let ports = self.openflow_ports()?;
-        let number = ports.get(port).copied();
-        number.ok_or_else(|| LabError::Other(format!("no port {port}")))
+        ports
+            .get(port)
+            .copied()
+            .ok_or_else(|| LabError::Other(format!("no port {port}")))
     }
 }

@@ -199,9 +199,11 @@ fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let y = 0.0..if max > 0.0 { max * 1.05 } else { 1.0 };
     let mut chart = builder(area).build_cartesian_2d(x, y)?;
     let label = |x: &i32| {
-        let column = usize::try_from(x / GROUP_WIDTH).ok();
-        let column = column.and_then(|index| table.columns.get(index));
-        column.map(ToString::to_string).unwrap_or_default()
+        usize::try_from(x / GROUP_WIDTH)
+            .ok()
+            .and_then(|index| table.columns.get(index))
+            .map(ToString::to_string)
+            .unwrap_or_default()
     };
     chart
         .configure_mesh()

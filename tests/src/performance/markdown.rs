@@ -78,8 +78,9 @@ pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
         format!("![{title}: charts of the tables below](performance/{name}.svg)")
     })?;
     documents.insert("docs/reference/performance.md".to_owned(), text);
-    let all = SCENARIOS.iter().flat_map(|scenario| tables(run, scenario));
-    let readme: Vec<_> = all
+    let readme: Vec<_> = SCENARIOS
+        .iter()
+        .flat_map(|scenario| tables(run, scenario))
         .filter(|table| README.contains(&table.chart.name))
         .collect();
     if !readme.is_empty() {

@@ -53,8 +53,10 @@ fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 
 impl Table<'_> {
     pub(super) fn get(&self, variant: &str, x: &X) -> Option<&Figure> {
-        let mut figures = self.figures.iter().copied();
-        figures.find(|figure| figure.variant == variant && figure.x == *x)
+        self.figures
+            .iter()
+            .copied()
+            .find(|figure| figure.variant == variant && figure.x == *x)
     }
 
     /// Returns the chart title, followed by the unit if there is one.
@@ -127,8 +129,8 @@ pub(super) fn text(run: &Run) -> String {
             let _ = writeln!(text, "\n{}", table.title());
             let rows = table.rows();
             let width = |column: usize| {
-                let cells = rows.iter().filter_map(|row| row.get(column));
-                cells
+                rows.iter()
+                    .filter_map(|row| row.get(column))
                     .map(|cell| cell.chars().count())
                     .max()
                     .unwrap_or_default()

@@ -241,10 +241,10 @@ impl Play {
     /// `baselines`.
     fn reproduces(&self, suspect: &Difference, baselines: &[Record]) -> Option<Difference> {
         let against = |without| {
-            let mut differences = judge(&self.history, without, &self.with)
+            judge(&self.history, without, &self.with)
                 .differences
-                .into_iter();
-            differences.find(|difference| difference.is_like(suspect))
+                .into_iter()
+                .find(|difference| difference.is_like(suspect))
         };
         if baselines.iter().all(|without| against(without).is_some()) {
             against(&self.without)
@@ -315,8 +315,11 @@ impl Twins<'_> {
             suspects.retain(|suspect| reproductions(suspect) + reruns_left >= CONFIRMATIONS);
         }
         let plays = iter::once(first).chain(&reruns).filter(|play| {
-            let mut suspects = first.verdict.differences.iter();
-            suspects.any(|suspect| play.reproduces(suspect, &baselines).is_some())
+            first
+                .verdict
+                .differences
+                .iter()
+                .any(|suspect| play.reproduces(suspect, &baselines).is_some())
         });
         Ok(Reruns::Unconfirmed(plays.count()))
     }
@@ -371,12 +374,16 @@ fn in_parallel<I: Send, T: Send>(
     work: impl Fn(I) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {
     thread::scope(|scope| {
-        let threads = items.into_iter().map(|item| scope.spawn(|| work(item)));
-        let threads: Vec<_> = threads.collect();
-        let results = threads.into_iter().map(|thread| match thread.join() {
-            Ok(result) => result,
-            Err(panic) => std::panic::resume_unwind(panic),
-        });
-        results.collect()
+        let threads: Vec<_> = items
+            .into_iter()
+            .map(|item| scope.spawn(|| work(item)))
+            .collect();
+        threads
+            .into_iter()
+            .map(|thread| match thread.join() {
+                Ok(result) => result,
+                Err(panic) => std::panic::resume_unwind(panic),
+            })
+            .collect()
     })
 }

@@ -387,8 +387,11 @@ impl Play<'_> {
 }
 
 fn first_failing_step(answer: &Value) -> Option<&Value> {
-    let mut steps = answer["steps"].as_array().into_iter().flatten();
-    steps.find(|step| step["is_right"] == false)
+    answer["steps"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .find(|step| step["is_right"] == false)
 }
 
 fn reports_rate_limit(answer: &Value) -> bool {

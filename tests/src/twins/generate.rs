@@ -161,8 +161,8 @@ impl Generator {
 
     /// Picks a host that does not own the address, if possible.
     fn other_host(&mut self, address: Address) -> Host {
-        let hosts = (1..=HOSTS).map(Host);
-        let free: Vec<_> = hosts
+        let free: Vec<_> = (1..=HOSTS)
+            .map(Host)
             .filter(|host| self.hosts.owner(address, *host).is_none())
             .collect();
         if free.is_empty() {

@@ -55,8 +55,8 @@ impl Default for Hosts {
 impl Hosts {
     /// Returns the hosts' state before a history's first step.
     pub(super) fn before(history: &History) -> Self {
-        let addresses = Address::value_variants().iter();
-        let owned = addresses
+        let owned = Address::value_variants()
+            .iter()
             .filter_map(|address| Some((*address, vec![Owner::plain(address.first_owner()?)])));
         Self {
             owners: owned.collect(),
@@ -113,11 +113,10 @@ impl Hosts {
 
     /// Returns the visible owner that receives traffic for `address` sent to `destination`.
     pub(super) fn receiver(&self, address: Address, destination: Mac) -> Option<Owner> {
-        let mut owners = self
-            .owners(address)
+        self.owners(address)
             .iter()
-            .map(|owner| self.visible(*owner));
-        owners.find(|owner| owner.accepts(address, destination))
+            .map(|owner| self.visible(*owner))
+            .find(|owner| owner.accepts(address, destination))
     }
 
     pub(super) fn apply(&mut self, step: &Step) {
@@ -156,8 +155,10 @@ impl Hosts {
     }
 
     pub(super) fn owner(&self, address: Address, host: Host) -> Option<Owner> {
-        let mut owners = self.owners(address).iter().copied();
-        owners.find(|owner| owner.host == host)
+        self.owners(address)
+            .iter()
+            .copied()
+            .find(|owner| owner.host == host)
     }
 
     /// Whether traffic for `address` is delivered when sent to `destination`.

@@ -199,8 +199,12 @@ impl Past {
         if self.agent == Agent::Running
             && let Some(dead) = used.find(|mac| !self.hosts.accepts(address, **mac))
         {
-            let owners = self.hosts.responders(address).into_iter();
-            let macs = owners.map(|owner| owner.mac_for(address)).collect();
+            let macs = self
+                .hosts
+                .responders(address)
+                .into_iter()
+                .map(|owner| owner.mac_for(address))
+                .collect();
             self.healed.insert(address, (*dead, macs));
         }
     }
@@ -331,8 +335,11 @@ impl Past {
         if matches!(self.agent, Agent::Absent | Agent::Paused) {
             return 0;
         }
-        let echoes = with.echoes.values().flatten().flatten();
-        let last_lost = echoes
+        let last_lost = with
+            .echoes
+            .values()
+            .flatten()
+            .flatten()
             .filter(|echo| echo.answered.is_none())
             .map(|echo| echo.sent)
             .max();
@@ -499,10 +506,10 @@ impl Past {
             }
             _ => return 0,
         };
-        let mut macs = senders
+        let is_new = senders
             .into_iter()
-            .map(|sender| self.hosts.visible(sender).mac_for(address));
-        let is_new = macs.any(|mac| with.rows.values().any(|old| *old != mac));
+            .map(|sender| self.hosts.visible(sender).mac_for(address))
+            .any(|mac| with.rows.values().any(|old| *old != mac));
         if is_new && self.agent == Agent::Running {
             MAX_OLD_MAC_PROBES
         } else {

@@ -12,33 +12,38 @@ pub(super) struct Threads(Vec<PathBuf>);
 
 impl Threads {
     pub(super) fn new(processes: impl IntoIterator<Item = u32>, own_threads: [i32; 2]) -> Self {
-        let task_dirs = processes
+        let threads = processes
             .into_iter()
-            .filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
-        let threads = task_dirs.flatten().flatten().map(|entry| entry.path());
+            .filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok())
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path());
         let own_threads =
             own_threads.map(|thread| PathBuf::from(format!("/proc/self/task/{thread}")));
         Self(threads.chain(own_threads).collect())
     }
 
     fn read(&self, file: &str) -> impl Iterator<Item = String> {
-        let threads = self.0.iter();
-        threads.filter_map(move |thread| fs::read_to_string(thread.join(file)).ok())
+        self.0
+            .iter()
+            .filter_map(move |thread| fs::read_to_string(thread.join(file)).ok())
     }
 
     /// Returns the total time the threads have spent waiting for a CPU, or zero if the kernel lacks
     /// scheduler statistics.
     pub(super) fn stall(&self) -> Duration {
-        let statistics = self.read("schedstat");
-        let waits = statistics.filter_map(|text| text.split(' ').nth(1)?.parse::<u64>().ok());
+        let waits = self
+            .read("schedstat")
+            .filter_map(|text| text.split(' ').nth(1)?.parse::<u64>().ok());
         Duration::from_nanos(waits.sum())
     }
 
     /// Returns whether all threads except the caller are idle.
     pub(super) fn are_idle(&self) -> bool {
         let busy = self.read("stat").filter(|text| {
-            let state = text.rsplit_once(") ").map(|(_, rest)| rest);
-            state.is_some_and(|rest| rest.starts_with(['R', 'D']))
+            text.rsplit_once(") ")
+                .map(|(_, rest)| rest)
+                .is_some_and(|rest| rest.starts_with(['R', 'D']))
         });
         busy.count() <= 1
     }

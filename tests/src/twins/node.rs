@@ -219,12 +219,12 @@ impl Node {
             let id = meter.split(' ').next().and_then(|id| id.parse().ok());
             id.is_some_and(|id| !neighsteer_ovn::shared_lookup::is_meter(id))
         };
-        let lines = text
+        let drops = text
             .split("meter:")
             .filter(is_ovn_meter)
-            .flat_map(str::lines);
-        let bands = lines.filter_map(|line| line.strip_prefix("0: packet_count:"));
-        let drops = bands.map(|band| band.split(' ').next().unwrap_or_default().parse::<u64>());
+            .flat_map(str::lines)
+            .filter_map(|line| line.strip_prefix("0: packet_count:"))
+            .map(|band| band.split(' ').next().unwrap_or_default().parse::<u64>());
         Ok(drops.sum::<Result<_, _>>()?)
     }
 
@@ -235,8 +235,11 @@ impl Node {
     pub fn play(&mut self, history: &History) -> Result<Record> {
         self.reset(history)?;
         let has_peer = history.addresses().iter().any(|address| address.is_peer());
-        let steps = history.steps.iter().map(|step| self.step(step, has_peer));
-        let steps = steps.collect::<Result<_>>()?;
+        let steps = history
+            .steps
+            .iter()
+            .map(|step| self.step(step, has_peer))
+            .collect::<Result<_>>()?;
         self.set_churn(0)?;
         self.wire.check()?;
         self.check_agent()?;
@@ -512,15 +515,18 @@ impl Node {
 
     /// All `MAC_Binding` rows, by port and address.
     fn rows(&self) -> Result<BTreeMap<(String, String), Mac>> {
-        let rows = self.lab.all_mac_bindings()?.into_iter();
-        rows.map(|row| Ok(((row.logical_port, row.ip), row.mac.parse()?)))
+        self.lab
+            .all_mac_bindings()?
+            .into_iter()
+            .map(|row| Ok(((row.logical_port, row.ip), row.mac.parse()?)))
             .collect()
     }
 
     fn threads(&self) -> Threads {
-        let daemons = Daemon::ALL.into_iter();
-        let daemons = daemons.filter_map(|daemon| self.lab.pid(daemon).ok());
-        let processes = daemons.chain(self.agent.as_ref().map(AgentProcess::pid));
+        let processes = Daemon::ALL
+            .into_iter()
+            .filter_map(|daemon| self.lab.pid(daemon).ok())
+            .chain(self.agent.as_ref().map(AgentProcess::pid));
         Threads::new(
             processes,
             [nix::unistd::gettid().as_raw(), self.wire.thread_id],

@@ -72,8 +72,10 @@ impl Numbering {
             IpAddr::V4(ip) => ip.octets()[3],
             IpAddr::V6(ip) => ip.octets()[15],
         };
-        let mut addresses = Address::value_variants().iter().copied();
-        addresses.find(|address| self.member(*address, nth.into()) == ip)
+        Address::value_variants()
+            .iter()
+            .copied()
+            .find(|address| self.member(*address, nth.into()) == ip)
     }
 
     /// Returns all IPs that a pod pings for an address.
@@ -100,13 +102,14 @@ impl Numbering {
     /// Builds an owner's unsolicited frames, one for each member of the address.
     pub(super) fn unsolicited(self, address: Address, owner: Owner, form: Form) -> Vec<Vec<u8>> {
         let mac = owner.mac_for(address);
-        let frames = address
+        address
             .members()
             .map(|nth| match self.member(address, nth) {
                 IpAddr::V4(ip) => unsolicited_arp(ip, mac, form),
                 IpAddr::V6(ip) => unsolicited_ndp(ip, mac, owner, form),
-            });
-        frames.map(|frame| sent_by(owner, frame)).collect()
+            })
+            .map(|frame| sent_by(owner, frame))
+            .collect()
     }
 
     /// Returns the hosts' response to a frame from the node.
@@ -121,8 +124,9 @@ impl Numbering {
         let to = Mac(link.destination());
         let Some((sender, target)) = request(&packet) else {
             let (ip, reply) = echo_reply(&packet)?;
-            let mut gateways = [Address::Gateway4, Address::Gateway6].into_iter();
-            let gateway = gateways.find(|gateway| self.destination(*gateway) == ip);
+            let gateway = [Address::Gateway4, Address::Gateway6]
+                .into_iter()
+                .find(|gateway| self.destination(*gateway) == ip);
             let owner = hosts.receiver(gateway.or_else(|| self.address_of(ip))?, to)?;
             let link = [BRIDGE_MAC.0, owner.host.mac().0].concat();
             return Some(Reaction::Echo([link.as_slice(), reply.get(12..)?].concat()));

@@ -125,8 +125,8 @@ impl Pods {
                 let socket = self
                     .sockets
                     .get(&(network, ipv6))
-                    .and_then(|sockets| sockets.get(nth));
-                let socket = socket.with_context(|| format!("the lab has no network {network}"))?;
+                    .and_then(|sockets| sockets.get(nth))
+                    .with_context(|| format!("the lab has no network {network}"))?;
                 sockets.push(socket);
                 connections.extend(destinations.iter().map(|&destination| Connection {
                     network,

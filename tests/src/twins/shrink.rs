@@ -105,8 +105,9 @@ fn simpler(step: &Step) -> Vec<Step> {
                 .filter(|network| network != excluded)
                 .collect()
         };
-        let fewer = networks.iter().map(without);
-        fewer
+        networks
+            .iter()
+            .map(without)
             .filter(|networks: &Networks| !networks.is_empty())
             .collect()
     };
@@ -128,10 +129,10 @@ fn simpler(step: &Step) -> Vec<Step> {
                 .chain(fewer.map(|networks| Step::Ping(address, networks, each)))
                 .collect()
         }
-        Step::Age(address, ref networks) => {
-            let fewer = fewer(networks).into_iter();
-            fewer.map(|networks| Step::Age(address, networks)).collect()
-        }
+        Step::Age(address, ref networks) => fewer(networks)
+            .into_iter()
+            .map(|networks| Step::Age(address, networks))
+            .collect(),
         Step::Talk(address, ref networks, _) => vec![Step::Ping(address, networks.clone(), 1)],
         _ => Vec::new(),
     }

@@ -22,13 +22,14 @@ pub(super) fn word(value: &impl ValueEnum) -> String {
 /// Formats networks as a list such as `0,2,5-9`.
 fn list(networks: &Networks) -> String {
     let numbers: Vec<_> = networks.iter().collect();
-    let runs = numbers
+    numbers
         .chunk_by(|a, b| **a + 1 == **b)
         .flat_map(|run| match run {
             [first, _, .., last] => vec![format!("{first}-{last}")],
             _ => run.iter().map(ToString::to_string).collect(),
-        });
-    runs.collect::<Vec<_>>().join(",")
+        })
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 impl fmt::Display for Address {
@@ -118,8 +119,9 @@ impl FromStr for History {
     fn from_str(text: &str) -> Result<Self> {
         let mut history = Self::default();
         for line in text.split([';', '\n']).map(str::trim) {
-            let read = history.read(&mut Words(line.split_whitespace()));
-            read.map_err(|error| anyhow!("`{line}`: {error}"))?;
+            history
+                .read(&mut Words(line.split_whitespace()))
+                .map_err(|error| anyhow!("`{line}`: {error}"))?;
         }
         Ok(history)
     }
@@ -189,8 +191,10 @@ impl Words<'_> {
 
     fn host(&mut self) -> Result<Host> {
         let word = self.next()?;
-        let host = (1..=HOSTS).map(Host).find(|host| host.to_string() == word);
-        host.with_context(|| format!("`{word}` is none of h1 to h{HOSTS}"))
+        (1..=HOSTS)
+            .map(Host)
+            .find(|host| host.to_string() == word)
+            .with_context(|| format!("`{word}` is none of h1 to h{HOSTS}"))
     }
 
     fn owner(&mut self) -> Result<Owner> {
@@ -207,8 +211,9 @@ impl Words<'_> {
 
     fn connections(&mut self) -> Result<u8> {
         let word = self.0.next().unwrap_or("x1");
-        let each = (1..=MAX_CONNECTIONS).find(|count| format!("x{count}") == word);
-        each.with_context(|| format!("`{word}` is none of x1 to x{MAX_CONNECTIONS}"))
+        (1..=MAX_CONNECTIONS)
+            .find(|count| format!("x{count}") == word)
+            .with_context(|| format!("`{word}` is none of x1 to x{MAX_CONNECTIONS}"))
     }
 
     fn networks(&mut self, udns: u8) -> Result<Networks> {

@@ -50,10 +50,9 @@ fn receive(node: &str, host: &str, port: u16, flags: u8) {
 /// Returns the unanswered SYNs to `host` as (total, those sent to a port that has replied before).
 fn counts(pair: &VethPair, host: &str) -> Option<(u32, u32)> {
     let host: IpAddr = host.parse().unwrap();
-    let mut destinations = datapath::destinations(UPLINK, &pair.bpffs())
+    let found = datapath::destinations(UPLINK, &pair.bpffs())
         .unwrap()
-        .into_iter();
-    let found = destinations
+        .into_iter()
         .find(|destination| IpAddr::from(destination.attempts.address).to_canonical() == host)?;
     Some((found.attempts.count, found.expected.count))
 }

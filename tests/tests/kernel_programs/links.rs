@@ -25,11 +25,12 @@ fn watch_resyncs_after_socket_overflow() {
         let mut watch = LinkWatch::start().await.unwrap();
         assert_eq!(count_test_links(&mut watch), 0);
         let lines = |verb: &str| -> String {
-            let lines = (0..PAIRS).map(|number| match verb {
-                "add" => format!("link add many-{number} type veth peer name more-{number}\n"),
-                _ => format!("link del many-{number}\n"),
-            });
-            lines.collect()
+            (0..PAIRS)
+                .map(|number| match verb {
+                    "add" => format!("link add many-{number} type veth peer name more-{number}\n"),
+                    _ => format!("link del many-{number}\n"),
+                })
+                .collect()
         };
         for (verb, expected) in [("add", PAIRS), ("del", 0)] {
             batch(&lines(verb));

@@ -30,8 +30,8 @@ fn file(path: &str) -> Vec<u8> {
 }
 
 fn file_names(dir: &Path) -> Vec<String> {
-    let entries = fs::read_dir(dir).unwrap();
-    let mut file_names: Vec<_> = entries
+    let mut file_names: Vec<_> = fs::read_dir(dir)
+        .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
     file_names.sort();

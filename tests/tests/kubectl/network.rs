@@ -223,8 +223,11 @@ impl Network {
             .env("HOME", self.folder())
             .env("KUBECONFIG", "config");
         client.envs(variables.iter().copied()).stdin(Stdio::null());
-        let child = client.stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
-        let mut child = child.unwrap();
+        let mut child = client
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
         // The agent would keep retrying, so stop at the warning it logs when its first attempt
         // finds no nodes.
         let mut errors = String::new();

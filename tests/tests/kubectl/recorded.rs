@@ -76,8 +76,9 @@ fn node_cli_lists_bundles_when_path_is_ambiguous() {
     let listing = run(program.as_ref(), &case, "topology --from .");
     let listing = listing.expect(2, &["node worker-7 at 20", "it has 2 bundles"]);
     assert_eq!(listing.stdout, "");
-    let mut lines = listing.stderr.lines();
-    let line = lines
+    let line = listing
+        .stderr
+        .lines()
         .find(|line| line.starts_with("node worker-8"))
         .unwrap();
     let flag = line.rsplit(' ').next().unwrap();

@@ -57,8 +57,11 @@ fn under_systemd(rig: &Rig) -> (UnixDatagram, PathBuf, Command) {
 }
 
 fn read_line_containing(log: &UnixStream, text: &str) -> String {
-    let mut lines = BufReader::new(log).lines().map(Result::unwrap);
-    lines.find(|line| line.contains(text)).unwrap()
+    BufReader::new(log)
+        .lines()
+        .map(Result::unwrap)
+        .find(|line| line.contains(text))
+        .unwrap()
 }
 
 #[test]
@@ -102,9 +105,12 @@ fn watchdog_logs_location_and_aborts_when_main_loop_hangs() {
     };
     while try_send() {}
     eventually("the steering lease to expire", || {
-        let flows = rig.lab.flows("br-ex").unwrap();
-        let lease = flows.into_iter().find(|flow| flow.contains(" table=59,"));
-        lease.map_or(Ok(()), Err)
+        rig.lab
+            .flows("br-ex")
+            .unwrap()
+            .into_iter()
+            .find(|flow| flow.contains(" table=59,"))
+            .map_or(Ok(()), Err)
     });
 
     let exit_status = wait_until(WATCHDOG_TIMEOUT + TIMEOUT, "the agent to exit", || {

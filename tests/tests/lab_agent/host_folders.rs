@@ -124,8 +124,10 @@ fn uninstall_pod_removes_all_steering_state() {
     rig.remove_manager();
     let mut agent = rig.steering_agent();
     let has_entry = || {
-        let entries = rig.lab.appctl(Daemon::Vswitchd, &["fdb/show", "br-ex"]);
-        entries.unwrap().contains("static")
+        rig.lab
+            .appctl(Daemon::Vswitchd, &["fdb/show", "br-ex"])
+            .unwrap()
+            .contains("static")
     };
     assert!(has_entry());
     assert!(agent.terminate(TIMEOUT).unwrap().success());

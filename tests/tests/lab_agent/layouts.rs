@@ -35,10 +35,10 @@ fn wait_for_output(rig: &Rig, command: &[&str], code: i32, text: &str) {
 
 fn wait_for_ping(rig: &Rig, network: u16, address: impl Into<IpAddr> + Copy) {
     eventually("an echo reply", || {
-        let time = rig
-            .lab
-            .ping(Network(network), address.into(), Duration::from_secs(2));
-        time.unwrap().ok_or("none")
+        rig.lab
+            .ping(Network(network), address.into(), Duration::from_secs(2))
+            .unwrap()
+            .ok_or("none")
     });
 }
 
@@ -70,10 +70,11 @@ fn frames_per_member(rig: &Rig, kind: &str, decision: &str) -> [u64; 2] {
             .iter()
             .find(|stats| stats["interface"] == member)
             .unwrap();
-        let counters = stats["counters"].as_array().unwrap().iter();
-        let found =
-            counters.filter(|counter| counter["kind"] == kind && counter["decision"] == decision);
-        found
+        stats["counters"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|counter| counter["kind"] == kind && counter["decision"] == decision)
             .filter_map(|counter| counter["packets"].as_u64())
             .sum()
     })
@@ -303,8 +304,10 @@ fn egress_gateway_bridge_forms_separate_group() {
         .unwrap();
     let has_static_entry = || {
         let show = ["fdb/show", EGRESS_BRIDGE];
-        let entries = rig.lab.appctl(Daemon::Vswitchd, &show);
-        entries.unwrap().contains("static")
+        rig.lab
+            .appctl(Daemon::Vswitchd, &show)
+            .unwrap()
+            .contains("static")
     };
     assert!(has_static_entry());
     assert!(rig.run(&["cleanup"]).status.success());

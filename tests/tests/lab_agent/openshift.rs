@@ -130,7 +130,10 @@ fn openshift_pod_steers_and_requires_dac_override() {
 fn ovn_ic_sockets_are_discovered_when_running_on_host() {
     let host = Host::start();
     let pod = Pod::on_openshift();
-    let host_dirs = pod.host_folders().into_iter();
-    let mounts: Vec<_> = host_dirs.map(|(dir, _)| (dir, dir)).collect();
+    let mounts: Vec<_> = pod
+        .host_folders()
+        .into_iter()
+        .map(|(dir, _)| (dir, dir))
+        .collect();
     host.assert_agent_works(&mounts, &pod.capabilities());
 }

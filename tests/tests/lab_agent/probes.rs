@@ -92,11 +92,11 @@ fn idle_connections_do_not_block_probes() {
     eventually(
         "a response, with only the oldest connections closed",
         || {
-            let idle = rig
+            let idle: Vec<TcpStream> = rig
                 .lab
                 .node_netns()
-                .enter(|| (0..150).map(connect).collect());
-            let idle: Vec<TcpStream> = idle.unwrap();
+                .enter(|| (0..150).map(connect).collect())
+                .unwrap();
             let response = http_get(rig.lab.node_netns(), HTTP, "/healthz").unwrap();
             assert!(response.contains("200 OK"), "{response}");
             let closed = idle.iter().take_while(|stream| !is_open(stream)).count();

@@ -235,10 +235,10 @@ fn full_file_system_delays_steering_but_not_mirroring() {
         let Some(bridges) = status["steering"].as_array() else {
             return false;
         };
-        let mut errors = bridges
+        bridges
             .iter()
-            .filter_map(|bridge| bridge["last_error"].as_str());
-        errors.any(|error| error.contains("No space left"))
+            .filter_map(|bridge| bridge["last_error"].as_str())
+            .any(|error| error.contains("No space left"))
     });
     rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1]);

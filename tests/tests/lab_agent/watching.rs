@@ -50,8 +50,8 @@ impl Watcher {
         let complete_lines = text
             .rsplit_once('\n')
             .map_or("", |(complete_lines, _)| complete_lines);
-        let lines = complete_lines.lines();
-        lines
+        complete_lines
+            .lines()
             .map(|line| serde_json::from_str(line).unwrap())
             .collect()
     }
@@ -121,8 +121,9 @@ fn watch_reports_bindings_across_group_changes_and_reconnects() {
     let _agent = rig.steering_agent();
     let mut watcher = Watcher::start(&rig);
     watcher.wait("the initial group record", |records| {
-        let first = records.first();
-        first.is_some_and(|record| record["event"] == "group" && record["follower_count"] == 2)
+        records
+            .first()
+            .is_some_and(|record| record["event"] == "group" && record["follower_count"] == 2)
     });
 
     rig.source_learns(HOST);
@@ -218,8 +219,12 @@ fn moved_routers_keep_rows_marked_as_learned_elsewhere() {
     })
     .unwrap();
     let group_on = |bridge: &str| {
-        let mut bridges = report.as_array().unwrap().iter();
-        bridges.find(|group| group["bridge"] == bridge).unwrap()
+        report
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|group| group["bridge"] == bridge)
+            .unwrap()
     };
     let moved = group_on(UPLINK_BRIDGE);
     assert_eq!(moved["source"], Network(2).external_port(), "{moved}");

@@ -66,15 +66,17 @@ fn trace_arp_reply(rig: &Rig, extra_arguments: &[&str]) -> (Value, Option<i32>) 
 }
 
 fn kinds(findings: &[Value]) -> Vec<&str> {
-    let kinds = findings
+    findings
         .iter()
-        .map(|finding| finding["finding"].as_str().unwrap());
-    kinds.collect()
+        .map(|finding| finding["finding"].as_str().unwrap())
+        .collect()
 }
 
 fn routers(trace: &Value) -> Vec<&str> {
-    let receivers = trace["seen_by"].as_array().unwrap().iter();
-    receivers
+    trace["seen_by"]
+        .as_array()
+        .unwrap()
+        .iter()
         .filter_map(|receiver| receiver["router"].as_str())
         .collect()
 }
@@ -119,11 +121,11 @@ fn router_reached_by_output_and_flood_is_counted_once() {
     let rig = node();
     // Mimic ovnkube-node's broadcast ARP flow, which also outputs explicitly to the default
     // network's port.
-    let ports = rig
+    let outputs: String = rig
         .lab
         .networks()
-        .map(|network| format!("output:{},", rig.lab.ofport(&network.patch_port()).unwrap()));
-    let outputs: String = ports.collect();
+        .map(|network| format!("output:{},", rig.lab.ofport(&network.patch_port()).unwrap()))
+        .collect();
     let flow = format!("priority=13,arp,dl_dst=ff:ff:ff:ff:ff:ff,actions={outputs}NORMAL");
     ofctl(&rig, "add-flow", &flow);
     let broadcast = &rig.json(&["audit"])[0]["lookups"][1];

@@ -248,10 +248,9 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     let laptop = Laptop::new();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     for (network, mac) in [(0, "02:aa:00:00:00:01"), (1, "02:aa:00:00:00:02")] {
-        let inserted = rig
-            .lab
-            .insert_mac_binding(Network(network), "172.18.0.9", mac, now_ms());
-        inserted.unwrap();
+        rig.lab
+            .insert_mac_binding(Network(network), "172.18.0.9", mac, now_ms())
+            .unwrap();
     }
 
     let ports = rig.lab.openflow_ports().unwrap();
@@ -345,9 +344,9 @@ fn check_node_name(text: &str, field: &str) -> Result<(), String> {
 fn all_commands(binary: &Path) -> BTreeSet<String> {
     let help = Command::new(binary).arg("--help").output().unwrap().stdout;
     let help = String::from_utf8(help).unwrap();
-    let lines = help.lines().take_while(|line| *line != "Options:");
-    let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-    names
+    help.lines()
+        .take_while(|line| *line != "Options:")
+        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
         .filter(|name| !name.is_empty())
         .map(Into::into)
         .collect()
@@ -412,10 +411,10 @@ fn all_json_output_includes_node_name() {
     let get = |path: &str| http_get(lab.node_netns(), HTTP, path).unwrap_or_default();
     let routes = wait_until(TIMEOUT, "the list of routes", || {
         let answer = get("/none");
-        let routes = answer
+        answer
             .split_once("try ")
-            .map(|(_, routes)| routes.to_owned());
-        routes.ok_or(answer)
+            .map(|(_, routes)| routes.to_owned())
+            .ok_or(answer)
     });
     let routes = routes.unwrap();
     let mut json_routes = 0;

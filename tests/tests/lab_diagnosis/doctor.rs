@@ -12,8 +12,8 @@ fn northd(rig: &Rig) -> [String; 2] {
         .as_array()
         .unwrap()
         .iter()
-        .find(|check| check["check"] == "ovn-northd");
-    let check = check.unwrap_or_else(|| panic!("{checks:?}"));
+        .find(|check| check["check"] == "ovn-northd")
+        .unwrap_or_else(|| panic!("{checks:?}"));
     ["verdict", "found"].map(|key| check[key].as_str().unwrap().to_owned())
 }
 
@@ -56,8 +56,11 @@ fn northd_check_falls_back_to_heartbeat_without_pid_file() {
 /// did not run.
 fn check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
     let checks = rig.json(&[&["doctor"], flags].concat());
-    let mut checks = checks.as_array().unwrap().iter();
-    let check = checks.find(|check| check["check"] == name)?;
+    let check = checks
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|check| check["check"] == name)?;
     let field = |key: &str| check[key].as_str().unwrap_or_default();
     let verdict = field("verdict");
     let found = field("found");

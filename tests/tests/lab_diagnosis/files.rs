@@ -27,8 +27,11 @@ fn compare_with_ovsdb_tool(lab: &Lab, file: &Path) -> usize {
         request = request.table(TableRequest::new(&**name, columns.map(String::as_str)));
         query.push(json!({"op": "select", "table": name, "where": []}));
     }
-    let contents = DatabaseFile::open(text.as_bytes()).unwrap().read(&request);
-    let snapshot = contents.unwrap().snapshot;
+    let snapshot = DatabaseFile::open(text.as_bytes())
+        .unwrap()
+        .read(&request)
+        .unwrap()
+        .snapshot;
     let mut tool = lab.tool("ovsdb-tool");
     let results = stdout(tool.arg("query").arg(file).arg(json!(query).to_string()));
     let results: Vec<Value> = serde_json::from_str(&results).unwrap();

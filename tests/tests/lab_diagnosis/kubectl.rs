@@ -42,13 +42,17 @@ fn plugin_for(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
     });
     cluster.ports = Arc::new(move |_, port, request| {
         let request = request.replace("shop%2Fweb", "default");
-        let response = port_forward_rig.lab.node_netns().enter(|| {
-            let mut agent = TcpStream::connect(("127.0.0.1", port))?;
-            let mut response = String::new();
-            agent.write_all(request.as_bytes())?;
-            agent.read_to_string(&mut response).map(|_| response)
-        });
-        response.unwrap().ok()
+        port_forward_rig
+            .lab
+            .node_netns()
+            .enter(|| {
+                let mut agent = TcpStream::connect(("127.0.0.1", port))?;
+                let mut response = String::new();
+                agent.write_all(request.as_bytes())?;
+                agent.read_to_string(&mut response).map(|_| response)
+            })
+            .unwrap()
+            .ok()
     });
     let stream = if is_viewer {
         "pods/portforward"

@@ -28,10 +28,10 @@ fn rename_network(lab: &Lab, network: u16, name: &str) {
         "where": [["name", "==", Network(network).gateway_router()]],
         "mutations": [["external_ids", "delete", ["set", [key]]], ["external_ids", "insert", ["map", [[key, name]]]]],
     });
-    let result = lab.with_database(Daemon::Northbound, |northbound| {
+    lab.with_database(Daemon::Northbound, |northbound| {
         northbound.transact(vec![rename])
-    });
-    result.unwrap();
+    })
+    .unwrap();
 }
 
 pub(crate) fn text_contents(browser: &mut Browser, selector: &str) -> Value {
@@ -93,10 +93,12 @@ fn page_shows_networks_highlights_incidents_and_fits_viewport() {
     );
     eventually("the neighbour count to match the metric", || {
         let metrics = http_get(lab.node_netns(), HTTP, "/metrics").unwrap();
-        let mut lines = metrics.lines();
-        let count =
-            lines.find_map(|line| line.strip_prefix("neighsteer_neighbours{bridge=\"br-ex\"} "));
-        let count: f64 = count.unwrap().parse().unwrap();
+        let count: f64 = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("neighsteer_neighbours{bridge=\"br-ex\"} "))
+            .unwrap()
+            .parse()
+            .unwrap();
         let state = text_contents(&mut browser, "#state").to_string();
         let agrees = state.contains(&format!("Neighbours seen: {count}."));
         if agrees {

@@ -59,9 +59,10 @@ fn rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
         let table: Value = serde_json::from_str(table).unwrap();
         let columns = table["headings"].as_array().unwrap();
         for row in table["data"].as_array().unwrap() {
-            let values = columns.iter().zip(row.as_array().unwrap());
-            let values = values.filter(|(column, _)| **column != "statistics");
-            let values: Vec<_> = values
+            let values: Vec<_> = columns
+                .iter()
+                .zip(row.as_array().unwrap())
+                .filter(|(column, _)| **column != "statistics")
                 .map(|(column, value)| format!("{column}={value}"))
                 .collect();
             rows.push(format!("{} {}", table["caption"], values.join(" ")));
@@ -81,9 +82,10 @@ fn state(rig: &Rig) -> BTreeSet<String> {
 
     // Strip the last column, which holds the entry's age.
     let without_age = |text: String| {
-        let lines = text.lines().map(str::trim_end);
-        let columns = lines.filter_map(|line| Some(line.rsplit_once(' ')?.0.trim().to_owned()));
-        columns.collect::<Vec<_>>()
+        text.lines()
+            .map(str::trim_end)
+            .filter_map(|line| Some(line.rsplit_once(' ')?.0.trim().to_owned()))
+            .collect::<Vec<_>>()
     };
     for (remote, database) in [
         (lab.ovs_remote(), "Open_vSwitch"),
@@ -231,8 +233,8 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
         line.contains(&marker_mac) || is_learned_flow || is_binding && line.contains(&router_mac)
     };
 
-    let changed_lines = before.symmetric_difference(&after);
-    changed_lines
+    before
+        .symmetric_difference(&after)
         .filter(|line| !is_expected(line))
         .cloned()
         .collect()

@@ -69,8 +69,10 @@ fn status_and_cleanup_report_correct_flow_counts() {
     let rig = Rig::start(2, &[]);
     let _agent = rig.steering_agent();
     let count_flows = |cookie: Cookie| {
-        let flows = rig.lab.flows(BRIDGE).unwrap().into_iter();
-        flows
+        rig.lab
+            .flows(BRIDGE)
+            .unwrap()
+            .into_iter()
             .filter(|flow| flow.starts_with(&format!("cookie={cookie}")))
             .count()
     };
@@ -124,10 +126,10 @@ fn database_disconnect_reports_active_socket() {
     });
     let line = eventually("the log line", || {
         let log = std::fs::read_to_string(&log).unwrap();
-        let line = log
-            .lines()
-            .find(|line| line.contains("lost the connection"));
-        line.map(str::to_owned).ok_or(log)
+        log.lines()
+            .find(|line| line.contains("lost the connection"))
+            .map(str::to_owned)
+            .ok_or(log)
     });
     agent.kill().unwrap();
     agent.wait().unwrap();

@@ -99,10 +99,11 @@ fn metered_packets(lab: &Lab) -> u64 {
     let stats = lab
         .ofctl_on("br-int", &["-O", "OpenFlow15", "meter-stats"], &[])
         .unwrap();
-    let counts = stats
+    stats
         .split_whitespace()
-        .filter_map(|word| word.strip_prefix("packet_in_count:"));
-    counts.map(|count| count.parse::<u64>().unwrap()).sum()
+        .filter_map(|word| word.strip_prefix("packet_in_count:"))
+        .map(|count| count.parse::<u64>().unwrap())
+        .sum()
 }
 
 /// Inserts rows for `addresses` IPs on every router, then sends a gratuitous ARP with a new MAC for

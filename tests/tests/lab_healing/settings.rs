@@ -49,8 +49,9 @@ fn pause_stops_healing_and_later_repair_is_reported() {
     agent.wait_for_log(&text, TIMEOUT).unwrap();
     assert!(stdout(&mut rig.query(&["events", "--recent"])).contains(&format!("repair: {text}")));
     let event = eventually("a Node event", || {
-        let mut events = server.events().into_iter();
-        events
+        server
+            .events()
+            .into_iter()
             .find(|event| event["message"].as_str().unwrap().starts_with(&text))
             .ok_or("none")
     });

@@ -22,10 +22,9 @@ use crate::{
 #[track_caller]
 pub(crate) fn assert_fires(rig: &Rig, alert: &str, labels: &str) {
     let metrics = get_from_agent(rig, "/metrics");
-    let samples = metrics
+    let series: Vec<_> = metrics
         .lines()
-        .filter(|line| line.starts_with("neighsteer_"));
-    let series: Vec<_> = samples
+        .filter(|line| line.starts_with("neighsteer_"))
         .map(|line| {
             let (series, value) = line.rsplit_once(' ').unwrap();
             json!({"series": series, "values": format!("{value}+0x20")})

@@ -307,9 +307,8 @@ fn check_stale_mac_incident(mode: Mode, with_row: &[u16]) {
 fn rate_limited_burst_reports_meter_rate_and_drops() {
     for mode in [Mode::Observing, Mode::Steering] {
         let (rig, _agent) = start_node(Lab::builder(), mode);
-        let hosts =
-            (1..=200).map(|host| (Mac([2, 0, 0, 0, 3, host]), Ipv4Addr::new(172, 18, 3, host)));
-        let burst: Vec<_> = hosts
+        let burst: Vec<_> = (1..=200)
+            .map(|host| (Mac([2, 0, 0, 0, 3, host]), Ipv4Addr::new(172, 18, 3, host)))
             .map(|(mac, ip)| arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4))
             .collect();
         let last_burst = Cell::new(None::<Instant>);
@@ -381,10 +380,10 @@ fn address_conflict_advice_matches_likely_cause() {
     let proxy = Mac([2, 0, 0, 0, 4, 0xff]);
     let proxied_hosts =
         [11, 12, 13].map(|host| (Mac([2, 0, 0, 0, 4, host]), Ipv4Addr::new(172, 18, 4, host)));
-    let replies = proxied_hosts
+    let mut frames: Vec<_> = proxied_hosts
         .iter()
-        .flat_map(|(mac, ip)| [*mac, proxy].map(|mac| arp_reply(mac, *ip, BRIDGE_MAC, NODE_IPV4)));
-    let mut frames: Vec<_> = replies.collect();
+        .flat_map(|(mac, ip)| [*mac, proxy].map(|mac| arp_reply(mac, *ip, BRIDGE_MAC, NODE_IPV4)))
+        .collect();
     frames.push(arp_announcement(nodes[0].mac(), egress));
     let expected = [
         (

@@ -33,8 +33,8 @@ fn start_node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
 }
 
 fn causes(rig: &Rig) -> Vec<Value> {
-    let incidents = all_incidents(rig).into_iter();
-    incidents
+    all_incidents(rig)
+        .into_iter()
         .map(|incident| incident["cause"].clone())
         .collect()
 }

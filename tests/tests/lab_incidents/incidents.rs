@@ -149,11 +149,12 @@ fn full_tables_and_rate_limits_are_reported() {
     let limit = ["--mirror", "all", "--mirror-neighbours", "2"];
     let _agent = rig.steering_agent_with(&[&STEER[..], &limit].concat());
     let many_hosts = || {
-        let hosts = (100..140).map(|host| {
-            let mac = Mac([2, 0, 0, 0, 1, host]);
-            arping(&rig, mac, Ipv4Addr::new(172, 18, 0, host), 1)
-        });
-        let hosts: Vec<ChildGuard> = hosts.collect();
+        let hosts: Vec<ChildGuard> = (100..140)
+            .map(|host| {
+                let mac = Mac([2, 0, 0, 0, 1, host]);
+                arping(&rig, mac, Ipv4Addr::new(172, 18, 0, host), 1)
+            })
+            .collect();
         for host in hosts {
             host.wait();
         }

@@ -163,10 +163,9 @@ fn give_followers_rows(rig: &Rig) {
     let mac = MAC_A.to_string();
     rig.wait_for_bindings(SHARED.into(), &[0]);
     for network in rig.lab.udns() {
-        let row = rig
-            .lab
-            .insert_mac_binding(network, &ip, &mac, rig::now_ms());
-        row.unwrap();
+        rig.lab
+            .insert_mac_binding(network, &ip, &mac, rig::now_ms())
+            .unwrap();
     }
 }
 
@@ -503,14 +502,14 @@ fn stats_metrics_and_bpftool_counts_are_exact_across_restart() {
         .output()
         .unwrap();
     let dump: Value = serde_json::from_slice(&dump.stdout).unwrap();
-    let entries = dump
+    let packet_count = dump
         .as_array()
         .unwrap()
         .iter()
-        .map(|entry| &entry["formatted"]);
-    let replies = entries.filter(|entry| entry["key"]["decision"] == "SteerArp");
-    let values = replies.flat_map(|entry| entry["values"].as_array().unwrap());
-    let packet_count = values.map(|value| value["value"]["packets"].as_u64().unwrap());
+        .map(|entry| &entry["formatted"])
+        .filter(|entry| entry["key"]["decision"] == "SteerArp")
+        .flat_map(|entry| entry["values"].as_array().unwrap())
+        .map(|value| value["value"]["packets"].as_u64().unwrap());
     assert_eq!(packet_count.sum::<u64>(), expected, "{dump}");
 
     let line = format!(

@@ -97,12 +97,13 @@ fn busy_network_raises_no_incidents() {
     add_port(&rig);
     let _agent = rig.steering_agent();
     let hosts = [1, 2, 3, 4].map(|number| rig.lab.add_peer_node(number).unwrap());
-    let senders = (0..5_000).map(|number| u8::try_from(number % 100).unwrap());
-    let senders = senders.map(|host| (Mac([2, 0, 0, 0, 2, host]), Ipv4Addr::new(172, 18, 7, host)));
-    let frames = senders.flat_map(|(mac, ip)| {
-        let request = who_has(mac, ip, GATEWAY_IPV4);
-        [request, arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4)]
-    });
+    let frames = (0..5_000)
+        .map(|number| u8::try_from(number % 100).unwrap())
+        .map(|host| (Mac([2, 0, 0, 0, 2, host]), Ipv4Addr::new(172, 18, 7, host)))
+        .flat_map(|(mac, ip)| {
+            let request = who_has(mac, ip, GATEWAY_IPV4);
+            [request, arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4)]
+        });
 
     let frames: Vec<_> = frames.collect();
     thread::scope(|scope| {

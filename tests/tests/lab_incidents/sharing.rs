@@ -64,8 +64,11 @@ fn with_alternating_replies(rig: &Rig, replies: usize, macs: [Mac; 2], test: imp
         let mut ipv4 = macs.into_iter().cycle();
         let mut ipv6 = macs.into_iter().cycle();
         while !is_done.load(Ordering::Relaxed) {
-            let next = listener.next_until(Instant::now() + Duration::from_millis(100));
-            let Some((_, frame)) = next.unwrap().filter(|(port, _)| *port == index) else {
+            let Some((_, frame)) = listener
+                .next_until(Instant::now() + Duration::from_millis(100))
+                .unwrap()
+                .filter(|(port, _)| *port == index)
+            else {
                 continue;
             };
             let bytes = Bytes::from(&*frame);
@@ -238,8 +241,9 @@ fn vrrp_load_balancing_is_healthy_even_if_requests_are_unseen() {
     let _agent = rig.agent(&["--datapath", "xdp"]);
     wait_for_reading(&rig, 1);
     wait_for_reading(&rig, 2);
-    let macs = [0x11, 0x12].map(|last| Mac([0, 0x0f, 0xe2, 0xff, 0, last]));
-    let replies = macs.map(|mac| arp_reply(mac, SHARED, BRIDGE_MAC, NODE_IPV4));
+    let replies = [0x11, 0x12]
+        .map(|last| Mac([0, 0x0f, 0xe2, 0xff, 0, last]))
+        .map(|mac| arp_reply(mac, SHARED, BRIDGE_MAC, NODE_IPV4));
     for number in 3..7 {
         send(&rig, &replies);
         wait_for_reading(&rig, number);

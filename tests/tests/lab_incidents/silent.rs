@@ -32,8 +32,10 @@ fn ping_each(rig: &Rig, addresses: &[IpAddr]) {
 fn wait_for_ping_replies(rig: &Rig, addresses: &[IpAddr]) {
     for &address in addresses {
         eventually("an answered ping", || {
-            let answer = rig.lab.ping(Network(1), address, PING).unwrap();
-            answer.ok_or(address)
+            rig.lab
+                .ping(Network(1), address, PING)
+                .unwrap()
+                .ok_or(address)
         });
     }
 }

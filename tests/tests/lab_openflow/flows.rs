@@ -157,8 +157,13 @@ async fn flows_are_listed_as_they_were_added_and_as_through_ovs_ofctl() {
 }
 
 async fn flows(switch: &Switch, cookie: Option<Cookie>) -> Vec<Flow> {
-    let listed = switch.dump_flows(BRIDGE, cookie).await.unwrap();
-    listed.into_iter().map(|installed| installed.flow).collect()
+    switch
+        .dump_flows(BRIDGE, cookie)
+        .await
+        .unwrap()
+        .into_iter()
+        .map(|installed| installed.flow)
+        .collect()
 }
 
 #[tokio::test]
@@ -386,12 +391,11 @@ async fn requests_for_endless_addresses_leave_a_bounded_number_of_flows() {
     );
 
     // Broadcast ARP requests. The learn action keeps 10 bits of the target, so 1,024 flows remain.
-    let requests = (0..2_048).map(|target| {
+    let requests: Vec<String> = (0..2_048).map(|target| {
         format!(
             "ffffffffffff0242ac120003080600010800060400010242ac120003ac120003000000000000ac12{target:04x}"
         )
-    });
-    let requests: Vec<String> = requests.collect();
+    }).collect();
     let mut arguments = vec!["1", "resubmit(,0)"];
     arguments.extend(requests.iter().map(String::as_str));
     ovs.ofctl(&["packet-out"], &arguments);

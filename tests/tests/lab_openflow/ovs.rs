@@ -70,8 +70,11 @@ impl Ovs {
     /// Returns the flows as ovs-ofctl lists them, without counters and ages, sorted.
     pub fn dump(&self) -> Vec<String> {
         let text = self.ofctl(&["--no-stats", "--no-names", "dump-flows"], &[]);
-        let flows = text.lines().filter(|line| line.contains("actions="));
-        let mut flows: Vec<String> = flows.map(|line| line.trim().to_owned()).collect();
+        let mut flows: Vec<String> = text
+            .lines()
+            .filter(|line| line.contains("actions="))
+            .map(|line| line.trim().to_owned())
+            .collect();
         flows.sort();
         flows
     }

@@ -131,8 +131,7 @@ fn outputs(trace: &str) -> Vec<String> {
         .find_map(|line| line.strip_prefix("Datapath actions: "));
     // The packet-in comes first, and its arguments are in parentheses.
     let ports = line.unwrap().rsplit("),").next().unwrap();
-    let actions = ports.split(',').map(str::to_owned);
-    actions.collect()
+    ports.split(',').map(str::to_owned).collect()
 }
 
 #[tokio::test]
@@ -223,8 +222,11 @@ async fn no_flood_is_set_and_cleared_by_number_and_holds_back_broadcasts() {
     let applied = async { while receivers().await != 3 {} };
     tokio::time::timeout(TIMEOUT, applied).await.unwrap();
     let no_flood = |ports: Vec<neighsteer::openflow::PortDescription>| {
-        let set = ports.into_iter().filter(|port| port.no_flood);
-        set.map(|port| port.ofport.get()).collect::<Vec<_>>()
+        ports
+            .into_iter()
+            .filter(|port| port.no_flood)
+            .map(|port| port.ofport.get())
+            .collect::<Vec<_>>()
     };
     assert_eq!(no_flood(switch.ports(BRIDGE).await.unwrap()), [3, 4]);
 

@@ -239,8 +239,10 @@ async fn generated_frames_are_steered_where_open_vswitch_steers_them() {
 /// Returns the fields that `ofproto/trace` has parsed, except those that no flow can match on.
 async fn parsed_fields(session: &mut UnixCtlSession, arguments: &[&str]) -> String {
     let text = session.call("ofproto/trace", arguments).await.unwrap();
-    let line = text.lines().find_map(|line| line.strip_prefix("Flow: "));
-    let line = line.unwrap_or_else(|| panic!("{text}"));
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix("Flow: "))
+        .unwrap_or_else(|| panic!("{text}"));
     let has = |field: &str| line.contains(field);
     let fields = line.split(',').filter(|field| {
         let is_unmatchable = match field.split('=').next().unwrap() {
@@ -267,8 +269,11 @@ async fn a_frames_fields_are_what_open_vswitch_reads_in_it() {
     let mut runner = TestRunner::default();
     let strategy = generate::case();
     let generated = std::iter::repeat_with(|| strategy.new_tree(&mut runner).unwrap().current());
-    let corpus = corpus::load().unwrap().into_iter().map(|entry| entry.case);
-    let cases = corpus.chain(generated.take(GENERATED));
+    let cases = corpus::load()
+        .unwrap()
+        .into_iter()
+        .map(|entry| entry.case)
+        .chain(generated.take(GENERATED));
     let (bridge, _) = BRIDGES[0];
     for case in cases.filter(is_traceable) {
         let frame = case.on_the_wire();

@@ -42,8 +42,9 @@ pub fn in_parallel<I: Send, T: Send, const N: usize>(
     work: impl Fn(I) -> T + Sync,
 ) -> [T; N] {
     thread::scope(|scope| {
-        let threads = items.map(|item| scope.spawn(|| work(item)));
-        threads.map(|thread| thread.join().unwrap())
+        items
+            .map(|item| scope.spawn(|| work(item)))
+            .map(|thread| thread.join().unwrap())
     })
 }
 

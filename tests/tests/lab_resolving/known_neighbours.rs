@@ -73,8 +73,10 @@ pub fn used_hosts(rig: &Rig, number: u8) -> [IpAddr; 2] {
         // On OVN 25.03, new routers send gratuitous ARP requests that can exhaust OVN's meter even
         // without the agent, so retry.
         eventually(format_args!("a reply from {host}"), || {
-            let answer = rig.lab.ping(Network(1), host, TCP_RETRY).unwrap();
-            answer.ok_or("none")
+            rig.lab
+                .ping(Network(1), host, TCP_RETRY)
+                .unwrap()
+                .ok_or("none")
         });
         host
     })
@@ -90,10 +92,10 @@ fn wait_until_shared(rig: &Rig, hosts: &[IpAddr]) {
 /// Waits until the source has a binding for each of `hosts`.
 pub fn wait_for_source(rig: &Rig, hosts: &[IpAddr]) {
     eventually("the source's rows", || {
-        let missing = hosts
+        hosts
             .iter()
-            .find(|host| !has_mac(rig, Network::DEFAULT, **host, GATEWAY_MAC));
-        missing.map_or(Ok(()), Err)
+            .find(|host| !has_mac(rig, Network::DEFAULT, **host, GATEWAY_MAC))
+            .map_or(Ok(()), Err)
     });
 }
 
@@ -166,10 +168,11 @@ pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
             .map(|number| add_host(&rig, family, number))
             .collect();
         eventually("the source's rows", || {
-            let missing = hosts
+            let replies: Vec<_> = hosts
                 .iter()
-                .filter(|host| !has_mac(&rig, Network::DEFAULT, **host, GATEWAY_MAC));
-            let replies: Vec<_> = missing.map(|host| reply(GATEWAY_MAC, *host)).collect();
+                .filter(|host| !has_mac(&rig, Network::DEFAULT, **host, GATEWAY_MAC))
+                .map(|host| reply(GATEWAY_MAC, *host))
+                .collect();
             rig.lab.send_from_outside(&replies, pace).unwrap();
             if replies.is_empty() {
                 Ok(())
@@ -277,10 +280,10 @@ pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: Ov
                 send_request(&rig, host, false);
             }
             eventually("the new MAC in the follower's rows", || {
-                let old = moved
+                moved
                     .iter()
-                    .find(|host| !has_mac(&rig, Network(1), **host, OTHER_MAC));
-                old.map_or(Ok(()), Err)
+                    .find(|host| !has_mac(&rig, Network(1), **host, OTHER_MAC))
+                    .map_or(Ok(()), Err)
             });
         },
     )

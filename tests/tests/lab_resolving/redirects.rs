@@ -251,17 +251,21 @@ pub fn redirect_survives_bond_member_failure(version: OvnVersion) {
 pub fn redirect_tracks_repeated_moves_on_gateway_vlan(version: OvnVersion) {
     const VLAN: u8 = 117;
     let rig = rig(version);
-    let updates = rig.lab.networks().map(|network| {
-        json!({
-            "op": "update", "table": "Logical_Switch_Port",
-            "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
+    let updates = rig
+        .lab
+        .networks()
+        .map(|network| {
+            json!({
+                "op": "update", "table": "Logical_Switch_Port",
+                "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
+            })
         })
-    });
-    let updates = updates.collect();
-    let tagged = rig.lab.with_database(Daemon::Northbound, |northbound| {
-        northbound.transact(updates)
-    });
-    tagged.unwrap();
+        .collect();
+    rig.lab
+        .with_database(Daemon::Northbound, |northbound| {
+            northbound.transact(updates)
+        })
+        .unwrap();
 
     // Redirects are limited to three per address per minute, and a stall can consume one, so move
     // each address only twice.

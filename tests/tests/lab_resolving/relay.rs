@@ -103,19 +103,21 @@ pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
     const VLAN: u8 = 117;
     let mut rig = Rig::build(Lab::builder().version(version), 5, &UDNS);
     let localnet = rig.lab.add_secondary_localnet("storage").unwrap();
-    let networks = [Network::DEFAULT].into_iter().chain(rig.lab.udns());
-    let updates = networks.map(|network| {
-        json!({
-            "op": "update", "table": "Logical_Switch_Port",
-            "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
+    let updates = [Network::DEFAULT]
+        .into_iter()
+        .chain(rig.lab.udns())
+        .map(|network| {
+            json!({
+                "op": "update", "table": "Logical_Switch_Port",
+                "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
+            })
         })
-    });
-    let updates = updates.collect();
+        .collect();
     let lab = &rig.lab;
-    let tagged = lab.with_database(Daemon::Northbound, |northbound| {
+    lab.with_database(Daemon::Northbound, |northbound| {
         northbound.transact(updates)
-    });
-    tagged.unwrap();
+    })
+    .unwrap();
     lab.sync().unwrap();
 
     let _agent = rig.agent(&ASKED);
@@ -198,8 +200,8 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
             let meter = format!("meter={}", METERS[0]);
             let stats = rig
                 .lab
-                .ofctl_on("br-ex", &["-OOpenFlow13", "meter-stats"], &[&meter]);
-            let stats = stats.unwrap();
+                .ofctl_on("br-ex", &["-OOpenFlow13", "meter-stats"], &[&meter])
+                .unwrap();
             let drops = stats.contains("0: packet_count:") && !stats.contains("0: packet_count:0 ");
             if drops { Ok(()) } else { Err(stats) }
         });

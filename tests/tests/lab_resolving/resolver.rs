@@ -173,8 +173,10 @@ pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
         // Retry, because ovn-controller's own queue drops packets from every network during a
         // flood.
         eventually("another network's answer", || {
-            let answer = rig.lab.ping(Network(2), host, TCP_RETRY).unwrap();
-            answer.ok_or("none")
+            rig.lab
+                .ping(Network(2), host, TCP_RETRY)
+                .unwrap()
+                .ok_or("none")
         });
     });
     assert!(agent.log().contains("floods NS"), "{}", agent.log());

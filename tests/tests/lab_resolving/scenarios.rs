@@ -93,8 +93,11 @@ pub fn resolution_recovers_after_learn_flows_are_restored(version: OvnVersion) {
         signal(Signal::SIGCONT);
         // Every ping triggers a new request.
         eventually("an answer", || {
-            let answer = rig.lab.ping(Network(2), host, Duration::from_secs(1));
-            answer.unwrap().map(drop).ok_or("none")
+            rig.lab
+                .ping(Network(2), host, Duration::from_secs(1))
+                .unwrap()
+                .map(drop)
+                .ok_or("none")
         });
     }
 }

@@ -17,8 +17,11 @@ const HTTP: &str = "127.0.0.1:9477";
 const WAITING_MESSAGE: &str = "waiting for the flows of ovnkube-node";
 
 fn replace_flows(rig: &Rig, flows: &str) {
-    let manager = rig.lab.manager(flows.to_owned(), Duration::from_hours(1));
-    manager.unwrap().stop().unwrap();
+    rig.lab
+        .manager(flows.to_owned(), Duration::from_hours(1))
+        .unwrap()
+        .stop()
+        .unwrap();
 }
 
 /// Resets the bridge to just the default flow, as if ovs-vswitchd had just started.

@@ -33,10 +33,10 @@ fn traces(lab: &Lab) -> Vec<Trace> {
         unsolicited_advertisement(GATEWAY_MAC, GATEWAY_IPV6),
         neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6),
     ];
-    let both = frames
+    frames
         .into_iter()
-        .flat_map(|frame| [tagged(frame.clone(), 200), frame]);
-    both.map(|frame| lab.trace(&lab.uplink(), &frame).unwrap())
+        .flat_map(|frame| [tagged(frame.clone(), 200), frame])
+        .map(|frame| lab.trace(&lab.uplink(), &frame).unwrap())
         .collect()
 }
 
@@ -45,11 +45,14 @@ fn traces(lab: &Lab) -> Vec<Trace> {
 fn receivers(lab: &Lab, trace: &Trace) -> [bool; 2] {
     let peer = format!("patch-br-int-to-{}", Network::DEFAULT.localnet_port());
     let in_port = format!("in_port={},", lab.ofport(&peer).unwrap());
-    let mut pipelines = trace.raw.split("bridge(\"br-int\")").skip(1);
-    let source = pipelines.any(|pipeline| {
-        let first = pipeline.lines().nth(2).unwrap_or_default();
-        (first.contains(&peer) || first.contains(&in_port)) && !pipeline.contains("over 4096")
-    });
+    let source = trace
+        .raw
+        .split("bridge(\"br-int\")")
+        .skip(1)
+        .any(|pipeline| {
+            let first = pipeline.lines().nth(2).unwrap_or_default();
+            (first.contains(&peer) || first.contains(&in_port)) && !pipeline.contains("over 4096")
+        });
     [
         trace.outputs_to(BRIDGE),
         source && trace.datapath_actions != "drop",

@@ -14,8 +14,10 @@ const FALLBACK_FLOWS: usize = 14;
 /// Returns the dry run's report for br-ex.
 fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
     let report = rig.json(&[&["agent", "--dry-run"], gates].concat());
-    let mut bridges = report["bridges"].as_array().unwrap().iter();
-    bridges
+    report["bridges"]
+        .as_array()
+        .unwrap()
+        .iter()
         .find(|bridge| bridge["bridge"] == "br-ex")
         .unwrap()
         .clone()

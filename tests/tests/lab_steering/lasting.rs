@@ -62,8 +62,9 @@ fn leases_service_flows_and_redirects_survive_replace_flows() {
         });
         let agent = watching_agent_with(&rig, &[LONG_GRACE]);
         let our_flows = || -> BTreeSet<String> {
-            let flows = lab.flows(BRIDGE).unwrap().into_iter();
-            flows
+            lab.flows(BRIDGE)
+                .unwrap()
+                .into_iter()
                 .filter(|flow| flow.starts_with(COOKIE_PREFIX) && !flow.contains(" table=52,"))
                 .collect()
         };

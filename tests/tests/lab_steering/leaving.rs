@@ -205,8 +205,11 @@ fn cleanup_on_gateway_vlan_removes_only_our_fdb_entry() {
     );
     rig.lab.add_static_fdb_entry().unwrap();
     let entries = || {
-        let fdb = rig.lab.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE]);
-        fdb.unwrap().matches("static").count()
+        rig.lab
+            .appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE])
+            .unwrap()
+            .matches("static")
+            .count()
     };
     watching_agent(&rig).kill().unwrap();
     assert_eq!(entries(), 2);

@@ -108,8 +108,11 @@ fn pause_clears_flags_on_uplink_bridge() {
 
     let _agent = rig.agent(&STEER);
     let no_flood = || {
-        let ports = rig.lab.ofctl_on(UPLINK_BRIDGE, &["dump-ports-desc"], &[]);
-        ports.unwrap().matches("NO_FLOOD").count()
+        rig.lab
+            .ofctl_on(UPLINK_BRIDGE, &["dump-ports-desc"], &[])
+            .unwrap()
+            .matches("NO_FLOOD")
+            .count()
     };
     rig.wait_until_status("the uplink bridge to be steered", |status| {
         let Some(bridge) = bridge(status, UPLINK_BRIDGE) else {

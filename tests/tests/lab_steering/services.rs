@@ -250,13 +250,15 @@ fn host_receives_request_untagged_on_gateway_vlan() {
     const VLAN: u8 = 117;
     let rig = bare_rig(2);
     let lab = &rig.lab;
-    let updates = lab.networks().map(|network| {
-        json!({
-            "op": "update", "table": "Logical_Switch_Port",
-            "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
+    let updates = lab
+        .networks()
+        .map(|network| {
+            json!({
+                "op": "update", "table": "Logical_Switch_Port",
+                "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
+            })
         })
-    });
-    let updates = updates.collect();
+        .collect();
     lab.with_database(Daemon::Northbound, |northbound| {
         northbound.transact(updates)
     })

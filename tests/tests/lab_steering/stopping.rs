@@ -68,8 +68,10 @@ fn reset_rows(lab: &Lab) {
 
 /// Returns the router ports that have learnt the new MAC for `ip`.
 fn updated_ports(lab: &Lab, ip: IpAddr) -> BTreeSet<String> {
-    let rows = lab.mac_bindings(ip).unwrap().into_iter();
-    rows.filter(|row| row.mac == NEW_MAC.to_string())
+    lab.mac_bindings(ip)
+        .unwrap()
+        .into_iter()
+        .filter(|row| row.mac == NEW_MAC.to_string())
         .map(|row| row.logical_port)
         .collect()
 }

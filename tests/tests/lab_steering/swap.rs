@@ -24,14 +24,16 @@ const DECISIONS: [&str; 4] = ["steer-arp", "normal", "undecided", "flood"];
 /// gateway configuration.
 fn set_gateway_vlan(rig: &Rig, vlan: Option<u16>) {
     let tag = vlan.map_or_else(|| json!(["set", []]), |vlan| json!(vlan));
-    let networks = [Network::DEFAULT].into_iter().chain(rig.lab.udns());
-    let updates = networks.map(|network| {
-        json!({
-            "op": "update", "table": "Logical_Switch_Port",
-            "where": [["name", "==", network.localnet_port()]], "row": {"tag": tag},
+    let updates = [Network::DEFAULT]
+        .into_iter()
+        .chain(rig.lab.udns())
+        .map(|network| {
+            json!({
+                "op": "update", "table": "Logical_Switch_Port",
+                "where": [["name", "==", network.localnet_port()]], "row": {"tag": tag},
+            })
         })
-    });
-    let updates = updates.collect();
+        .collect();
     rig.lab
         .with_database(Daemon::Northbound, |northbound| {
             northbound.transact(updates)

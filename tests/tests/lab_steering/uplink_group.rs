@@ -39,8 +39,11 @@ fn steered_to(rig: &Rig, network: Network) -> Result<(), String> {
         .whole_flows(UPLINK_BRIDGE)
         .map_err(|error| error.to_string())?;
     let output = format!("output:{number},");
-    let ours = flows.iter().filter(|flow| is_planned(flow));
-    let to_source = ours.filter(|flow| flow.contains(&output)).count();
+    let to_source = flows
+        .iter()
+        .filter(|flow| is_planned(flow))
+        .filter(|flow| flow.contains(&output))
+        .count();
     if to_source >= 4 {
         Ok(())
     } else {

@@ -168,10 +168,10 @@ fn signal_while_starting(signal: Signal) -> (ExitStatus, String, PathBuf, u32) {
         .spawn()
         .unwrap();
     let started = wait_until(TIMEOUT, "the lab to start ovs-vswitchd", || {
-        let lab = labs()
+        let (state, directory, _) = labs()
             .into_iter()
-            .find(|(state, ..)| state.owner.is_some_and(|(pid, _)| pid == owner.id()));
-        let (state, directory, _) = lab.ok_or("no directory")?;
+            .find(|(state, ..)| state.owner.is_some_and(|(pid, _)| pid == owner.id()))
+            .ok_or("no directory")?;
         let pid = fs::read_to_string(directory.join("ovs-vswitchd.pid")).map_err(|_| "no pid")?;
         let pid: u32 = pid.trim().parse().map_err(|_| "no number")?;
         Ok::<_, &str>((state.id, directory, pid))

@@ -89,8 +89,9 @@ pub async fn server_with_nodes(nodes: &[&str]) -> ApiServer {
 
 /// Maps each node's name to its first internal IP.
 pub fn addresses(inventory: &Inventory) -> BTreeMap<String, String> {
-    let nodes = inventory.nodes.iter();
-    nodes
+    inventory
+        .nodes
+        .iter()
         .map(|(name, node)| {
             let address = node.internal_ips.first().unwrap();
             (name.to_string(), address.to_string())
@@ -180,8 +181,10 @@ pub fn assert_only_lists_and_watches(server: &ApiServer) {
 /// Counts requests to `path` whose query contains `word` and whose response code was `status`.
 pub fn count_requests(server: &ApiServer, path: &str, word: &str, status: u16) -> usize {
     let recorded = server.recorded();
-    let requests = recorded.iter().filter(|request| {
-        request.path == path && request.query.contains(word) && request.status == status
-    });
-    requests.count()
+    recorded
+        .iter()
+        .filter(|request| {
+            request.path == path && request.query.contains(word) && request.status == status
+        })
+        .count()
 }

@@ -116,8 +116,10 @@ async fn wait_for_mac(feed: &mut NodeFeed, mac: u8) {
     let reached = async {
         loop {
             let inventory = feed.changed().await.unwrap();
-            let last = inventory.nodes.last_key_value();
-            let gateway = last.map(|(_, node)| node.gateway.as_ref().unwrap());
+            let gateway = inventory
+                .nodes
+                .last_key_value()
+                .map(|(_, node)| node.gateway.as_ref().unwrap());
             if gateway.is_some_and(|gateway| gateway.mac.0[3] == mac) {
                 return;
             }

@@ -46,8 +46,10 @@ impl Warnings {
     /// Returns the warnings about nodes.
     fn logged(&self) -> Vec<String> {
         let text = fs::read_to_string(path(self.directory.path())).unwrap();
-        let lines = text.lines().filter(|line| line.contains("Node"));
-        lines.map(str::to_owned).collect()
+        text.lines()
+            .filter(|line| line.contains("Node"))
+            .map(str::to_owned)
+            .collect()
     }
 }
 

@@ -41,8 +41,10 @@ fn every_command_reads_format_1() {
     assert_eq!(audit["lookups"][0]["routers"], 1, "{audit}");
 
     let bindings = run_json("bindings");
-    let mut bindings = bindings[0]["bindings"].as_array().unwrap().iter();
-    let gateway = bindings
+    let gateway = bindings[0]["bindings"]
+        .as_array()
+        .unwrap()
+        .iter()
         .find(|binding| binding["ip"] == "172.18.0.1")
         .unwrap();
     assert_eq!(gateway["followers"]["right"], 2);

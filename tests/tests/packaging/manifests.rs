@@ -22,8 +22,9 @@ use serde_json::Value;
 /// Returns the manifest files: one per profile, plus one with objects that work with any profile.
 fn files() -> impl Iterator<Item = PathBuf> {
     let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/manifests");
-    let entries = fs::read_dir(manifest_dir).unwrap();
-    entries.map(|entry| entry.unwrap().path())
+    fs::read_dir(manifest_dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
 }
 
 /// Returns every object in the manifests as a `(file name, object)` pair.

@@ -5,8 +5,9 @@ use std::{env, path::PathBuf};
 
 fn find(program: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap();
-    let mut files = env::split_paths(&path).map(|directory| directory.join(program));
-    files.find(|file| file.is_file())
+    env::split_paths(&path)
+        .map(|directory| directory.join(program))
+        .find(|file| file.is_file())
 }
 
 #[test]

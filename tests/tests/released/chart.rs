@@ -75,8 +75,11 @@ fn keys_added_since_release_accept_any_type() {
     let released: Value =
         serde_json::from_str(include_str!("5ecc4e67/values.schema.json")).unwrap();
     let known = schema("known-values.json");
-    let keys = known["properties"].as_object().unwrap().keys();
-    let keys = keys.filter(|key| released["properties"].get(key).is_none());
+    let keys = known["properties"]
+        .as_object()
+        .unwrap()
+        .keys()
+        .filter(|key| released["properties"].get(key).is_none());
     let samples =
         json!([null, true, false, 1.5, "a\nb: c", ["a"], [null], [{ "a": 1 }], { "a\n": [] }]);
     for value in samples.as_array().unwrap() {

@@ -155,8 +155,9 @@ fn flags_from_help() -> Vec<String> {
             .to_owned()
     };
     let overview = help("");
-    let commands = overview.lines().take_while(|line| *line != "Options:");
-    let commands = commands
+    let commands = overview
+        .lines()
+        .take_while(|line| *line != "Options:")
         .filter_map(|line| line.strip_prefix("  ")?.split_whitespace().next())
         .filter(|name| *name != "help");
     let mut flags = BTreeMap::<String, String>::new();
@@ -173,8 +174,9 @@ fn flags_from_help() -> Vec<String> {
             // Documented values are listed one per line, as in `- tc: …`.
             let documented_values = lines
                 .iter()
-                .filter_map(|line| line.strip_prefix("- ")?.split(':').next());
-            let documented_values = documented_values.collect::<Vec<_>>().join("|");
+                .filter_map(|line| line.strip_prefix("- ")?.split(':').next())
+                .collect::<Vec<_>>()
+                .join("|");
             let entry = lines.join(" ");
             let note = |name: &str| {
                 entry

@@ -77,9 +77,9 @@ pub fn lost(old: &Value, current: &Value, should_compare: impl Fn(&str) -> bool)
             .iter()
             .any(|(new_path, new_value)| new_path == path && (!is_compared || *new_value == value))
     };
-    let lost = values(old)
+    values(old)
         .into_iter()
-        .filter(|(path, value)| !is_kept(path, value));
-    lost.map(|(path, value)| format!("{path} = {value}"))
+        .filter(|(path, value)| !is_kept(path, value))
+        .map(|(path, value)| format!("{path} = {value}"))
         .collect()
 }

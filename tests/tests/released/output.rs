@@ -159,15 +159,15 @@ impl<'a> Steps<'a> {
 
     fn finish(self) {
         if let Some(fixture_dir) = fixtures::recording() {
-            let steps = self
+            let lines = self
                 .facts
                 .into_iter()
-                .filter(|(_, facts)| !facts.is_empty());
-            let lines = steps.flat_map(|(step, facts)| {
-                [step]
-                    .into_iter()
-                    .chain(facts.into_iter().map(|fact| format!("  {fact}")))
-            });
+                .filter(|(_, facts)| !facts.is_empty())
+                .flat_map(|(step, facts)| {
+                    [step]
+                        .into_iter()
+                        .chain(facts.into_iter().map(|fact| format!("  {fact}")))
+                });
             return fixtures::write_lines(&fixture_dir.join("output.txt"), lines);
         }
         assert!(self.lost.is_empty(), "{}", self.lost.join("\n"));

@@ -41,8 +41,10 @@ fn ip(namespace: &Namespace, arguments: &str) -> String {
 fn send_traffic(rig: &Rig) {
     let outside = rig.lab.external_netns();
     ip(outside, "neigh flush all");
-    let addresses = HOST_VLANS.map(|vlan| vlan_host(vlan, 1)).into_iter();
-    let addresses = addresses.chain([NODE_IPV4, SECOND_CARD_IPV4]);
+    let addresses = HOST_VLANS
+        .map(|vlan| vlan_host(vlan, 1))
+        .into_iter()
+        .chain([NODE_IPV4, SECOND_CARD_IPV4]);
     let send = || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         for address in addresses {

@@ -119,8 +119,12 @@ fn bond_failover_updates_all_routers_without_incident() {
         }
         eventually("the bond's last request to be read", || {
             let neighbours = query(&rig, &["neighbors", &bond.to_string()]);
-            let claims = neighbours[0]["claims"].as_array().into_iter().flatten();
-            let requests: u64 = claims.filter_map(|claim| claim["asked"].as_u64()).sum();
+            let requests: u64 = neighbours[0]["claims"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|claim| claim["asked"].as_u64())
+                .sum();
             if requests >= REQUESTS {
                 Ok(())
             } else {

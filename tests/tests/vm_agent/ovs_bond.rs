@@ -44,8 +44,9 @@ fn steering_survives_failure_of_either_bond_member() {
         let neighbour = IpAddr::from([172, 18, 5, host]);
         lab.add_external_host(neighbour).unwrap();
         eventually("an echo reply, and a row on every router", || {
-            let time = lab.ping(Network(1), neighbour, Duration::from_secs(5));
-            let time = time.unwrap();
+            let time = lab
+                .ping(Network(1), neighbour, Duration::from_secs(5))
+                .unwrap();
             let rows = lab.mac_bindings(neighbour).unwrap();
             if time.is_some() && rows.len() == lab.networks().count() {
                 Ok(())

@@ -88,8 +88,8 @@ impl KernelBridge {
         let sink = ["set", "interface", SINK, "type=internal"];
         let add = ["add-port", INTEGRATION, SINK, "--"];
         daemons.vsctl(&[&add[..], &sink].concat()).unwrap();
-        let routers = [SOURCE.to_owned()].into_iter();
-        let pairs: Vec<_> = routers
+        let pairs: Vec<_> = [SOURCE.to_owned()]
+            .into_iter()
             .chain((1..=config.followers).map(|number| format!("udn{number}")))
             .map(|router| (format!("patch-{router}"), format!("peer-{router}")))
             .collect();

@@ -54,8 +54,11 @@ fn by_policy() -> Vec<(BridgeConfig, Vec<Entry>)> {
 }
 
 fn packet_counts(bridge: &KernelBridge) -> BTreeMap<(Kind, Decision), u64> {
-    let counters = bridge.counters().into_iter();
-    counters.map(|(key, (packets, _))| (key, packets)).collect()
+    bridge
+        .counters()
+        .into_iter()
+        .map(|(key, (packets, _))| (key, packets))
+        .collect()
 }
 
 #[tokio::test]

@@ -28,8 +28,10 @@ async fn packets_are_marked_with_decision_only_when_tag_is_set() {
         for (decision, frame) in unicast() {
             let before = bridge.marked().await;
             bridge.receive(&vec![frame; FRAMES]).await;
-            let marked = tag.map(|tag| (tag + decision as u32, FRAMES as u64));
-            let expected = marked.into_iter().collect();
+            let expected = tag
+                .map(|tag| (tag + decision as u32, FRAMES as u64))
+                .into_iter()
+                .collect();
             assert_eq!(
                 growth(&before, &bridge.marked().await),
                 expected,

@@ -30,10 +30,9 @@ impl Input {
         let root = if path.starts_with(stdin) {
             stdin
         } else if let Err(error) = path.metadata() {
-            let archive = path
-                .ancestors()
-                .find(|ancestor| ancestor.exists() && !ancestor.is_dir());
-            archive.ok_or(Error::Io(error))?
+            path.ancestors()
+                .find(|ancestor| ancestor.exists() && !ancestor.is_dir())
+                .ok_or(Error::Io(error))?
         } else {
             path
         };

@@ -159,8 +159,10 @@ impl<R: Read> Read for Limited<'_, R> {
         if let Some(Err(kind)) = self.final_state {
             return Err(kind.into());
         }
-        let read = self.reader.read(buffer);
-        let read = read.and_then(|length| self.allowance.spend(length as u64).map(|()| length));
+        let read = self
+            .reader
+            .read(buffer)
+            .and_then(|length| self.allowance.spend(length as u64).map(|()| length));
         match &read {
             Ok(0) if !buffer.is_empty() => self.final_state = Some(Ok(())),
             Ok(length) => self.position += *length as u64,

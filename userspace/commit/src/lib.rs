@@ -47,11 +47,10 @@ fn short(hash: &str) -> Option<&str> {
 fn head_files(root: &Path) -> impl Iterator<Item = String> {
     let branch = git(root, &["symbolic-ref", "HEAD"]);
     // A packed branch has no file, but the reflog still grows.
-    let names = ["HEAD", "logs/HEAD"]
+    ["HEAD", "logs/HEAD"]
         .map(str::to_owned)
         .into_iter()
-        .chain(branch);
-    names
+        .chain(branch)
         .filter_map(|name| git(root, &["rev-parse", "--git-path", &name]))
         .map(|file| root.join(file))
         .filter(|file| file.is_file())

@@ -150,8 +150,8 @@ pub(crate) fn cannot_list(bpffs: &Path) -> impl FnOnce(io::Error) -> DatapathErr
 /// The first errno in an error's chain of causes, if there is one.
 pub(crate) fn errno_of(error: &(dyn Error + 'static)) -> Option<Errno> {
     let causes = iter::successors(Some(error), |&error| error.source());
-    let mut io_errors = causes.filter_map(|error| error.downcast_ref::<io::Error>());
-    io_errors
+    causes
+        .filter_map(|error| error.downcast_ref::<io::Error>())
         .find_map(io::Error::raw_os_error)
         .map(Errno::from_raw)
 }

@@ -122,16 +122,19 @@ pub(crate) fn check_own_shape(name: &'static str, pin: &Path) -> Result<(), Data
 }
 
 fn shapes(object: &aya_obj::Object) -> BTreeMap<String, MapShape> {
-    let shapes = object.maps.iter().map(|(name, map)| {
-        let shape = MapShape {
-            map_type: map.map_type(),
-            key_size: map.key_size(),
-            value_size: map.value_size(),
-            max_entries: map.max_entries(),
-        };
-        (name.clone(), shape)
-    });
-    shapes.collect()
+    object
+        .maps
+        .iter()
+        .map(|(name, map)| {
+            let shape = MapShape {
+                map_type: map.map_type(),
+                key_size: map.key_size(),
+                value_size: map.value_size(),
+                max_entries: map.max_entries(),
+            };
+            (name.clone(), shape)
+        })
+        .collect()
 }
 
 fn compare(

@@ -116,8 +116,10 @@ impl MacChanges {
         let key = [&address[..], &vlan.to_ne_bytes()].concat();
         let key: [u8; size_of::<abi::AddressKey>()] = key.try_into().ok()?;
 
-        let map = MapData::from_pin(&self.last_macs).and_then(Map::from_map_data);
-        let mut last_macs = map.and_then(HashMap::<_, _, u64>::try_from).ok()?;
+        let mut last_macs = MapData::from_pin(&self.last_macs)
+            .and_then(Map::from_map_data)
+            .and_then(HashMap::<_, _, u64>::try_from)
+            .ok()?;
         last_macs.remove(&key).ok()
     }
 

@@ -33,8 +33,9 @@ pub fn interfaces_of_every_version(bpffs: &Path) -> io::Result<BTreeSet<String>>
 /// # Errors
 /// If the versions cannot be listed.
 pub fn other_version(bpffs: &Path, interface: &str) -> io::Result<Option<PathBuf>> {
-    let mut others = find(bpffs, interface)?.into_iter();
-    let attached = others.find(|pins| pins.program().exists());
+    let attached = find(bpffs, interface)?
+        .into_iter()
+        .find(|pins| pins.program().exists());
     Ok(attached.map(|pins| pins.directory().to_owned()))
 }
 
@@ -51,14 +52,18 @@ pub(crate) fn reusable_maps(
     others: &[Pins],
 ) -> Vec<(&'static str, PathBuf)> {
     let has_shape = |name, pin: &PathBuf| load::check_shape(object, name, pin).is_ok();
-    let reusable = pins.maps().into_iter().filter_map(|(name, pin)| {
-        if pin.exists() && (!Pins::is_optional(name) || has_shape(name, &pin)) {
-            return Some((name, pin));
-        }
-        let mut maps = others.iter().flat_map(Pins::maps);
-        maps.find(|(other, pin)| *other == name && pin.exists() && has_shape(name, pin))
-    });
-    reusable.collect()
+    pins.maps()
+        .into_iter()
+        .filter_map(|(name, pin)| {
+            if pin.exists() && (!Pins::is_optional(name) || has_shape(name, &pin)) {
+                return Some((name, pin));
+            }
+            others
+                .iter()
+                .flat_map(Pins::maps)
+                .find(|(other, pin)| *other == name && pin.exists() && has_shape(name, pin))
+        })
+        .collect()
 }
 
 /// Removes the pins of other versions, once our program is attached.

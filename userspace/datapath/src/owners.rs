@@ -34,11 +34,13 @@ impl PinDirectory {
 /// last.
 pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<PinDirectory>> {
     let names = pins::entries(&pins::versions(bpffs).join(version))?;
-    let directories = names.iter().filter_map(|directory| {
-        let aside = directory.strip_prefix(pins::ASIDE);
-        Some((aside.is_some(), pins::unescape(aside.unwrap_or(directory))?))
-    });
-    let mut directories: Vec<_> = directories.collect();
+    let mut directories: Vec<_> = names
+        .iter()
+        .filter_map(|directory| {
+            let aside = directory.strip_prefix(pins::ASIDE);
+            Some((aside.is_some(), pins::unescape(aside.unwrap_or(directory))?))
+        })
+        .collect();
     directories.sort();
 
     let mut found = Vec::new();
@@ -106,10 +108,11 @@ pub(super) fn of_interface(
     let mut pins = Vec::new();
     let versions = pins::version_names(bpffs)?;
     for version in versions.iter().filter(|version| is_wanted(version)) {
-        let found = list_directories(bpffs, version)?.into_iter();
-        let owned = found.filter(|entry| {
-            entry.owner() == interface || !interface_exists && entry.name == interface
-        });
+        let owned = list_directories(bpffs, version)?
+            .into_iter()
+            .filter(|entry| {
+                entry.owner() == interface || !interface_exists && entry.name == interface
+            });
         pins.extend(owned.map(|entry| entry.pins));
     }
     Ok(pins)

@@ -222,8 +222,9 @@ mod tests {
     /// Lists the interfaces pinned under the current ABI version, ignoring directories that were
     /// moved aside.
     fn interfaces(bpffs: &Path) -> io::Result<Vec<String>> {
-        let found = owners::list_directories(bpffs, &own_version())?.into_iter();
-        let in_place = found.filter(|entry| !entry.is_aside);
+        let in_place = owners::list_directories(bpffs, &own_version())?
+            .into_iter()
+            .filter(|entry| !entry.is_aside);
         Ok(in_place.map(|entry| entry.name).collect())
     }
 

@@ -95,8 +95,10 @@ fn as_text<S: Serializer>(value: &impl ToString, serializer: S) -> Result<S::Ok,
 /// If nothing is attached, or its map cannot be read.
 pub fn counters(interface: &str, bpffs: &Path) -> Result<Vec<Counter>, DatapathError> {
     let entries = entries(interface, bpffs, abi::COUNTERS)?;
-    let counters = entries.iter().filter_map(|(key, values)| sum(*key, values));
-    let mut counters: Vec<Counter> = counters.collect();
+    let mut counters: Vec<Counter> = entries
+        .iter()
+        .filter_map(|(key, values)| sum(*key, values))
+        .collect();
     counters.sort_by_key(|counter| {
         (
             counter.interface_index,
@@ -272,17 +274,17 @@ pub fn unanswered(
     let attempts: Array<_, abi::Attempts> =
         open(interface, bpffs, abi::ATTEMPTS, TryFrom::try_from)?;
     let silent: Array<_, u64> = open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
-    let waiting = attempts
+    let with_silence = attempts
         .iter()
         .flatten()
-        .filter(|attempts| attempts.count > 0);
-    let with_silence = waiting.map(|attempts| {
-        let since = silent.get(&abi::silent_slot(attempts.answered_by), 0).ok();
-        (
-            attempts,
-            since.filter(|ns| *ns > 0 && attempts.answered_by != [0; 6]),
-        )
-    });
+        .filter(|attempts| attempts.count > 0)
+        .map(|attempts| {
+            let since = silent.get(&abi::silent_slot(attempts.answered_by), 0).ok();
+            (
+                attempts,
+                since.filter(|ns| *ns > 0 && attempts.answered_by != [0; 6]),
+            )
+        });
     Ok(with_silence.collect())
 }
 
@@ -349,8 +351,10 @@ pub(crate) fn open<T>(
         return Err(DatapathError::NotAttached { interface, path });
     }
     load::check_own_shape(name, &path)?;
-    let map = MapData::from_pin(path).and_then(Map::from_map_data);
-    map.and_then(convert).map_err(cannot(&action))
+    MapData::from_pin(path)
+        .and_then(Map::from_map_data)
+        .and_then(convert)
+        .map_err(cannot(&action))
 }
 
 /// Reads the clock used by the eBPF programs, in ns since boot, excluding time spent suspended.

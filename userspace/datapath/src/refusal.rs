@@ -38,14 +38,14 @@ pub(crate) fn explain(hook: Hook, release: &str, error: &io::Error, log: &str) -
         let prefixes = ["processed ", "verification time", "stack depth"];
         line.is_empty() || prefixes.iter().any(|prefix| line.starts_with(prefix))
     };
-    let last = log
+    let reason = log
         .lines()
         .map(str::trim)
-        .rfind(|line| !is_statistics(line));
-    let reason = last.map_or_else(
-        || error.to_string(),
-        |line| line.chars().take(MAX_REASON_CHARS).collect(),
-    );
+        .rfind(|line| !is_statistics(line))
+        .map_or_else(
+            || error.to_string(),
+            |line| line.chars().take(MAX_REASON_CHARS).collect(),
+        );
 
     let (major, minor) = min_kernel(hook);
     if kernel_version(release).is_some_and(|version| version < (major, minor)) {

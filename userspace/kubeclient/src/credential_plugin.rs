@@ -122,10 +122,10 @@ impl Status {
     }
 
     fn token(&self) -> Result<Token, AuthError> {
-        let header =
-            non_empty(self.token.as_deref()).map(|token| format!("Bearer {token}").parse());
-        let mut header: Option<HeaderValue> =
-            header.transpose().map_err(AuthError::InvalidBearerToken)?;
+        let mut header: Option<HeaderValue> = non_empty(self.token.as_deref())
+            .map(|token| format!("Bearer {token}").parse())
+            .transpose()
+            .map_err(AuthError::InvalidBearerToken)?;
         if let Some(header) = &mut header {
             header.set_sensitive(true);
         }

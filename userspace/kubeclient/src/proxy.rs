@@ -144,8 +144,10 @@ mod tests {
 
     fn select_proxy(server: &str, variables: &[(&str, &str)]) -> Option<String> {
         let variable = |name: &str| {
-            let found = variables.iter().find(|(set, _)| *set == name);
-            found.map(|(_, value)| (*value).to_owned())
+            variables
+                .iter()
+                .find(|(set, _)| *set == name)
+                .map(|(_, value)| (*value).to_owned())
         };
         let proxy = Proxy::from_environment(&server.parse().unwrap(), variable).unwrap();
         proxy.map(|proxy| proxy.url.to_string())

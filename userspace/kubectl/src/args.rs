@@ -60,11 +60,11 @@ fn ignored_flags() -> impl Iterator<Item = clap::Arg> {
     let flag = |name: &'static str| clap::Arg::new(name).long(name).global(true).hide(true);
     let switch = move |name| flag(name).num_args(0..=1).require_equals(true);
     let level = flag("v").short('v').value_name("LEVEL").num_args(0..=1);
-    let flags = with_value
+    with_value
         .split(' ')
         .map(flag)
-        .chain(switches.split(' ').map(switch));
-    flags.chain([level.value_parser(clap::value_parser!(u32))])
+        .chain(switches.split(' ').map(switch))
+        .chain([level.value_parser(clap::value_parser!(u32))])
 }
 
 /// The values of `-o`.
@@ -340,8 +340,9 @@ fn pod(text: &str) -> Result<String, &'static str> {
 
 fn wanted(text: &str) -> Result<Wanted, &'static str> {
     let address = text.parse().map(Wanted::Address);
-    let wanted = address.or_else(|_| text.parse::<Mac>().map(Wanted::Mac));
-    wanted.map_err(|_| "this is neither an IP address nor a MAC address")
+    address
+        .or_else(|_| text.parse::<Mac>().map(Wanted::Mac))
+        .map_err(|_| "this is neither an IP address nor a MAC address")
 }
 
 /// Parses a duration up to [`MAX_TIMEOUT`], treating a bare number as seconds. Zero means "no

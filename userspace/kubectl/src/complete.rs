@@ -73,22 +73,26 @@ pub(crate) async fn run(words: &[String]) {
 /// Returns flag or subcommand candidates, each followed by a tab and its help text.
 fn names(command: &Command, wants_flags: bool) -> Vec<String> {
     if wants_flags {
-        let flags = command.get_arguments().filter(|flag| !flag.is_hide_set());
-        let flags = flags.filter_map(|flag| {
-            let help = flag.get_help().map(ToString::to_string);
-            Some(format!(
-                "--{}\t{}",
-                flag.get_long()?,
-                help.unwrap_or_default()
-            ))
-        });
+        let flags = command
+            .get_arguments()
+            .filter(|flag| !flag.is_hide_set())
+            .filter_map(|flag| {
+                let help = flag.get_help().map(ToString::to_string);
+                Some(format!(
+                    "--{}\t{}",
+                    flag.get_long()?,
+                    help.unwrap_or_default()
+                ))
+            });
         return flags.collect();
     }
-    let commands = command.get_subcommands().map(|subcommand| {
-        let help = subcommand.get_about().map(ToString::to_string);
-        format!("{}\t{}", subcommand.get_name(), help.unwrap_or_default())
-    });
-    commands.collect()
+    command
+        .get_subcommands()
+        .map(|subcommand| {
+            let help = subcommand.get_about().map(ToString::to_string);
+            format!("{}\t{}", subcommand.get_name(), help.unwrap_or_default())
+        })
+        .collect()
 }
 
 /// Returns candidate values for an argument, or `None` if the kubeconfig or cluster lookup fails.
@@ -129,8 +133,9 @@ async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<S
                 return None;
             }
             let pods = list(&api, &format!("/api/v1/namespaces/{namespace}/pods")).await?;
-            let prefix = typed_namespace.map(|namespace| format!("{namespace}/"));
-            let prefix = prefix.unwrap_or_default();
+            let prefix = typed_namespace
+                .map(|namespace| format!("{namespace}/"))
+                .unwrap_or_default();
             pods.iter()
                 .map(|pod| format!("{prefix}{pod}"))
                 .collect::<Vec<_>>()

@@ -8,8 +8,10 @@ use std::{
 
 fn main() -> ExitCode {
     let name = format!("kubectl-neighsteer{}", env::consts::EXE_SUFFIX);
-    let sibling = env::current_exe().map(|executable| executable.with_file_name(&name));
-    let plugin = sibling.ok().filter(|plugin| plugin.is_file());
+    let plugin = env::current_exe()
+        .map(|executable| executable.with_file_name(&name))
+        .ok()
+        .filter(|plugin| plugin.is_file());
     let mut command = Command::new(plugin.unwrap_or_else(|| name.into()));
     match command
         .arg("__complete")

@@ -32,8 +32,8 @@ pub fn run() -> ExitCode {
 #[doc(hidden)]
 #[must_use]
 pub fn run_of(commit: Option<&str>) -> ExitCode {
-    let words = std::env::args_os().skip(1);
-    let words: Vec<_> = words
+    let words: Vec<_> = std::env::args_os()
+        .skip(1)
         .map(|word| word.to_string_lossy().into_owned())
         .collect();
     let command = async {

@@ -58,8 +58,9 @@ impl<'a> Line<'a> {
     pub(crate) fn flag<'w>(&self, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
         let mut flags = self.command.get_arguments();
         if let Some(long) = word.strip_prefix("--") {
-            let parts = long.split_once('=');
-            let (name, value) = parts.map_or((long, None), |(name, value)| (name, Some(value)));
+            let (name, value) = long
+                .split_once('=')
+                .map_or((long, None), |(name, value)| (name, Some(value)));
             return Some((flags.find(|flag| flag.get_long() == Some(name))?, value));
         }
         let mut letters = word.strip_prefix('-')?.chars();

@@ -13,22 +13,24 @@ use neighsteer_contract::{
 /// Extracts problems from the text output and exit code of `neighsteer status` in 0.1.0 and
 /// earlier.
 pub(crate) fn problems_in_text(status: &Status, text: &str, exit_code: u8) -> First<Problem> {
-    let lines = text.lines();
-    let mut found: Vec<_> = lines
+    let mut found: Vec<_> = text
+        .lines()
         .filter_map(|line| line.strip_prefix("problem: "))
         .collect();
     if found.is_empty() && exit_code != 0 {
         found.push("`neighsteer status` fails on this node, and its text is not understood");
     }
-    let problems = found.into_iter().map(|found| {
-        let mut effects = status.incidents.iter().map(|incident| &*incident.effect);
-        Problem {
-            found: Text::new(found),
-            advice: None,
-            is_incident: effects.any(|effect| !effect.is_empty() && found.contains(effect)),
-        }
-    });
-    problems.collect()
+    found
+        .into_iter()
+        .map(|found| {
+            let mut effects = status.incidents.iter().map(|incident| &*incident.effect);
+            Problem {
+                found: Text::new(found),
+                advice: None,
+                is_incident: effects.any(|effect| !effect.is_empty() && found.contains(effect)),
+            }
+        })
+        .collect()
 }
 
 /// Detects a `wire` check that 0.1.0-alpha.2 reported as passing without actually sending a probe.

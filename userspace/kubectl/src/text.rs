@@ -21,8 +21,7 @@ pub(crate) fn names<T: fmt::Display>(names: impl IntoIterator<Item = T>, is_wide
     let mut names = names.into_iter();
     let first = names
         .by_ref()
-        .take(if is_wide { usize::MAX } else { MAX_NAMES });
-    let first = first
+        .take(if is_wide { usize::MAX } else { MAX_NAMES })
         .map(|name| name.to_string())
         .collect::<Vec<_>>()
         .join(", ");

@@ -65,8 +65,9 @@ impl ExtraAction {
             let cookie = Cookie(u64::from_str_radix(cookie, 16).ok()?);
             return Some(Self::Owns(table.parse().ok()?, cookie));
         }
-        let mut plain = [Self::All, Self::Exit, Self::PushVlan].into_iter();
-        plain.find(|action| action.to_string() == text)
+        [Self::All, Self::Exit, Self::PushVlan]
+            .into_iter()
+            .find(|action| action.to_string() == text)
     }
 }
 

@@ -273,11 +273,14 @@ impl Switch {
             .connect(bridge, "list the meters", Version::V1_3)
             .await?;
         let parts = session.list(Request::MeterConfigs).await?;
-        let existing = parts.into_iter().filter_map(|part| match part {
-            Message::MeterConfigs(meters) => Some(meters),
-            _ => None,
-        });
-        let ours = existing.flatten().filter(|meter| meter.is_for_packet_ins);
+        let ours = parts
+            .into_iter()
+            .filter_map(|part| match part {
+                Message::MeterConfigs(meters) => Some(meters),
+                _ => None,
+            })
+            .flatten()
+            .filter(|meter| meter.is_for_packet_ins);
         Ok(ours
             .map(|meter| meter.number)
             .filter(|number| meters.contains(number))
@@ -470,11 +473,12 @@ pub(crate) fn deletions(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
 /// Indexes the ports in a multipart reply by number. Each entry holds the description, MAC and
 /// `OFPPC_*` flags.
 fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac, u32)> {
-    let ports = parts.iter().filter_map(|part| match part {
-        Message::Ports(ports) => Some(ports),
-        _ => None,
-    });
-    ports
+    parts
+        .iter()
+        .filter_map(|part| match part {
+            Message::Ports(ports) => Some(ports),
+            _ => None,
+        })
         .flatten()
         .map(|entry| (entry.0.ofport, entry))
         .collect()
@@ -482,6 +486,8 @@ fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac
 
 /// Returns the ports in a multipart reply, sorted by number.
 pub(crate) fn ports(parts: &[Message]) -> Vec<PortDescription> {
-    let ports = ports_by_number(parts).into_values();
-    ports.map(|(port, ..)| port.clone()).collect()
+    ports_by_number(parts)
+        .into_values()
+        .map(|(port, ..)| port.clone())
+        .collect()
 }

@@ -103,9 +103,10 @@ impl RequestedLocks {
 
     /// Marks the lock request with this ID as answered, and returns the lock's name.
     pub(crate) fn answered(&mut self, id: u64) -> Option<Arc<str>> {
-        let mut locks = self.0.iter_mut();
-        let (name, request) =
-            locks.find(|(_, request)| request.is_some_and(|(sent_id, _)| sent_id == id))?;
+        let (name, request) = self
+            .0
+            .iter_mut()
+            .find(|(_, request)| request.is_some_and(|(sent_id, _)| sent_id == id))?;
         *request = None;
         Some(Arc::clone(name))
     }

@@ -143,10 +143,15 @@ impl<'a> Session<'a> {
         let timeout = self.options.transact_timeout.saturating_mul(2);
         let transactions = self.in_flight.values().map(|(_, sent)| (*sent, timeout));
         let pending_conditions = self.pending_conditions.as_ref().map(|(.., sent)| *sent);
-        let others = self.locks.unanswered().chain(pending_conditions);
-        let others = others.map(|sent| (sent, self.options.snapshot_timeout));
-        let all = transactions.chain(others);
-        all.map(|(sent, timeout)| (sent + timeout, timeout)).min()
+        let others = self
+            .locks
+            .unanswered()
+            .chain(pending_conditions)
+            .map(|sent| (sent, self.options.snapshot_timeout));
+        transactions
+            .chain(others)
+            .map(|(sent, timeout)| (sent + timeout, timeout))
+            .min()
     }
 
     fn send(&mut self, mut transaction: Transaction) {

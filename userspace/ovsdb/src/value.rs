@@ -393,8 +393,9 @@ impl Row {
         read: impl Fn(&Atom) -> Option<T>,
     ) -> Result<Vec<T>, RowError> {
         let atoms = self.atoms(column);
-        let values = atoms.and_then(|atoms| atoms.iter().map(read).collect());
-        values.ok_or_else(|| RowError::new(column, wanted))
+        atoms
+            .and_then(|atoms| atoms.iter().map(read).collect())
+            .ok_or_else(|| RowError::new(column, wanted))
     }
 
     /// Reads a map from strings to strings, such as `external_ids`.

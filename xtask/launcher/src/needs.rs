@@ -71,10 +71,12 @@ impl Needs {
 }
 
 fn has_root_tier(words: &[&str]) -> bool {
-    let pairs = words.iter().zip(words.iter().skip(1));
-    let lists = pairs.filter(|(option, _)| **option == "--tier");
-    let mut tiers = lists.flat_map(|(_, list)| list.split(','));
-    tiers.any(|tier| ["kernel", "smoke", "lab", "newest"].contains(&tier))
+    words
+        .iter()
+        .zip(words.iter().skip(1))
+        .filter(|(option, _)| **option == "--tier")
+        .flat_map(|(_, list)| list.split(','))
+        .any(|tier| ["kernel", "smoke", "lab", "newest"].contains(&tier))
 }
 
 #[cfg(test)]

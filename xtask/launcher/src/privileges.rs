@@ -33,10 +33,10 @@ impl Missing {
             return Some(Self::Confined(missing.join(" and ")));
         }
         // Even with the right capabilities, seccomp or AppArmor may block the calls, so try them.
-        let probe = Command::new("unshare")
+        let is_refused = Command::new("unshare")
             .args(["--mount", "--net", "true"])
-            .output();
-        let is_refused = probe.is_ok_and(|output| !output.status.success());
+            .output()
+            .is_ok_and(|output| !output.status.success());
         if is_refused {
             return Some(Self::Confined(
                 "the permission to unshare and mount".to_owned(),
@@ -73,8 +73,11 @@ fn missing_capabilities(status: &str) -> Vec<&'static str> {
     let mask = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     let is_missing = |bit| mask.is_some_and(|mask| mask >> bit & 1 == 0);
-    let missing = CAPABILITIES.into_iter().filter(|(bit, _)| is_missing(*bit));
-    missing.map(|(_, name)| name).collect()
+    CAPABILITIES
+        .into_iter()
+        .filter(|(bit, _)| is_missing(*bit))
+        .map(|(_, name)| name)
+        .collect()
 }
 
 #[cfg(test)]

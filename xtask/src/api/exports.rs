@@ -52,8 +52,12 @@ impl Crate {
 
     /// Resolves the array of item IDs at the JSON `pointer` in `parent`.
     fn items<'a>(&'a self, parent: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> {
-        let ids = parent.pointer(pointer).and_then(Value::as_array);
-        ids.into_iter().flatten().filter_map(|id| self.item(id))
+        parent
+            .pointer(pointer)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+            .filter_map(|id| self.item(id))
     }
 
     /// Collects a module's exports under `path`. `ancestors` tracks the enclosing modules to break

@@ -110,8 +110,10 @@ fn sources_by_name(
     toolchain: &Toolchain,
 ) -> anyhow::Result<BTreeMap<OsString, PathBuf>> {
     let metadata = workspace::metadata(&workspace.manifest("ebpf"), &["--locked"])?;
-    let crates = metadata.packages.iter();
-    let crates = crates.filter_map(|package| Some(package.manifest_path.parent()?.to_owned()));
+    let crates = metadata
+        .packages
+        .iter()
+        .filter_map(|package| Some(package.manifest_path.parent()?.to_owned()));
     Ok(crates
         .chain([toolchain.compiler.library.clone()])
         .filter_map(|dir| Some((dir.file_name()?.to_owned(), dir)))

@@ -18,8 +18,7 @@ const FLAGS: &str = "flags: ";
 /// Reads the versions of the compiler and the linker from a stamp.
 pub(super) fn compilers(stamp: &Path) -> anyhow::Result<String> {
     let text = files::read(stamp)?;
-    let mut lines = text.lines();
-    let compilers = lines.find_map(|line| line.strip_prefix(COMPILERS));
+    let compilers = text.lines().find_map(|line| line.strip_prefix(COMPILERS));
     Ok(compilers.unwrap_or_default().to_owned())
 }
 
@@ -31,8 +30,9 @@ pub(super) fn write(
     flags: &str,
     sources_and_objects: &BTreeSet<PathBuf>,
 ) -> anyhow::Result<()> {
-    let names = sources_and_objects.iter();
-    let names = names.map(|path| path.strip_prefix(root).unwrap_or(path));
+    let names = sources_and_objects
+        .iter()
+        .map(|path| path.strip_prefix(root).unwrap_or(path));
     let mut sums = Command::new("sha256sum");
     let sums = exec::stdout(sums.current_dir(root).arg("--").args(names))?;
     let text = format!("{HEADER}{COMPILERS}{compilers}\n{FLAGS}{flags}\n{sums}");

@@ -76,8 +76,10 @@ fn nested(values: &Values) -> anyhow::Result<Values> {
         Values::File(file) => serde_saphyr::from_str(&files::read(file)?)?,
         Values::Json(object) => object.as_object().cloned().unwrap_or_default(),
     };
-    let shared = SHARED_KEYS.iter().filter_map(|key| own.remove_entry(*key));
-    let mut top: serde_json::Map<_, _> = shared.collect();
+    let mut top: serde_json::Map<_, _> = SHARED_KEYS
+        .iter()
+        .filter_map(|key| own.remove_entry(*key))
+        .collect();
     top.insert("neighsteer".to_owned(), own.into());
     Ok(Values::Json(top.into()))
 }

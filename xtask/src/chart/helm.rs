@@ -67,8 +67,8 @@ impl Helm {
 /// Filters and sorts Helm's output. The `# Source:` lines are stripped because they differ in a
 /// subchart.
 fn manifest(output: &str, suffix: &str) -> String {
-    let documents = output.split("---\n# Source: ");
-    let mut objects: Vec<_> = documents
+    let mut objects: Vec<_> = output
+        .split("---\n# Source: ")
         .filter_map(|document| document.split_once('\n'))
         .collect();
     objects.retain(|(path, text)| path.ends_with(suffix) && !text.trim().is_empty());

@@ -51,8 +51,9 @@ impl Chart<'_> {
         let last = manifest.rsplit("\n---\n").next().context("no DaemonSet")?;
         let daemon_set: Value = serde_saphyr::from_str(last)?;
         for (field, wanted) in fields {
-            let found = daemon_set.pointer(&format!("{base}/{field}"));
-            let found = found.unwrap_or(&Value::Null);
+            let found = daemon_set
+                .pointer(&format!("{base}/{field}"))
+                .unwrap_or(&Value::Null);
             ensure!(
                 found == wanted,
                 "with {values}, {field} is {found}, not {wanted}"

@@ -60,14 +60,17 @@ fn with_version(text: &str, version: &str) -> String {
 fn replace_after_prefixes(text: &str, version: &str) -> String {
     let is_in_version = |letter: char| letter.is_ascii_alphanumeric() || ".-+".contains(letter);
     PREFIXES.iter().fold(text.to_owned(), |text, prefix| {
-        let parts = text.split(prefix).enumerate().map(|(nth, part)| {
-            if nth > 0 && part.starts_with(|first: char| first.is_ascii_digit()) {
-                version.to_owned() + part.trim_start_matches(is_in_version)
-            } else {
-                part.to_owned()
-            }
-        });
-        parts.collect::<Vec<_>>().join(prefix)
+        text.split(prefix)
+            .enumerate()
+            .map(|(nth, part)| {
+                if nth > 0 && part.starts_with(|first: char| first.is_ascii_digit()) {
+                    version.to_owned() + part.trim_start_matches(is_in_version)
+                } else {
+                    part.to_owned()
+                }
+            })
+            .collect::<Vec<_>>()
+            .join(prefix)
     })
 }
 

@@ -49,9 +49,8 @@ pub(super) fn write_programs(
         .into_iter()
         .map(|program| (files::name(&program), program));
     for (name, program) in fetched.chain(ours) {
-        let result =
-            path::absolute(&program).and_then(|absolute| symlink(absolute, bin.join(name)));
-        result
+        path::absolute(&program)
+            .and_then(|absolute| symlink(absolute, bin.join(name)))
             .with_context(|| format!("cannot link {} into {}", program.display(), bin.display()))?;
     }
     Ok(())

@@ -14,8 +14,10 @@ pub(crate) const VARIABLE: &str = "PROPTEST_RNG_SEED";
 /// `.cargo/config.toml`.
 pub(crate) fn inherited() -> anyhow::Result<u64> {
     // Reject invalid values here. proptest would only warn and fall back to an unreproducible seed.
-    let seed = env::var(VARIABLE).ok().and_then(|text| text.parse().ok());
-    seed.with_context(|| format!("{VARIABLE} must be a number; `cargo xtask` sets it"))
+    env::var(VARIABLE)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .with_context(|| format!("{VARIABLE} must be a number; `cargo xtask` sets it"))
 }
 
 /// Parses the `--seed` argument.

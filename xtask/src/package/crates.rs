@@ -62,8 +62,10 @@ fn linked(
 /// Returns the directories where cargo has unpacked dependency sources.
 fn source_folders(workspace: &Workspace) -> anyhow::Result<BTreeSet<String>> {
     let packages = workspace::metadata(&workspace.manifest(""), &["--locked"])?.packages;
-    let third_party = packages.iter().filter(|package| package.source.is_some());
-    let folders = third_party.filter_map(|package| package.manifest_path.ancestors().nth(2));
+    let folders = packages
+        .iter()
+        .filter(|package| package.source.is_some())
+        .filter_map(|package| package.manifest_path.ancestors().nth(2));
     Ok(folders.filter_map(Path::to_str).map(String::from).collect())
 }
 
@@ -73,8 +75,8 @@ pub(crate) fn hide_source_folders(
     workspace: &Workspace,
     cargo: &mut Command,
 ) -> anyhow::Result<()> {
-    let folders = source_folders(workspace)?.into_iter();
-    let flags: Vec<_> = folders
+    let flags: Vec<_> = source_folders(workspace)?
+        .into_iter()
         .map(|dir| format!("--remap-path-prefix={dir}=crates"))
         .collect();
     // A JSON array of strings is also a TOML array.

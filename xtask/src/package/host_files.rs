@@ -98,13 +98,16 @@ fn owner(file: &Path) -> anyhow::Result<String> {
         let line = found.lines().find(|line| !line.contains("diversion "))?;
         Some(line.split_once(": ")?.0.to_owned())
     };
-    let owner = [real].into_iter().chain(unmerged).find_map(search);
-    owner.with_context(|| {
-        let file = file.display();
-        format!(
-            "no Debian package owns {file}, so the image's SBOM cannot name it: build on Debian"
-        )
-    })
+    [real]
+        .into_iter()
+        .chain(unmerged)
+        .find_map(search)
+        .with_context(|| {
+            let file = file.display();
+            format!(
+                "no Debian package owns {file}, so the image's SBOM cannot name it: build on Debian"
+            )
+        })
 }
 
 #[cfg(test)]

@@ -166,14 +166,16 @@ fn check_sbom(root: &Path) -> anyhow::Result<()> {
 /// Returns the shared libraries and dynamic loader that a binary requires.
 fn needed_libraries(binary: &Path) -> anyhow::Result<Vec<String>> {
     let read = exec::stdout(Command::new("readelf").args(["-d", "-l"]).arg(binary))?;
-    let names = read.lines().filter_map(|line| {
-        let (_, rest) = line
-            .split_once("(NEEDED)")
-            .or_else(|| line.split_once("program interpreter:"))?;
-        let name = rest.trim_end_matches(']').rsplit(['[', '/', ' ']).next()?;
-        Some(name.to_owned())
-    });
-    let mut names: Vec<String> = names.collect();
+    let mut names: Vec<String> = read
+        .lines()
+        .filter_map(|line| {
+            let (_, rest) = line
+                .split_once("(NEEDED)")
+                .or_else(|| line.split_once("program interpreter:"))?;
+            let name = rest.trim_end_matches(']').rsplit(['[', '/', ' ']).next()?;
+            Some(name.to_owned())
+        })
+        .collect();
     names.sort();
     names.dedup();
     ensure!(

@@ -46,11 +46,10 @@ pub(super) fn for_crates(crates: &[Package]) -> anyhow::Result<String> {
 
 /// Combines our licences and the dependency licences into one SPDX expression.
 pub(super) fn expression(crates: &[Package]) -> String {
-    let own = ["Apache-2.0", "MIT OR GPL-2.0-only"].map(String::from);
-    let all = own
+    let terms: BTreeSet<_> = ["Apache-2.0", "MIT OR GPL-2.0-only"]
+        .map(String::from)
         .into_iter()
-        .chain(crates.iter().filter_map(Package::spdx_licence));
-    let terms: BTreeSet<_> = all
+        .chain(crates.iter().filter_map(Package::spdx_licence))
         .map(|term| {
             if term.contains(" OR ") {
                 format!("({term})")

@@ -34,12 +34,13 @@ impl Platform {
             .into_iter()
             .find(|(rust, _)| has(rust))
             .map(|(_, krew)| krew);
-        let platform = os.zip(arch).map(|(os, arch)| Self { os, arch });
-        platform.with_context(|| {
-            format!(
-                "{target} is not a Rust target for Linux, macOS or Windows on x86_64 or aarch64"
-            )
-        })
+        os.zip(arch)
+            .map(|(os, arch)| Self { os, arch })
+            .with_context(|| {
+                format!(
+                    "{target} is not a Rust target for Linux, macOS or Windows on x86_64 or aarch64"
+                )
+            })
     }
 
     /// Returns the file names of the plugin and of its completer.

@@ -211,8 +211,8 @@ fn first_dependency(output: &str) -> Option<&str> {
 pub(super) fn sources(release: &str) -> anyhow::Result<String> {
     let index_uris = index_uris()?;
     let lines = |security, suite: String| {
-        let archives = archives(&index_uris, security).into_iter();
-        archives
+        archives(&index_uris, security)
+            .into_iter()
             .map(|archive| source(&archive, &suite))
             .collect::<String>()
     };

@@ -36,8 +36,9 @@ pub(crate) struct Args {
 /// Runs the subcommand.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     if args.check {
-        let trees = trees::FOR_SETUP.iter().map(|tree| tree.missing(workspace));
-        let missing: Vec<_> = trees
+        let missing: Vec<_> = trees::FOR_SETUP
+            .iter()
+            .map(|tree| tree.missing(workspace))
             .chain([kernels::missing(workspace)])
             .flatten()
             .collect();

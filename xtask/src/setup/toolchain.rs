@@ -53,8 +53,9 @@ fn find_installed() -> Option<(Compiler, PathBuf)> {
 /// Installs Debian's compiler, and the matching LLVM.
 fn install() -> anyhow::Result<(Compiler, PathBuf)> {
     packages::install(&packages::COMPILER)?;
-    let mut compilers = compiler::find().into_iter();
-    let compiler = compilers.find(Compiler::is_from_distribution);
+    let compiler = compiler::find()
+        .into_iter()
+        .find(Compiler::is_from_distribution);
     let major = compiler
         .context("bpf-linker cannot link what Debian's compiler makes")?
         .llvm;

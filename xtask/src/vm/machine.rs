@@ -107,8 +107,12 @@ impl Job {
     /// Returns the job's command line, quoted for a shell.
     fn command(&self, share: &Path) -> String {
         let program = share.join(&self.program).display().to_string();
-        let words = [&program].into_iter().chain(&self.arguments);
-        words.map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+        [&program]
+            .into_iter()
+            .chain(&self.arguments)
+            .map(|word| quoted(word))
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 }
 
@@ -151,10 +155,11 @@ impl Machine {
         ];
         let settings = settings.map(|(name, value)| format!("{name}={}\n", quoted(&value)));
 
-        let copies = trees
+        let copies: Vec<_> = trees
             .iter()
-            .map(|tree| (*tree, workspace.target.join("trees").join(tree)));
-        let copies: Vec<_> = copies.chain([("share", share)]).collect();
+            .map(|tree| (*tree, workspace.target.join("trees").join(tree)))
+            .chain([("share", share)])
+            .collect();
         let folder = folder.join(&name);
         let archive = folder.join("initramfs.cpio");
         let log = folder.join("log");

@@ -29,9 +29,11 @@ pub(crate) fn read(ovnkube: Release) -> anyhow::Result<Machine> {
 
 /// Looks up `name` in the contents of a key-value file from `/proc` or `/etc`.
 fn value(text: &str, name: &str, separator: char) -> String {
-    let mut lines = text.lines().filter_map(|line| line.split_once(separator));
-    let found = lines.find(|(key, _)| key.trim() == name);
-    let value = found.map_or("unknown", |(_, value)| value);
+    let value = text
+        .lines()
+        .filter_map(|line| line.split_once(separator))
+        .find(|(key, _)| key.trim() == name)
+        .map_or("unknown", |(_, value)| value);
     value.trim().trim_matches('"').to_owned()
 }
 
@@ -40,8 +42,11 @@ fn busy() -> anyhow::Result<f64> {
     let times = || -> anyhow::Result<[f64; 2]> {
         let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
         // The columns are user, nice, system, idle, iowait, etc. See proc(5).
-        let times = text.lines().next().unwrap_or_default().split_whitespace();
-        let times: Vec<f64> = times
+        let times: Vec<f64> = text
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .split_whitespace()
             .skip(1)
             .filter_map(|ticks| ticks.parse().ok())
             .collect();
@@ -56,8 +61,10 @@ fn busy() -> anyhow::Result<f64> {
 }
 
 fn stdout(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new(program).args(arguments).output();
-    let output = output.with_context(|| format!("cannot run {program}"))?;
+    let output = Command::new(program)
+        .args(arguments)
+        .output()
+        .with_context(|| format!("cannot run {program}"))?;
     anyhow::ensure!(output.status.success(), "{program} failed");
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -187,8 +187,8 @@ fn report(args: &Args, run: &Run, data: &str) -> anyhow::Result<PathBuf> {
 }
 
 fn write(file: &Path, text: &str) -> anyhow::Result<()> {
-    let output_dir = file.parent().map_or(Ok(()), fs::create_dir_all);
-    output_dir
+    file.parent()
+        .map_or(Ok(()), fs::create_dir_all)
         .and_then(|()| fs::write(file, text))
         .with_context(|| format!("cannot write {}", file.display()))
 }

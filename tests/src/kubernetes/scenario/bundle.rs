@@ -75,8 +75,9 @@ fn normalise(output: Value) -> Value {
             let is_wire = fields.get("part").is_some_and(|part| part == "wire");
             let differs =
                 |name: &str| VOLATILE_FIELDS.contains(&name) || (is_wire && name == "advice");
-            let stable_fields = fields.into_iter().filter(|(name, _)| !differs(name));
-            stable_fields
+            fields
+                .into_iter()
+                .filter(|(name, _)| !differs(name))
                 .map(|(name, value)| (name, normalise(value)))
                 .collect()
         }

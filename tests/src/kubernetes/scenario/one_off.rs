@@ -13,10 +13,10 @@ const PAGE: &str = "docs/install.md";
 
 pub(super) fn audit(scene: &Scene) -> Result<()> {
     let page = fs::read_to_string(PAGE).with_context(|| format!("cannot read {PAGE}"))?;
-    let mut blocks = page
+    let block = page
         .split("```")
-        .filter_map(|block| block.strip_prefix("console\n"));
-    let block = blocks.find(|block| block.contains("run neighsteer-audit"));
+        .filter_map(|block| block.strip_prefix("console\n"))
+        .find(|block| block.contains("run neighsteer-audit"));
     let (variables, command) = block
         .and_then(|block| block.split_once('\n'))
         .with_context(|| format!("{PAGE} has no command that runs neighsteer-audit"))?;

@@ -181,8 +181,9 @@ fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
             } else {
                 "observing"
             };
-            let mut lines = status.lines();
-            let has_line = lines.any(|line| line.starts_with(&node.name) && line.contains(mode));
+            let has_line = status
+                .lines()
+                .any(|line| line.starts_with(&node.name) && line.contains(mode));
             ensure!(has_line, "no line has {} as {mode}:\n{status}", node.name);
         }
         if output.code == Some(1) {
@@ -207,8 +208,10 @@ fn ensure_bridges_unchanged(scene: &Scene) -> Result<()> {
 pub(super) fn ensure_unchanged(scene: &Scene, is_relevant: impl Fn(&str) -> bool) -> Result<()> {
     for (node, before) in scene.cluster.nodes.iter().zip(&scene.before) {
         let now = node.inventory()?;
-        let added = now.difference(before).filter(|line| is_relevant(line));
-        let added = added.map(|line| format!("\n+ {line}"));
+        let added = now
+            .difference(before)
+            .filter(|line| is_relevant(line))
+            .map(|line| format!("\n+ {line}"));
         let lost = before.difference(&now).map(|line| format!("\n- {line}"));
         let changes: String = added.chain(lost).collect();
         ensure!(changes.is_empty(), "{} has changed:{changes}", node.name);

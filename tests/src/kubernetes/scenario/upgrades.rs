@@ -90,8 +90,12 @@ fn ensure_old_agents_survive(
     has_failed: &dyn Fn() -> Result<()>,
 ) -> Result<()> {
     let pods = || -> Result<Vec<Value>> {
-        let pods = scene.cluster.nodes.iter().map(|node| scene.pod(node));
-        pods.map(|pod| Ok(pod?["metadata"]["uid"].clone()))
+        scene
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| scene.pod(node))
+            .map(|pod| Ok(pod?["metadata"]["uid"].clone()))
             .collect()
     };
     let before = pods()?;

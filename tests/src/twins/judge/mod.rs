@@ -237,10 +237,10 @@ fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
     let noticeable = NOTICEABLE + with.stall.min(MAX_STALL);
     if matches!(step, Step::Talk(..)) {
         let missed = |seen: &Seen, late: Duration| {
-            let echoes = seen.echoes_of(network).filter(|echo| echo.sent >= outage);
-            let missed =
-                echoes.filter(|echo| echo.answered.is_none_or(|time| time > echo.sent + late));
-            missed.count()
+            seen.echoes_of(network)
+                .filter(|echo| echo.sent >= outage)
+                .filter(|echo| echo.answered.is_none_or(|time| time > echo.sent + late))
+                .count()
         };
         let baseline = missed(without, NOTICEABLE);
         let actual = missed(with, noticeable);
@@ -252,8 +252,9 @@ fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
         ));
     }
 
-    let mut tries = (0..TRIES).map(|nth| RETRY * nth);
-    let first_try = tries.find(|sent| *sent >= outage)?;
+    let first_try = (0..TRIES)
+        .map(|nth| RETRY * nth)
+        .find(|sent| *sent >= outage)?;
     // The meter drops connections at random, so compare them by rank: fastest with fastest, and so
     // on.
     let replies = with.first_replies(network);

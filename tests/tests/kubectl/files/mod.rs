@@ -80,8 +80,9 @@ impl Case {
 
 /// Replaces `old` with `new` in every record of a database file, and recomputes the headers.
 fn replace_in_records(file: &str, old: &str, new: &str) -> String {
-    let records = file.lines().skip(1).step_by(2);
-    records
+    file.lines()
+        .skip(1)
+        .step_by(2)
         .map(|json| record(&json.replace(old, new)))
         .collect()
 }

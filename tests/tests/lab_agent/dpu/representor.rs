@@ -42,8 +42,9 @@ fn assert_host_receives_replies(rig: &Rig) {
 }
 
 fn send(rig: &Rig, host: &Namespace, frames: &[Vec<u8>]) {
-    let sent = rig.lab.send(host, HOST_INTERFACE, frames, Duration::ZERO);
-    sent.unwrap();
+    rig.lab
+        .send(host, HOST_INTERFACE, frames, Duration::ZERO)
+        .unwrap();
 }
 
 #[test]
@@ -138,10 +139,11 @@ fn representor_added_after_startup_is_discovered() {
 /// Counts the host's ARP requests that a representor has received.
 fn host_request_count(rig: &Rig, representor: &str) -> u64 {
     let packet_counts = packet_counts(rig, representor, "arp-request");
-    let sent = packet_counts
+    packet_counts
         .iter()
-        .filter(|(direction, _)| direction == "egress");
-    sent.map(|(_, packets)| packets).sum()
+        .filter(|(direction, _)| direction == "egress")
+        .map(|(_, packets)| packets)
+        .sum()
 }
 
 #[test]

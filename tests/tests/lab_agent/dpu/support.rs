@@ -90,9 +90,12 @@ pub fn wait_for_attachments(rig: &Rig, expected: &[&str]) {
 /// Returns the interfaces that have an eBPF program attached.
 pub fn attached(rig: &Rig) -> BTreeSet<String> {
     let stats = rig.stats().unwrap_or_default();
-    let attached = stats.iter().filter(|stats| stats["state"] == "attached");
-    let names = attached.filter_map(|stats| stats["interface"].as_str());
-    names.map(str::to_owned).collect()
+    stats
+        .iter()
+        .filter(|stats| stats["state"] == "attached")
+        .filter_map(|stats| stats["interface"].as_str())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns `(direction, packets)` for each counter on `interface` that matches `kind`.

@@ -27,9 +27,13 @@ use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
 /// Returns the router ports whose row for `address` has a MAC other than `mac`.
 fn ports_with_other_mac(rig: &Rig, address: IpAddr, mac: &str) -> Vec<String> {
-    let rows = rig.lab.mac_bindings(address).unwrap().into_iter();
-    let rows = rows.filter(|row| row.mac != mac);
-    rows.map(|row| row.logical_port).collect()
+    rig.lab
+        .mac_bindings(address)
+        .unwrap()
+        .into_iter()
+        .filter(|row| row.mac != mac)
+        .map(|row| row.logical_port)
+        .collect()
 }
 
 fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
@@ -173,11 +177,9 @@ fn host_neighbour_entry_survives_when_routers_use_firewall_mac() {
     let delay = Duration::from_millis(20);
     with_responders(&rig.lab, &firewall, delay, || {
         eventually("the firewall's MAC on all routers", || {
-            let socket = rig
-                .lab
+            rig.lab
                 .external_netns()
-                .enter(|| PacketSocket::open(EXTERNAL_INTERFACE));
-            socket
+                .enter(|| PacketSocket::open(EXTERNAL_INTERFACE))
                 .unwrap()
                 .unwrap()
                 .send(&reply(MAC_B, address))
@@ -210,8 +212,9 @@ fn concurrent_probes_detect_firewall_and_preserve_bindings() {
     let delay = Duration::from_millis(300);
     let outputs = with_responders(&rig.lab, &firewall, delay, || {
         let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
-        let children = [(); 2].map(|()| command.stdout(Stdio::piped()).spawn().unwrap());
-        children.map(|why| why.wait_with_output().unwrap())
+        [(); 2]
+            .map(|()| command.stdout(Stdio::piped()).spawn().unwrap())
+            .map(|why| why.wait_with_output().unwrap())
     });
     let mac = server.mac().to_string();
     for output in outputs.unwrap() {
@@ -231,8 +234,12 @@ fn interrupted_probe_preserves_bindings() {
     rig.wait_for_bindings(address, &[0, 1, 2]);
 
     for signal in [Signal::SIGINT, Signal::SIGHUP] {
-        let listener = rig.lab.external_netns().enter(NeighborSocket::open);
-        let listener = listener.unwrap().unwrap();
+        let listener = rig
+            .lab
+            .external_netns()
+            .enter(NeighborSocket::open)
+            .unwrap()
+            .unwrap();
         let firewall = [(MAC_B, address)];
         let delay = Duration::from_millis(600);
         let output = with_responders(&rig.lab, &firewall, delay, || {

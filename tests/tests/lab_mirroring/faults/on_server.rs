@@ -124,8 +124,10 @@ impl<T: Subject, S> OnServer<T, S> {
         let timeout = Duration::from_secs(20);
         let snapshot = Snapshot::fetch(&self.readers, T::DATABASE, request, timeout);
         let snapshot = snapshot.await.unwrap();
-        let rows = snapshot.rows(T::TABLE);
-        rows.map(|(uuid, row)| T::read(uuid, row)).collect()
+        snapshot
+            .rows(T::TABLE)
+            .map(|(uuid, row)| T::read(uuid, row))
+            .collect()
     }
 
     async fn turn(&mut self) {

@@ -52,8 +52,10 @@ fn announcement(ip: IpAddr, mac: Mac) -> Vec<u8> {
 fn wait_for_pings(nodes: &Nodes) {
     for ip in nodes.addresses() {
         eventually(format_args!("a ping to {ip}"), || {
-            let answer = nodes.rig.lab.ping(POD, ip, Duration::from_secs(1));
-            answer
+            nodes
+                .rig
+                .lab
+                .ping(POD, ip, Duration::from_secs(1))
                 .unwrap()
                 .ok_or(nodes.rig.status()["nodes"].to_string())
         });

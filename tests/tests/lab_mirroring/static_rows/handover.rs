@@ -99,10 +99,9 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         assert_eq!(nodes.written(), nodes.wanted());
         let insert_row = |id, mac| {
             let timestamp = now_ms() - 20_000;
-            let row = rig
-                .lab
-                .insert_mac_binding(Network(id), "172.18.7.7", mac, timestamp);
-            row.unwrap();
+            rig.lab
+                .insert_mac_binding(Network(id), "172.18.7.7", mac, timestamp)
+                .unwrap();
         };
         insert_row(0, MAC);
         agent = nodes.agent(&[]);

@@ -99,11 +99,11 @@ fn add_masquerade_subnet(nodes: &Nodes) {
             &port,
         ];
         nodes.rig.nbctl(&route);
-        let row = nodes
+        nodes
             .rig
             .lab
-            .insert_static_binding(&port, "100.254.0.4", "0a:58:64:fe:00:04");
-        row.unwrap();
+            .insert_static_binding(&port, "100.254.0.4", "0a:58:64:fe:00:04")
+            .unwrap();
     }
 }
 
@@ -250,11 +250,11 @@ fn a_foreign_row_that_is_in_the_way_is_reported_and_stays() {
     let nodes = start();
     let port = Network(2).external_port();
     let ip = nodes.peers[0].ipv4();
-    let theirs = nodes
+    nodes
         .rig
         .lab
-        .insert_static_binding(&port, &ip.to_string(), OTHER_MAC);
-    theirs.unwrap();
+        .insert_static_binding(&port, &ip.to_string(), OTHER_MAC)
+        .unwrap();
     let mut expected = nodes.wanted();
     expected.remove(&(port.clone(), ip.into(), nodes.peers[0].mac()));
     expected.insert((port, ip.into(), OTHER_MAC.parse::<Mac>().unwrap()));
@@ -329,8 +329,10 @@ fn unmarked_rows_are_deleted_only_if_an_earlier_release_recorded_their_ports() {
     // A reboot has removed the record.
     assert_eq!(deleted(), 0);
     let checks = nodes.rig.json(&["doctor"]);
-    let mut checks = checks.as_array().unwrap().iter();
     let check = checks
+        .as_array()
+        .unwrap()
+        .iter()
         .find(|check| check["check"] == "static bindings")
         .unwrap();
     assert!(

@@ -31,8 +31,11 @@ fn start() -> Nodes {
     // The host has the routers' MAC. It would probe a node 5 s after it has answered that node's
     // request.
     let delay = format!("/proc/sys/net/ipv6/neigh/{BRIDGE}/delay_first_probe_time");
-    let written = rig.lab.node_netns().enter(|| fs::write(delay, "3600"));
-    written.unwrap().unwrap();
+    rig.lab
+        .node_netns()
+        .enter(|| fs::write(delay, "3600"))
+        .unwrap()
+        .unwrap();
     Nodes::on(rig, 3)
 }
 
@@ -195,8 +198,7 @@ fn a_node_that_the_source_has_learnt_is_not_reported_as_missing_on_followers() {
         eventually("followers that lack nothing", || {
             let output = bindings();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
-            let mut lines = text.lines();
-            let line = lines.find(|line| line.starts_with(&node_ip));
+            let line = text.lines().find(|line| line.starts_with(&node_ip));
             match (output.status.code(), line) {
                 (Some(0), Some(line)) if line.ends_with("node") == is_static => Ok(()),
                 (code, _) => Err(format!("{code:?}: {text}")),

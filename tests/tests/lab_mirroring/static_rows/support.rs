@@ -82,17 +82,21 @@ impl Nodes {
 
     /// Reads the static bindings, except those of the masquerade addresses.
     pub fn written(&self) -> BTreeSet<Binding> {
-        let rows = self.rig.lab.static_bindings().unwrap();
-        let ours = rows.into_iter().filter(|row| !row.is_masquerade());
-        ours.map(|row| {
-            assert!(row.override_dynamic_mac, "{row:?}");
-            (
-                row.logical_port,
-                row.ip.parse().unwrap(),
-                row.mac.parse().unwrap(),
-            )
-        })
-        .collect()
+        self.rig
+            .lab
+            .static_bindings()
+            .unwrap()
+            .into_iter()
+            .filter(|row| !row.is_masquerade())
+            .map(|row| {
+                assert!(row.override_dynamic_mac, "{row:?}");
+                (
+                    row.logical_port,
+                    row.ip.parse().unwrap(),
+                    row.mac.parse().unwrap(),
+                )
+            })
+            .collect()
     }
 
     /// Returns the addresses of all peers.
@@ -131,8 +135,11 @@ impl Nodes {
 
     /// Asserts that OVN-Kubernetes' masquerade rows are unchanged.
     pub fn assert_masquerade_rows_unchanged(&self) {
-        let rows = self.rig.lab.static_bindings().unwrap();
-        let theirs: Vec<_> = rows
+        let theirs: Vec<_> = self
+            .rig
+            .lab
+            .static_bindings()
+            .unwrap()
             .into_iter()
             .filter(StaticBinding::is_masquerade)
             .collect();

@@ -135,8 +135,11 @@ fn assert_northd_survives_recreation(meanwhile: Meanwhile) {
 
 fn rows_at(nodes: &Nodes, id: u16) -> Vec<Binding> {
     let port = Network(id).external_port();
-    let rows = nodes.written().into_iter();
-    rows.filter(|(row_port, ..)| *row_port == port).collect()
+    nodes
+        .written()
+        .into_iter()
+        .filter(|(row_port, ..)| *row_port == port)
+        .collect()
 }
 
 #[test]

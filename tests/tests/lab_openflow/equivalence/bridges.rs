@@ -107,10 +107,11 @@ impl Bridge {
     /// Returns the name and number of every port except LOCAL.
     fn ports(&self) -> Vec<(Arc<str>, OfPort)> {
         let group = &self.group;
-        let routers = std::iter::once(&group.source).chain(&group.followers);
-        let patches = routers.map(|router| (Arc::clone(&router.patch_port), router.ofport));
-        let ingress = group.ingress_ports();
-        ingress
+        let patches = std::iter::once(&group.source)
+            .chain(&group.followers)
+            .map(|router| (Arc::clone(&router.patch_port), router.ofport));
+        group
+            .ingress_ports()
             .map(|port| (Arc::clone(&port.name), port.ofport))
             .chain(patches)
             .collect()
@@ -118,8 +119,9 @@ impl Bridge {
 
     /// Counts the copies that all followers receive.
     pub fn copies_to_followers(&self, receivers: &Receivers) -> usize {
-        let followers = self.group.followers.iter();
-        followers
+        self.group
+            .followers
+            .iter()
             .filter_map(|router| receivers.get(&router.patch_port))
             .sum()
     }

@@ -92,6 +92,8 @@ pub fn no_flood_ports(group: &BridgeGroup) -> Vec<OfPort> {
 }
 
 fn patches(group: &BridgeGroup) -> Vec<OfPort> {
-    let routers = std::iter::once(&group.source).chain(&group.followers);
-    routers.map(|router| router.ofport).collect()
+    std::iter::once(&group.source)
+        .chain(&group.followers)
+        .map(|router| router.ofport)
+        .collect()
 }

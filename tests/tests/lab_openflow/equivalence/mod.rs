@@ -101,8 +101,9 @@ fn unicast(from: Mac) -> Vec<EthernetFrame> {
 }
 
 fn ingress(bridge: &Bridge) -> Vec<(String, OfPort)> {
-    let ports = bridge.group.ingress_ports();
-    ports
+    bridge
+        .group
+        .ingress_ports()
         .map(|port| (port.name.to_string(), port.ofport))
         .collect()
 }

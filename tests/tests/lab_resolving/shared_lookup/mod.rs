@@ -101,10 +101,10 @@ fn lookup_meters(rig: &Rig) -> usize {
         .lab
         .ofctl_on("br-int", &["-OOpenFlow13", "dump-meters"], &[])
         .unwrap();
-    let ids = meters
+    meters
         .split("meter=")
-        .filter_map(|meter| meter.split(' ').next()?.parse().ok());
-    ids.filter(|id| neighsteer_ovn::shared_lookup::is_meter(*id))
+        .filter_map(|meter| meter.split(' ').next()?.parse().ok())
+        .filter(|id| neighsteer_ovn::shared_lookup::is_meter(*id))
         .count()
 }
 

@@ -46,11 +46,11 @@ const SLOW: (usize, Duration) = (1, Duration::from_millis(500));
 
 /// Binds the destination port so that the external host does not respond with ICMP errors.
 fn sink(rig: &Rig) -> UdpSocket {
-    let bound = rig
-        .lab
+    rig.lab
         .external_netns()
-        .enter(|| UdpSocket::bind(("::", PORT)));
-    bound.unwrap().unwrap()
+        .enter(|| UdpSocket::bind(("::", PORT)))
+        .unwrap()
+        .unwrap()
 }
 
 #[test]

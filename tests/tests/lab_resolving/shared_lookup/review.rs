@@ -12,8 +12,10 @@ use crate::rig::Rig;
 /// Returns the br-int section of the dry-run report.
 fn dry_run(rig: &Rig, flags: &[&str]) -> Value {
     let report = rig.json(&[&["agent", "--dry-run"], flags].concat());
-    let mut bridges = report["bridges"].as_array().unwrap().iter();
-    bridges
+    report["bridges"]
+        .as_array()
+        .unwrap()
+        .iter()
         .find(|bridge| bridge["bridge"] == "br-int")
         .unwrap()
         .clone()
@@ -27,8 +29,12 @@ fn count(list: &Value) -> usize {
 fn previews_match_installed_flows() {
     let rig = start(Lab::builder(), 2, 1);
     let planned = dry_run(&rig, &["--steer"]);
-    let planned_flows = planned["add_flows"].as_array().unwrap().iter();
-    let planned_flows: BTreeSet<&str> = planned_flows.map(|flow| flow.as_str().unwrap()).collect();
+    let planned_flows: BTreeSet<&str> = planned["add_flows"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|flow| flow.as_str().unwrap())
+        .collect();
     let printed = stdout(&mut rig.command(&["flows", "--bridge=br-int"]));
     assert_eq!(
         printed.lines().skip(1).collect::<BTreeSet<_>>(),

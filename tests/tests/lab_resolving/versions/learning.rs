@@ -61,8 +61,11 @@ fn send(rig: &Rig, frames: &[Vec<u8>], last: Neighbour) {
 fn source_macs(rig: &Rig, neighbour: Neighbour) -> [Option<String>; 2] {
     [neighbour.ipv4.into(), neighbour.ipv6.into()].map(|address| {
         let source = Network::DEFAULT.external_port();
-        let mut rows = rig.lab.mac_bindings(address).unwrap().into_iter();
-        rows.find(|row| row.logical_port == source)
+        rig.lab
+            .mac_bindings(address)
+            .unwrap()
+            .into_iter()
+            .find(|row| row.logical_port == source)
             .map(|row| row.mac)
     })
 }

@@ -11,8 +11,11 @@ fn number_after(text: &str, label: &str) -> u64 {
     let (_, rest) = text
         .split_once(label)
         .unwrap_or_else(|| panic!("no {label} in {text}"));
-    let mut words = rest.split(|letter: char| !letter.is_ascii_digit());
-    words.next().unwrap().parse().unwrap()
+    rest.split(|letter: char| !letter.is_ascii_digit())
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 /// Stops ovs-vswitchd from evicting datapath flows on a slow machine, which would lose their

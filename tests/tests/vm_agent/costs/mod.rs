@@ -44,8 +44,10 @@ static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
     // Install the manager's full flow set, which includes the conntrack bypass for the host's
     // Geneve packets. Do so only once: periodic replacement would add revalidations and delete the
     // datapath flows we are measuring.
-    let manager = lab.manager(lab.manager_flows(0).unwrap(), TIMEOUT);
-    manager.unwrap().stop().unwrap();
+    lab.manager(lab.manager_flows(0).unwrap(), TIMEOUT)
+        .unwrap()
+        .stop()
+        .unwrap();
     add_tunnel_peers(lab);
     [false, true].map(|has_agent| measure(&rig, has_agent))
 });
@@ -53,8 +55,9 @@ static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
 /// Returns the host's tunnel peers: on-link nodes with distinct MACs, plus a few behind the
 /// gateway.
 fn tunnel_peers() -> impl Iterator<Item = Ipv4Addr> {
-    let on_link = (1..=ADDRESSES).map(|host| Ipv4Addr::new(172, 18, 60, host));
-    on_link.chain((1..=20).map(|host| Ipv4Addr::new(198, 51, 100, host)))
+    (1..=ADDRESSES)
+        .map(|host| Ipv4Addr::new(172, 18, 60, host))
+        .chain((1..=20).map(|host| Ipv4Addr::new(198, 51, 100, host)))
 }
 
 /// Adds the host's neighbour entries and route for the tunnel peers. The host keeps the gateway's
@@ -105,8 +108,9 @@ fn measure(rig: &Rig, has_agent: bool) -> Costs {
 fn scan(lab: &Lab, subnet: u8) -> u64 {
     let socket = lab
         .pod_netns(Network(1))
-        .enter(|| UdpSocket::bind("0.0.0.0:0"));
-    let socket = socket.unwrap().unwrap();
+        .enter(|| UdpSocket::bind("0.0.0.0:0"))
+        .unwrap()
+        .unwrap();
     let wire = lab.capture_outside().unwrap();
     let before = counters::revalidations(lab);
     for host in 1..=ADDRESSES {
@@ -170,8 +174,11 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
     // Use a different MAC for each run. No redirect is installed if the rows already have the MAC.
     let mac = Mac([2, 0xaa, 0, 0, 0, 1 + u8::from(has_agent)]);
     let moved = [(GATEWAY_IPV4.into(), mac)];
-    let socket = lab.node_netns().enter(|| UdpSocket::bind("0.0.0.0:0"));
-    let socket = socket.unwrap().unwrap();
+    let socket = lab
+        .node_netns()
+        .enter(|| UdpSocket::bind("0.0.0.0:0"))
+        .unwrap()
+        .unwrap();
     let is_redirected = || !has_agent || !redirects::flows(lab).unwrap().is_empty();
     let is_geneve = |frame: &[u8]| frame.get(36..38) == Some(&GENEVE.to_be_bytes());
     failovers.stop_controller().unwrap();

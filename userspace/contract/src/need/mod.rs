@@ -219,8 +219,11 @@ impl Load {
                 ports,
             )
         });
-        let vlans_with_routers = costs.clone().filter(|(_, routers, _)| *routers > 0);
-        let room = vlans_with_routers.filter_map(|(cost, ..)| cost.room).min();
+        let room = costs
+            .clone()
+            .filter(|(_, routers, _)| *routers > 0)
+            .filter_map(|(cost, ..)| cost.room)
+            .min();
         if let Some((cost, _, ports)) = costs.max_by_key(|(cost, ..)| cost.resubmits)
             && cost.resubmits > 0
         {
@@ -352,12 +355,15 @@ impl Load {
         let by_meter = self
             .capacity_for_pods()
             .map(|all| all.saturating_sub(self.routers));
-        let costs = self.frames.into_iter().chain(self.limiting_request());
-        let by_resubmits = costs.filter_map(|cost| match cost.limit() {
-            Limit::Over => Some(0),
-            _ => cost.room,
-        });
-        by_resubmits.chain(by_meter).min()
+        self.frames
+            .into_iter()
+            .chain(self.limiting_request())
+            .filter_map(|cost| match cost.limit() {
+                Limit::Over => Some(0),
+                _ => cost.room,
+            })
+            .chain(by_meter)
+            .min()
     }
 }
 

@@ -41,10 +41,10 @@ pub(crate) fn rx_vlan_offload(interface: &str) -> io::Result<bool> {
         .header(&[&GET_FEATURES])
         .nested(FEATURES_HEADER, &[(DEVICE_NAME, &name)]);
     let bodies = query(SockProtocol::NetlinkGeneric, &request)?;
-    let active = bodies
+    bodies
         .iter()
-        .find_map(|body| is_active(body, RX_VLAN_OFFLOAD));
-    active.ok_or_else(malformed)
+        .find_map(|body| is_active(body, RX_VLAN_OFFLOAD))
+        .ok_or_else(malformed)
 }
 
 fn family() -> io::Result<u16> {

@@ -48,13 +48,15 @@ pub fn size(family: AddressFamily) -> io::Result<(u64, u64)> {
         .header(&[&[family as u8, 0, 0, 0]]);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     // Skip the messages that only carry per-interface parameters.
-    let size = bodies.iter().find_map(|body| {
-        let attributes = body.get(4..)?;
-        let entries = read_u32(attribute(attributes, CONFIG)?.get(4..)?)?;
-        let limit = read_u32(attribute(attributes, THRESHOLD_3)?)?;
-        Some((entries.into(), limit.into()))
-    });
-    size.ok_or_else(malformed)
+    bodies
+        .iter()
+        .find_map(|body| {
+            let attributes = body.get(4..)?;
+            let entries = read_u32(attribute(attributes, CONFIG)?.get(4..)?)?;
+            let limit = read_u32(attribute(attributes, THRESHOLD_3)?)?;
+            Some((entries.into(), limit.into()))
+        })
+        .ok_or_else(malformed)
 }
 
 /// Counts the entries for `family` in this network namespace, grouped by interface index.

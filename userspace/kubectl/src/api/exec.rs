@@ -53,13 +53,15 @@ impl Exit {
     /// module stripped.
     pub(crate) fn caveats(&self) -> Vec<Text> {
         let stderr = String::from_utf8_lossy(&self.stderr);
-        let caveats = stderr.lines().filter_map(|line| {
-            let caveat = line
-                .strip_prefix("warning: ")
-                .or(line.strip_prefix("note: "));
-            caveat.or_else(|| Some(line.split_once("Z  WARN ")?.1.split_once(": ")?.1))
-        });
-        caveats.map(Text::new).collect()
+        stderr
+            .lines()
+            .filter_map(|line| {
+                line.strip_prefix("warning: ")
+                    .or(line.strip_prefix("note: "))
+                    .or_else(|| Some(line.split_once("Z  WARN ")?.1.split_once(": ")?.1))
+            })
+            .map(Text::new)
+            .collect()
     }
 
     /// Extracts the error message from stderr after a failure.
@@ -96,8 +98,11 @@ struct Cause {
 
 impl Status {
     fn code(&self) -> Result<u8, Error> {
-        let mut causes = self.details.causes.iter();
-        let code = causes.find(|cause| cause.reason == "ExitCode");
+        let code = self
+            .details
+            .causes
+            .iter()
+            .find(|cause| cause.reason == "ExitCode");
         match code.and_then(|cause| cause.message.parse().ok()) {
             Some(code) => Ok(code),
             None if self.status == "Success" => Ok(0),
@@ -147,8 +152,7 @@ impl Api {
                         let error = format!("the answer is larger than {max_mib} MiB");
                         return Err(Error::other(error));
                     }
-                    let result = stdout.write_all(bytes);
-                    result.map_err(|error| {
+                    stdout.write_all(bytes).map_err(|error| {
                         Error::other(format!("cannot save the answer: {error}"))
                     })?;
                 }

@@ -70,7 +70,8 @@ fn parse_response(bytes: &[u8]) -> Option<(u16, &[u8])> {
     let (head, body) = bytes.split_at(windows.position(|window| window == b"\r\n\r\n")? + 4);
     let head = str::from_utf8(head).ok()?.to_ascii_lowercase();
     let status = head.split(' ').nth(1)?.parse().ok()?;
-    let mut lines = head.lines();
-    let length = lines.find_map(|line| line.strip_prefix("content-length:"))?;
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length:"))?;
     Some((status, body.get(..length.trim().parse().ok()?)?))
 }

@@ -34,8 +34,9 @@ pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
         !(access.insecure_skip_tls_verify && access.certificate_authority.is_some()),
         "--insecure-skip-tls-verify and --certificate-authority exclude each other"
     );
-    let config = config(access).map_err(|error| anyhow!(describe(&error)));
-    let mut config = config.context("cannot use the kubeconfig")?;
+    let mut config = config(access)
+        .map_err(|error| anyhow!(describe(&error)))
+        .context("cannot use the kubeconfig")?;
     impersonate(access, &mut config.auth_info)?;
     trim_token(&mut config.auth_info)?;
     neighsteer_kubeclient::client(config, warn).map_err(|error| match error {
@@ -100,8 +101,11 @@ fn config(access: &Access) -> Result<Config, ClientError> {
     let name = access.context.clone().or(file.current_context);
     let mut context = match name.filter(|name| !name.is_empty()) {
         Some(name) => {
-            let item = file.contexts.into_iter().find(|item| item.name == name);
-            let item = item.ok_or(KubeconfigError::LoadContext(name))?;
+            let item = file
+                .contexts
+                .into_iter()
+                .find(|item| item.name == name)
+                .ok_or(KubeconfigError::LoadContext(name))?;
             item.context.unwrap_or_default()
         }
         None if access.cluster.is_some() || access.server.is_some() => Default::default(),
@@ -124,8 +128,10 @@ fn config(access: &Access) -> Result<Config, ClientError> {
     }
 
     let user_name = access.user.clone().or(context.user).unwrap_or_default();
-    let mut users = file.auth_infos.into_iter();
-    let user = users.find(|item| item.name == user_name);
+    let user = file
+        .auth_infos
+        .into_iter()
+        .find(|item| item.name == user_name);
     if user.is_none() && access.user.is_some() {
         warn(
             "the kubeconfig does not have the user of --user, so none of its credentials are used",

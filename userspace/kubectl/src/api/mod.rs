@@ -76,8 +76,9 @@ impl Error {
             message: Text,
         }
 
-        let message = serde_json::from_slice(body).map(|error_body: ErrorBody| error_body.message);
-        let message = message.unwrap_or_else(|_| Text::new(status.to_string()));
+        let message = serde_json::from_slice(body)
+            .map(|error_body: ErrorBody| error_body.message)
+            .unwrap_or_else(|_| Text::new(status.to_string()));
         let parse_rbac_denial = || {
             let (_, rest) = message.split_once("\" cannot ")?;
             let (verb, rest) = rest.split_once(" resource \"")?;
@@ -227,8 +228,10 @@ impl Api {
                 let body = body.await.map(|body| body.to_bytes()).unwrap_or_default();
                 return Err(Error::from_response(status, &body));
             }
-            let retry_after = response.headers().get("retry-after");
-            let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse::<u8>().ok());
+            let retry_after = response
+                .headers()
+                .get("retry-after")
+                .and_then(|value| value.to_str().ok()?.parse::<u8>().ok());
             sleep(backoff.max(Duration::from_secs(retry_after.unwrap_or(0).into()))).await;
             backoff = (backoff * 2).min(Duration::from_secs(8));
         }

@@ -49,8 +49,9 @@ pub(super) async fn run(
     let is_default = folder.is_none();
     let folder = &folder.map_or_else(default, Path::to_owned);
     let name = Text::new(folder.to_string_lossy());
-    let entries = create_private_dir(folder).and_then(|()| fs::read_dir(folder));
-    let mut entries = entries.with_context(|| format!("cannot create the folder {name}"))?;
+    let mut entries = create_private_dir(folder)
+        .and_then(|()| fs::read_dir(folder))
+        .with_context(|| format!("cannot create the folder {name}"))?;
     ensure!(
         entries.next().is_none(),
         "the folder {name} is not empty: name another one"

@@ -58,11 +58,15 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         args.selection.node_selector.is_none(),
         "a database has no labels: choose nodes with --node"
     );
-    let inputs = args.from.iter().map(|path| {
-        let input = Input::open(path).with_context(|| format!("cannot read {}", path.display()));
-        Ok((path, input?))
-    });
-    let inputs = inputs.collect::<anyhow::Result<Vec<_>>>()?;
+    let inputs = args
+        .from
+        .iter()
+        .map(|path| {
+            let input =
+                Input::open(path).with_context(|| format!("cannot read {}", path.display()));
+            Ok((path, input?))
+        })
+        .collect::<anyhow::Result<Vec<_>>>()?;
 
     let style = ProgressStyle::with_template("{spinner} {bytes} read ({elapsed}) {wide_msg}")?;
     let progress = &ProgressBar::new_spinner().with_style(style);

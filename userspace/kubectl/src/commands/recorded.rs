@@ -121,8 +121,11 @@ impl BundleSet {
     /// Returns the newest bundle's timestamp in ms since the epoch. Ages are reported relative to
     /// it.
     fn at_ms(&self) -> i64 {
-        let times = self.bundles.values().map(|found| found.at_ms);
-        times.max().unwrap_or_default()
+        self.bundles
+            .values()
+            .map(|found| found.at_ms)
+            .max()
+            .unwrap_or_default()
     }
 
     /// Parses the JSON file `part` from each bundle and passes it to `merge`, which returns any
@@ -293,8 +296,10 @@ fn run_neighsteer(
     input: &Input,
     bundle: &Found,
 ) -> anyhow::Result<(Vec<u8>, Exit)> {
-    let sibling = env::current_exe().map(|plugin| plugin.with_file_name("neighsteer"));
-    let program = sibling.ok().filter(|program| program.is_file());
+    let program = env::current_exe()
+        .map(|plugin| plugin.with_file_name("neighsteer"))
+        .ok()
+        .filter(|program| program.is_file());
     let mut command = process::Command::new(program.unwrap_or_else(|| PathBuf::from("neighsteer")));
     let mut from = OsString::from("--from=");
     from.push(&bundle.path);
@@ -305,13 +310,13 @@ fn run_neighsteer(
             .piped_bytes()
             .map_or_else(Stdio::inherit, |_| Stdio::piped()),
     );
-    let child = command
+    let mut child = command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        .spawn();
-    let mut child = child.context(
-        "with --from, this command needs the program `neighsteer` in PATH, which runs on Linux",
-    )?;
+        .spawn()
+        .context(
+            "with --from, this command needs the program `neighsteer` in PATH, which runs on Linux",
+        )?;
     if let Some((mut stdin, bytes)) = child.stdin.take().zip(input.piped_bytes()) {
         // The child reads all its input before printing, so this can't deadlock. If it exits early,
         // its exit code and stderr will explain why.

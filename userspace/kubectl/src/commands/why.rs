@@ -119,8 +119,8 @@ pub(super) async fn run(
     let network = path
         .network
         .as_deref()
-        .filter(|name| !name.starts_with('-'));
-    let network = network.unwrap_or(DEFAULT_NETWORK);
+        .filter(|name| !name.starts_with('-'))
+        .unwrap_or(DEFAULT_NETWORK);
     let query = async |agent: &Agent| match query_path(fleet, agent, network, args).await {
         // The network may not exist on this node, or an older agent may not recognise the name.
         Err(_) if network != DEFAULT_NETWORK => {

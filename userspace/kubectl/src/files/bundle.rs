@@ -130,8 +130,11 @@ impl Parts {
     /// Returns `true` once the manifest and every required part it lists have been read.
     pub(super) fn is_complete(&self) -> bool {
         self.manifest.as_ref().is_some_and(|manifest| {
-            let mut needed = manifest.parts.keys().filter(|part| is_needed(part));
-            needed.all(|part| self.names.contains(part))
+            manifest
+                .parts
+                .keys()
+                .filter(|part| is_needed(part))
+                .all(|part| self.names.contains(part))
         })
     }
 
@@ -144,30 +147,32 @@ impl Parts {
         let is_intact = self.is_complete() && !self.is_damaged;
         let manifest = self
             .manifest
-            .filter(|manifest| is_intact || manifest.format > FORMAT);
-        let manifest = manifest.context("it is a damaged or incomplete bundle; copy it again")?;
+            .filter(|manifest| is_intact || manifest.format > FORMAT)
+            .context("it is a damaged or incomplete bundle; copy it again")?;
         let format = manifest.format;
         ensure!(
             format <= FORMAT,
             "it is a bundle of format {format}: use a newer plugin"
         );
 
-        let ids = self
+        let mut ids = self
             .rows
             .rows("Open_vSwitch")
-            .find_map(|(_, row)| row.string_map("external_ids").ok());
-        let mut ids = ids.unwrap_or_default();
+            .find_map(|(_, row)| row.string_map("external_ids").ok())
+            .unwrap_or_default();
         let chassis = ids.remove(SYSTEM_ID_KEY);
         self.meters.are_assumed = !self.names.contains(METERS);
-        let mut nodes = northbound::by_node(&self.rows, &self.meters, names).into_iter();
-        let local = nodes.find(|(_, routers)| {
-            chassis
-                .as_ref()
-                .is_none_or(|local| *local == routers.chassis)
-        });
-        let (name, routers) = local.context("this bundle has no gateway router")?;
-        let bindings = southbound::by_node(&self.rows, names).remove(&name);
-        let mut bindings = bindings.unwrap_or_default();
+        let (name, routers) = northbound::by_node(&self.rows, &self.meters, names)
+            .into_iter()
+            .find(|(_, routers)| {
+                chassis
+                    .as_ref()
+                    .is_none_or(|local| *local == routers.chassis)
+            })
+            .context("this bundle has no gateway router")?;
+        let mut bindings = southbound::by_node(&self.rows, names)
+            .remove(&name)
+            .unwrap_or_default();
         // A bundle only includes some datapaths, so it can't be used to detect a mismatch between
         // the databases. Reuse the northbound routers.
         bindings.routers = routers.clone();

@@ -279,8 +279,10 @@ impl Collector {
                     node.split('.').next() == Some(host) || host.split('.').next() == Some(node)
                 })
             };
-            let exact = host.clone().filter(|host| nodes.contains_key(host));
-            let node = exact.or_else(|| exactly_one(nodes.keys().filter(is_host)).cloned());
+            let node = host
+                .clone()
+                .filter(|host| nodes.contains_key(host))
+                .or_else(|| exactly_one(nodes.keys().filter(is_host)).cloned());
             let in_sosreport = || sosreport_root(path).and_then(|_| owner(nodes, path));
             *host = node
                 .or_else(in_sosreport)

@@ -54,8 +54,10 @@ impl Node {
     }
 
     pub(crate) fn sources(&self) -> impl Iterator<Item = &Source> {
-        let northbound = self.routers.iter().map(|(source, _)| source);
-        northbound.chain(self.bindings.iter().map(|(source, _)| source))
+        self.routers
+            .iter()
+            .map(|(source, _)| source)
+            .chain(self.bindings.iter().map(|(source, _)| source))
     }
 
     /// Explains why the node's databases are incomplete or inconsistent; `None` if they are fine.

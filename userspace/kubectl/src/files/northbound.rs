@@ -43,8 +43,12 @@ pub(crate) struct Routers {
 impl Routers {
     /// The stem of each router's first external port.
     pub(crate) fn stems(&self) -> BTreeSet<&str> {
-        let stems = self.ports.values().flatten().map(|port| &*port.stem);
-        stems.filter(|stem| stem.starts_with("rtoe-")).collect()
+        self.ports
+            .values()
+            .flatten()
+            .map(|port| &*port.stem)
+            .filter(|stem| stem.starts_with("rtoe-"))
+            .collect()
     }
 }
 

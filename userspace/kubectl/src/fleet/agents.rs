@@ -49,15 +49,18 @@ impl Agent {
         let container_name = container
             .map(|container| container.name.clone())
             .unwrap_or_default();
-        let mut statuses = status.container_statuses.iter();
-        let state = statuses.find(|status| status.name == container_name);
+        let state = status
+            .container_statuses
+            .iter()
+            .find(|status| status.name == container_name);
         let obstacle = match state.and_then(|status| status.state.first_key_value()) {
             _ if !is_name(name) => Some("the agent's pod has an invalid name".to_owned()),
             _ if pod.spec.node_name.is_empty() => Some("not scheduled to a node yet".to_owned()),
             Some((state, _)) if state == "running" => None,
             state => {
-                let reason = state.and_then(|(_, state)| state.reason.as_ref());
-                let reason = reason.unwrap_or(&status.phase);
+                let reason = state
+                    .and_then(|(_, state)| state.reason.as_ref())
+                    .unwrap_or(&status.phase);
                 Some(format!("the agent's container is not running: {reason}"))
             }
         };
@@ -99,8 +102,10 @@ impl Agent {
 
 /// Parses the port from the `http = "127.0.0.1:PORT"` line written by the chart.
 fn http_port(settings: &str) -> Option<u16> {
-    let mut pairs = settings.lines().filter_map(|line| line.split_once('='));
-    let (_, address) = pairs.find(|(key, _)| key.trim() == "http")?;
+    let (_, address) = settings
+        .lines()
+        .filter_map(|line| line.split_once('='))
+        .find(|(key, _)| key.trim() == "http")?;
     let (_, port) = address.trim().trim_matches(['"', '\'']).rsplit_once(':')?;
     port.parse().ok()
 }

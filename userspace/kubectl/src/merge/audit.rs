@@ -65,8 +65,10 @@ impl AuditReport {
 
     fn bridges(&self) -> impl Iterator<Item = (&Text, &NodeAudit, &Bridge)> {
         self.nodes.iter().flat_map(|(node, audit)| {
-            let bridges = audit.bridges.iter();
-            bridges.map(move |bridge| (node, audit, bridge))
+            audit
+                .bridges
+                .iter()
+                .map(move |bridge| (node, audit, bridge))
         })
     }
 }

@@ -37,9 +37,10 @@ impl Report for BundleReport {
         let nodes = count(self.nodes.len(), "node");
         let folder = &self.folder;
         let mut lines = vec![format!("saved {nodes} in {folder} ({megabytes:.1} MB)")];
-        let nodes = self.nodes.iter();
-        let notes =
-            nodes.flat_map(|(node, saved)| saved.notes.iter().map(move |note| (node, note)));
+        let notes = self
+            .nodes
+            .iter()
+            .flat_map(|(node, saved)| saved.notes.iter().map(move |note| (node, note)));
         lines.extend(section("notes:", grouped(notes, is_wide)));
         lines
     }

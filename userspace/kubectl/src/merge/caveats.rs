@@ -44,8 +44,9 @@ pub(crate) fn of_status(status: &Status) -> Vec<Text> {
 
 /// Returns a caveat for each bridge where incident detection is limited.
 pub(crate) fn of_incidents(incidents: &Incidents) -> Vec<Text> {
-    let reasons = incidents.not_seen.iter();
-    reasons
+    incidents
+        .not_seen
+        .iter()
         .map(|(bridge, reason)| Text::new(format!("{bridge}: {reason}")))
         .collect()
 }

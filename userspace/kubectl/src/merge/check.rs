@@ -95,14 +95,14 @@ impl Bridge {
         let resubmits = frames.clone().map(|frame| frame.lookups).max();
         // Assume each new router adds the current average cost. The average includes fixed
         // overhead, so the estimate is conservative.
-        let fan_outs = frames
+        let room = frames
             .clone()
-            .filter(|frame| frame.routers > u32::from(audit.steered));
-        let room = fan_outs.filter_map(|frame| {
-            let used = u64::from(frame.lookups);
-            let routers = u64::from(frame.routers);
-            (LIMIT.saturating_sub(used) * routers).checked_div(used)
-        });
+            .filter(|frame| frame.routers > u32::from(audit.steered))
+            .filter_map(|frame| {
+                let used = u64::from(frame.lookups);
+                let routers = u64::from(frame.routers);
+                (LIMIT.saturating_sub(used) * routers).checked_div(used)
+            });
         let (limit, room) = match room.min() {
             _ if frames.clone().any(|frame| frame.over_limit) => (Limit::Over, Some(0)),
             None if audit.steered && resubmits.is_some() => (Limit::Steered, None),
@@ -157,15 +157,19 @@ impl NodeCheck {
 
     pub(crate) fn add_audit(&mut self, audits: &[Audit], status: Option<&Status>) {
         self.bridges.extend(audits.iter().map(|audit| {
-            let mut groups = status.iter().flat_map(|status| status.groups.iter());
-            let group = groups.find(|group| group.bridge == audit.bridge);
+            let group = status
+                .iter()
+                .flat_map(|status| status.groups.iter())
+                .find(|group| group.bridge == audit.bridge);
             Bridge::new(audit, group.map(|group| group.networks()))
         }));
     }
 
     pub(crate) fn add_dry_run(&mut self, run: &DryRun) {
-        let bridges = run.bridges.iter();
-        let flows = bridges.map(|bridge| bridge.add_flows.0.saturating_add(bridge.delete_flows.0));
+        let flows = run
+            .bridges
+            .iter()
+            .map(|bridge| bridge.add_flows.0.saturating_add(bridge.delete_flows.0));
         let static_rows = run.nodes.as_ref().map_or(0, |nodes| nodes.static_rows.0);
         self.writes = Some(Writes {
             flows: flows.fold(0, usize::saturating_add),
@@ -323,8 +327,7 @@ impl Report for CheckReport {
     }
 
     fn has_findings(&self) -> bool {
-        let mut nodes = self.nodes.values();
-        nodes.any(|check| {
+        self.nodes.values().any(|check| {
             check.has_bridge(Limit::Over)
                 || check.has_bridge(Limit::Near)
                 || !check.errors.is_empty()

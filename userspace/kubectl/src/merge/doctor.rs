@@ -23,8 +23,10 @@ impl DoctorReport {
             .nodes
             .iter()
             .flat_map(|(node, checks)| {
-                let checks = checks.iter().filter(|check| check.verdict == verdict);
-                checks.map(move |check| (node, Text::new(check.to_string())))
+                checks
+                    .iter()
+                    .filter(|check| check.verdict == verdict)
+                    .map(move |check| (node, Text::new(check.to_string())))
             })
             .collect();
         grouped(messages.iter().map(|(node, text)| (*node, text)), is_wide).collect()
@@ -55,7 +57,9 @@ impl Report for DoctorReport {
     }
 
     fn has_findings(&self) -> bool {
-        let mut checks = self.nodes.values().flat_map(|checks| checks.iter());
-        checks.any(|check| check.verdict == Verdict::Error)
+        self.nodes
+            .values()
+            .flat_map(|checks| checks.iter())
+            .any(|check| check.verdict == Verdict::Error)
     }
 }

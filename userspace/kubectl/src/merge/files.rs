@@ -80,9 +80,10 @@ impl Bridge {
 /// Looks up the bridge for a physical network in `ovn-bridge-mappings`, falling back to the network
 /// name.
 fn bridge_name<'a>(mappings: Option<&'a Arc<str>>, physical: &'a str) -> &'a str {
-    let pairs = mappings.into_iter().flat_map(|pairs| pairs.split(','));
-    let mut pairs = pairs.filter_map(|pair| pair.trim().split_once(':'));
-    pairs
+    mappings
+        .into_iter()
+        .flat_map(|pairs| pairs.split(','))
+        .filter_map(|pair| pair.trim().split_once(':'))
         .find(|(network, _)| *network == physical)
         .map_or(physical, |(_, bridge)| bridge)
 }
@@ -347,8 +348,10 @@ impl FilesReport {
 
     /// Renders the sections that don't depend on a node's verdict.
     pub(crate) fn without_verdicts(&self, is_wide: bool) -> Vec<String> {
-        let unread = self.unread.iter();
-        let unread = unread.map(|(path, reason)| format!("{path}: {reason}"));
+        let unread = self
+            .unread
+            .iter()
+            .map(|(path, reason)| format!("{path}: {reason}"));
         let mut lines = short_section(
             "in other logs:",
             self.other_logs.iter().map(Text::to_string),

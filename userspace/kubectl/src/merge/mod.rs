@@ -70,9 +70,10 @@ impl Coverage {
 
     /// Renders the caveats and the full list of unresponsive nodes.
     pub(crate) fn lines(&self, is_wide: bool) -> Vec<String> {
-        let caveats = self.caveats.iter();
-        let caveats =
-            caveats.flat_map(|(node, messages)| messages.iter().map(move |text| (node, text)));
+        let caveats = self
+            .caveats
+            .iter()
+            .flat_map(|(node, messages)| messages.iter().map(move |text| (node, text)));
         let mut lines = short_section("caveats:", grouped(caveats, is_wide), is_wide);
         let all = count(self.answered + self.unanswered.len(), "node");
         let heading = format!("{} of {all} did not answer:", self.unanswered.len());
@@ -102,8 +103,9 @@ fn grouped<'a>(
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
-    let groups = groups.into_iter();
-    groups.map(move |(text, nodes)| format!("{}: {text}", names(nodes, is_wide)))
+    groups
+        .into_iter()
+        .map(move |(text, nodes)| format!("{}: {text}", names(nodes, is_wide)))
 }
 
 /// Renders a blank line, a heading and the indented `lines`. Returns nothing if `lines` is empty.

@@ -42,14 +42,17 @@ impl Merger {
 
     /// Returns every MAC that may appear in the report, so that its owner can be looked up.
     pub(crate) fn macs(&self) -> impl Iterator<Item = Mac> {
-        let views = self.0.values().flat_map(BTreeMap::values);
-        views.flat_map(|view| view.claims.iter().map(|claim| claim.mac).chain(view.source))
+        self.0
+            .values()
+            .flat_map(BTreeMap::values)
+            .flat_map(|view| view.claims.iter().map(|claim| claim.mac).chain(view.source))
     }
 
     pub(crate) fn finish(self, wanted: Wanted, owners: &Owners, now_ms: i64) -> NeighborsReport {
-        let places = self.0.into_iter();
-        let neighbors =
-            places.map(|(place, views)| MergedNeighbor::new(place, &views, owners, now_ms));
+        let neighbors = self
+            .0
+            .into_iter()
+            .map(|(place, views)| MergedNeighbor::new(place, &views, owners, now_ms));
         NeighborsReport {
             wanted,
             belongs_to: owners.get(wanted),
@@ -159,9 +162,12 @@ impl MergedNeighbor {
                 .map(|(mac, _)| mac)
         };
         let mac = latest.map(|(_, claim)| claim.mac).or_else(most_common);
-        let groups = views.values().map(|view| &view.record.shared_by);
-        let groups = groups.filter(|macs| mac.is_some_and(|mac| macs.contains(&mac)));
-        let shared_by: BTreeSet<_> = groups.flat_map(|macs| macs.iter().copied()).collect();
+        let shared_by: BTreeSet<_> = views
+            .values()
+            .map(|view| &view.record.shared_by)
+            .filter(|macs| mac.is_some_and(|mac| macs.contains(&mac)))
+            .flat_map(|macs| macs.iter().copied())
+            .collect();
 
         let mut agreeing = Vec::new();
         let mut differing = BTreeMap::new();
@@ -175,8 +181,9 @@ impl MergedNeighbor {
                 None => {}
             }
         }
-        let disputes = views.values().filter(|view| view.is_disputed);
-        let claimants: BTreeSet<_> = disputes
+        let claimants: BTreeSet<_> = views
+            .values()
+            .filter(|view| view.is_disputed)
             .flat_map(|view| view.claims.iter().map(|claim| claim.mac))
             .collect();
         let owners_of = |mac| owners.get(Wanted::Mac(mac));
@@ -234,9 +241,10 @@ impl MergedNeighbor {
             add("belongs to:", names(&self.belongs_to, is_wide));
         }
         if !self.claimed_by.is_empty() {
-            let claimants = self.claimed_by.iter();
-            let claimants =
-                claimants.map(|claimant| format_mac(claimant.mac, &claimant.belongs_to));
+            let claimants = self
+                .claimed_by
+                .iter()
+                .map(|claimant| format_mac(claimant.mac, &claimant.belongs_to));
             add(
                 "duplicate:",
                 format!("claimed by {}", names(claimants, is_wide)),
@@ -278,8 +286,9 @@ pub(crate) struct NeighborsReport {
 
 impl Report for NeighborsReport {
     fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
-        let neighbors = self.neighbors.iter();
-        let mut lines: Vec<_> = neighbors
+        let mut lines: Vec<_> = self
+            .neighbors
+            .iter()
             .flat_map(|neighbor| neighbor.lines(coverage.answered, self.now_ms, is_wide))
             .collect();
         if lines.is_empty() {

@@ -73,8 +73,10 @@ impl Owners {
         let addresses = node.status.addresses.iter().map(|entry| &entry.address);
         let gateway_addresses = gateways.values().flat_map(|gateway| &gateway.ip_addresses);
         let addresses = addresses.chain(&cidrs).chain(gateway_addresses);
-        let macs = gateways.values().filter_map(|gateway| gateway.mac_address);
-        let macs = macs.map(Wanted::Mac);
+        let macs = gateways
+            .values()
+            .filter_map(|gateway| gateway.mac_address)
+            .map(Wanted::Mac);
         for wanted in addresses.filter_map(|text| address(text)).chain(macs) {
             self.add(wanted, "Node", name, None);
         }

@@ -39,8 +39,11 @@ pub(crate) struct NodeStatus {
 
 impl NodeStatus {
     pub(crate) fn new(status: Status, pod: Text, image: Text) -> Self {
-        let problems = status.problems.iter().flat_map(|first| &first.kept);
-        let problems = problems.filter(|problem| !problem.is_incident);
+        let problems = status
+            .problems
+            .iter()
+            .flat_map(|first| &first.kept)
+            .filter(|problem| !problem.is_incident);
         Self {
             problems: problems
                 .map(|problem| Text::new(problem.to_string()))
@@ -130,8 +133,9 @@ impl Report for StatusReport {
             DEFAULT_COLUMNS
         };
         let mut lines = table(&header, columns, rows);
-        let nodes = self.nodes.iter();
-        let problems = nodes
+        let problems = self
+            .nodes
+            .iter()
             .flat_map(|(node, status)| status.problems.iter().map(move |problem| (node, problem)));
         lines.extend(section("problems:", grouped(problems, is_wide)));
         if self.nodes.values().any(|status| status.incidents > 0) {
@@ -142,8 +146,8 @@ impl Report for StatusReport {
     }
 
     fn has_findings(&self) -> bool {
-        let mut nodes = self.nodes.values();
-        nodes
+        self.nodes
+            .values()
             .any(|node| node.incidents > 0 || !node.problems.is_empty() || !node.are_problems_known)
     }
 }

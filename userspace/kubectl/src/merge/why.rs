@@ -66,11 +66,10 @@ impl Path {
     /// Returns the first step that determines the verdict. If everything passed, the `wire` (probe)
     /// step is preferred.
     fn deciding_step(&self) -> Option<&Step> {
-        let steps = self
-            .steps
+        self.steps
             .iter()
-            .filter(|step| step.outcome == self.verdict);
-        steps.min_by_key(|step| self.verdict == Outcome::Ok && *step.part != *"wire")
+            .filter(|step| step.outcome == self.verdict)
+            .min_by_key(|step| self.verdict == Outcome::Ok && *step.part != *"wire")
     }
 
     fn failed_part(&self) -> Option<&str> {

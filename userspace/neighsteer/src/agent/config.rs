@@ -130,8 +130,11 @@ impl NodeConfig {
     /// # Errors
     /// If the configuration is invalid.
     pub fn check(&self) -> Result<(), SourceError> {
-        let source = self.source.clone();
-        source.map(sources::start).transpose().map(drop)
+        self.source
+            .clone()
+            .map(sources::start)
+            .transpose()
+            .map(drop)
     }
 }
 

@@ -76,8 +76,11 @@ impl Model {
     /// Returns the `configured` node name, falling back to `external_ids:host-k8s-nodename`, which
     /// identifies the host that a DPU's ovnkube serves.
     pub(crate) fn node_name<'a>(&'a self, configured: Option<&'a str>) -> Option<&'a str> {
-        let mut rows = self.rows.open_vswitch.values();
-        let host = rows.find_map(|row| row.external_ids.get("host-k8s-nodename"));
+        let host = self
+            .rows
+            .open_vswitch
+            .values()
+            .find_map(|row| row.external_ids.get("host-k8s-nodename"));
         configured.or(host.map(|name| &**name).filter(|name| !name.is_empty()))
     }
 
@@ -96,8 +99,12 @@ impl Model {
             .iter()
             .flat_map(|router| &router.bridge)
             .collect();
-        let bridges = self.rows.bridges.values().map(|bridge| &bridge.name);
-        bridges.filter(|name| mapped.contains(name)).collect()
+        self.rows
+            .bridges
+            .values()
+            .map(|bridge| &bridge.name)
+            .filter(|name| mapped.contains(name))
+            .collect()
     }
 
     /// [`Model::bridges_with_routers`], plus the egress-gateway bridge while it has a group.
@@ -139,8 +146,12 @@ impl Model {
             None => topology::build(&self.rows, &self.incumbents),
         };
         let changed = topology != self.topology;
-        let bridges = self.rows.bridges.values();
-        let bridges: BTreeSet<_> = bridges.map(|bridge| &bridge.name).collect();
+        let bridges: BTreeSet<_> = self
+            .rows
+            .bridges
+            .values()
+            .map(|bridge| &bridge.name)
+            .collect();
         self.incumbents.retain(|bridge, _| bridges.contains(bridge));
         self.incumbents.extend(topology.incumbents());
         self.topology = topology;
@@ -155,16 +166,19 @@ impl Model {
             None => BridgePlan::empty(bridge),
         };
         let with_routers = self.bridges_with_routers();
-        let bridges = self.rows.bridges.values().map(|bridge| {
-            let desired = DesiredBridge {
-                plan: plan(&bridge.name),
-                ports: self.ports(&bridge.ports),
-                alone: install == Install::Complete,
-                has_routers: with_routers.contains(&bridge.name),
-            };
-            (Arc::clone(&bridge.name), desired)
-        });
-        bridges.collect()
+        self.rows
+            .bridges
+            .values()
+            .map(|bridge| {
+                let desired = DesiredBridge {
+                    plan: plan(&bridge.name),
+                    ports: self.ports(&bridge.ports),
+                    alone: install == Install::Complete,
+                    has_routers: with_routers.contains(&bridge.name),
+                };
+                (Arc::clone(&bridge.name), desired)
+            })
+            .collect()
     }
 
     /// The desired state that removes our flows, flags and FDB entries from every bridge.
@@ -175,12 +189,11 @@ impl Model {
 
     /// Maps each interface in the given `Port` rows to its OpenFlow port number.
     fn ports(&self, ports: &[crate::ovsdb::Uuid]) -> BTreeMap<Arc<str>, OfPort> {
-        let interfaces = ports
+        ports
             .iter()
             .filter_map(|port| self.rows.ports.get(port))
             .flat_map(|port| &port.interfaces)
-            .filter_map(|interface| self.rows.interfaces.get(interface));
-        interfaces
+            .filter_map(|interface| self.rows.interfaces.get(interface))
             .filter_map(|interface| Some((Arc::clone(&interface.name), interface.ofport?)))
             .collect()
     }
@@ -212,9 +225,10 @@ impl Model {
 
     /// The bridges that have a configured host representor, but do not exist.
     pub fn unknown_bridges(&self) -> impl Iterator<Item = &Arc<str>> {
-        let configured = self.dpu.iter();
-        let named = configured.flat_map(|dpu| dpu.representors.configured().bridges());
-        named.filter(|bridge| !self.rows.bridges.values().any(|row| row.name == **bridge))
+        self.dpu
+            .iter()
+            .flat_map(|dpu| dpu.representors.configured().bridges())
+            .filter(|bridge| !self.rows.bridges.values().any(|row| row.name == **bridge))
     }
 }
 

@@ -19,8 +19,14 @@ pub(crate) const DATABASES: [Database; 3] = [
 
 /// Looks up `external_ids:<key>` in the Open_vSwitch row.
 pub(crate) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
-    let root = model.rows().open_vswitch.values().next();
-    let root = root.context("the Open_vSwitch database has no Open_vSwitch row")?;
-    let id = root.external_ids.get(key).cloned();
-    id.with_context(|| format!("external_ids:{key} of the Open_vSwitch row is not set"))
+    let root = model
+        .rows()
+        .open_vswitch
+        .values()
+        .next()
+        .context("the Open_vSwitch database has no Open_vSwitch row")?;
+    root.external_ids
+        .get(key)
+        .cloned()
+        .with_context(|| format!("external_ids:{key} of the Open_vSwitch row is not set"))
 }

@@ -298,8 +298,10 @@ pub(crate) mod monitor {
         /// ended, subject to the log's rate limit.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn take(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
-            let changes = self.apply_counters(reading, known);
-            changes.into_iter().map(Into::into).collect()
+            self.apply_counters(reading, known)
+                .into_iter()
+                .map(Into::into)
+                .collect()
         }
     }
 }

@@ -161,11 +161,12 @@ impl UnixCtl {
     /// Fails if the pid file is unreadable or doesn't contain a number.
     pub fn of_daemon(rundir: &Path, name: &str) -> Result<Self, UnixCtlError> {
         let path = rundir.join(format!("{name}.pid"));
-        let pid = plain_file::read_text(&path, MAX_PIDFILE_BYTES).and_then(|content| {
-            let pid = content.trim().parse::<u32>();
-            pid.map_err(|_| io::Error::other(format!("{content:?} is not a process ID")))
-        });
-        let pid = pid.map_err(|source| UnixCtlError::PidFile { path, source })?;
+        let pid = plain_file::read_text(&path, MAX_PIDFILE_BYTES)
+            .and_then(|content| {
+                let pid = content.trim().parse::<u32>();
+                pid.map_err(|_| io::Error::other(format!("{content:?} is not a process ID")))
+            })
+            .map_err(|source| UnixCtlError::PidFile { path, source })?;
         let with_pid = rundir.join(format!("{name}.{pid}.ctl"));
         let without_pid = rundir.join(format!("{name}.ctl"));
         if !with_pid.exists() && without_pid.exists() {
@@ -363,8 +364,9 @@ impl UnixCtlSession {
 /// # Errors
 /// Returns the first line that cannot be parsed.
 pub fn parse_fdb(text: &str) -> Result<Vec<FdbEntry>, String> {
-    let lines = text.lines().skip(1).filter(|line| !line.trim().is_empty());
-    lines
+    text.lines()
+        .skip(1)
+        .filter(|line| !line.trim().is_empty())
         .map(|line| parse_fdb_line(line).ok_or_else(|| line.to_owned()))
         .collect()
 }

@@ -350,8 +350,10 @@ impl Format {
             Self::Decimal => number.map(|number| number.to_string()),
             Self::Ethertype => number.map(|number| format!("{number:#06x}")),
             Self::Port => number.map(|number| {
-                let name = u32::try_from(number).ok().and_then(reserved);
-                name.map_or_else(|| number.to_string(), str::to_owned)
+                u32::try_from(number)
+                    .ok()
+                    .and_then(reserved)
+                    .map_or_else(|| number.to_string(), str::to_owned)
             }),
             Self::Address => address(bytes),
             Self::Hex => None,
@@ -362,8 +364,10 @@ impl Format {
     fn mask(self, bytes: &[u8]) -> String {
         match (self, bytes.len()) {
             (Self::Address, 4 | 16) => {
-                let bits = bytes.iter().map(|byte| format!("{byte:08b}"));
-                let bits = bits.collect::<String>();
+                let bits = bytes
+                    .iter()
+                    .map(|byte| format!("{byte:08b}"))
+                    .collect::<String>();
                 let prefix = bits.trim_end_matches('0');
                 if prefix.contains('0') {
                     self.value(bytes)

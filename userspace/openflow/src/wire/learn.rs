@@ -37,8 +37,12 @@ const LOAD_MARK: [u8; 12] = *b"\x28\x20neig\0\x01\x42\x04\0\0";
 /// Builds the learn specs for a lease. If `half` is set, the learnt flow also matches bit 13 of
 /// `vlan_tci` against it, which makes it a lasting flow.
 fn lease_specs(half: Option<u8>) -> Vec<u8> {
-    let matches = half.map(|bit| [0x20, 0x01, 0, bit, 0, 0, 0x08, 0x02, 0, 13]);
-    let mut specs: Vec<u8> = matches.into_iter().flatten().chain(LOAD_MARK).collect();
+    let mut specs: Vec<u8> = half
+        .map(|bit| [0x20, 0x01, 0, bit, 0, 0, 0x08, 0x02, 0, 13])
+        .into_iter()
+        .flatten()
+        .chain(LOAD_MARK)
+        .collect();
     specs.put_bytes(0, padding(specs.len()));
     specs
 }

@@ -238,12 +238,14 @@ fn read_pipeline_part(
     }
     // Skip the experimenter ID and type.
     body.skip(4 + 4)?;
-    let updates = body.all(read_update_head)?.into_iter().flatten();
-    let events = updates.map(|(event, head, rest)| match event {
-        DELETED => read_pipeline_flow(head, rest).map(PipelineEvent::Deleted),
-        _ => read_pipeline_flow(head, rest).map(PipelineEvent::Present),
-    });
-    events.collect()
+    body.all(read_update_head)?
+        .into_iter()
+        .flatten()
+        .map(|(event, head, rest)| match event {
+            DELETED => read_pipeline_flow(head, rest).map(PipelineEvent::Deleted),
+            _ => read_pipeline_flow(head, rest).map(PipelineEvent::Present),
+        })
+        .collect()
 }
 
 /// A flow's table, priority and cookie.
@@ -283,12 +285,13 @@ fn read_stats_head<'a>(reader: &mut Reader<'a>) -> Result<(Head, Reader<'a>), Wi
 }
 
 fn read_flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
-    let event = read_update_head(reader)?.map(|(event, head, rest)| match event {
-        ADDED => read_flow(head, rest).map(FlowEvent::Added),
-        DELETED => read_flow(head, rest).map(FlowEvent::Deleted),
-        _ => read_flow(head, rest).map(FlowEvent::Modified),
-    });
-    event.transpose()
+    read_update_head(reader)?
+        .map(|(event, head, rest)| match event {
+            ADDED => read_flow(head, rest).map(FlowEvent::Added),
+            DELETED => read_flow(head, rest).map(FlowEvent::Deleted),
+            _ => read_flow(head, rest).map(FlowEvent::Modified),
+        })
+        .transpose()
 }
 
 /// Decodes a flow monitor update (ONF extension 187), stopping before the match. Returns `None` for

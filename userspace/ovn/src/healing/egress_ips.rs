@@ -251,12 +251,14 @@ impl EgressIps {
     /// Returns the next hop for each address whose first attempt is in progress or sent an
     /// announcement after `since`.
     pub(super) fn healing(&self, since: Millis) -> impl Iterator<Item = Path> {
-        let healing = self.table.values().filter(move |entry| {
-            entry.attempts == 1
-                && (matches!(entry.state, State::Probe | State::Announce)
-                    || entry.announced > Some(since))
-        });
-        healing.map(|entry| entry.next_hop)
+        self.table
+            .values()
+            .filter(move |entry| {
+                entry.attempts == 1
+                    && (matches!(entry.state, State::Probe | State::Announce)
+                        || entry.announced > Some(since))
+            })
+            .map(|entry| entry.next_hop)
     }
 
     pub(super) fn silent(

@@ -146,14 +146,17 @@ impl Healer {
         if self.is_sending {
             return None;
         }
-        let deadlines = [&self.ipv4, &self.ipv6].into_iter().flat_map(|family| {
-            [
-                family.prober.next_deadline(),
-                family.neighbours.next_deadline(),
-                family.egress_ips.next_deadline(),
-            ]
-        });
-        deadlines.flatten().min()
+        [&self.ipv4, &self.ipv6]
+            .into_iter()
+            .flat_map(|family| {
+                [
+                    family.prober.next_deadline(),
+                    family.neighbours.next_deadline(),
+                    family.egress_ips.next_deadline(),
+                ]
+            })
+            .flatten()
+            .min()
     }
 
     /// Returns the addresses whose replies must be passed to [`reply`](Self::reply), along with the
@@ -192,8 +195,11 @@ impl Healer {
 
     /// Returns the EgressIPs that receive no return traffic.
     pub fn silent_egress_ips(&self, node: &impl Node, now: Millis) -> Vec<SilentEgressIp> {
-        let ipv4 = self.ipv4.egress_ips.silent(node, now);
-        ipv4.chain(self.ipv6.egress_ips.silent(node, now)).collect()
+        self.ipv4
+            .egress_ips
+            .silent(node, now)
+            .chain(self.ipv6.egress_ips.silent(node, now))
+            .collect()
     }
 }
 

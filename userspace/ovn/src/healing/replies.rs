@@ -87,10 +87,16 @@ impl Replies {
     /// other routers already use. Since proxies are routers that reply late, router MACs rank last
     /// and earlier replies break ties.
     pub(super) fn owner(&self, is_router: impl Fn(Mac) -> bool) -> Option<Mac> {
-        let rows = self.rows_before.iter().flat_map(BTreeMap::values);
-        let in_use: BTreeSet<&Mac> = rows.filter(|mac| **mac != self.old).collect();
-        let repliers = self.repliers.iter().copied();
-        let best_replier = repliers
+        let in_use: BTreeSet<&Mac> = self
+            .rows_before
+            .iter()
+            .flat_map(BTreeMap::values)
+            .filter(|mac| **mac != self.old)
+            .collect();
+        let best_replier = self
+            .repliers
+            .iter()
+            .copied()
             .min_by_key(|mac| (*mac != self.probed, !in_use.contains(mac), is_router(*mac)));
         self.announcer.or(best_replier)
     }
@@ -114,8 +120,11 @@ impl Replies {
         };
 
         let mut corrections = BTreeMap::new();
-        let earlier = before.into_iter().flat_map(BTreeMap::values);
-        let mut seen_macs = earlier.chain(&self.repliers).chain([&self.old]);
+        let mut seen_macs = before
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .chain(&self.repliers)
+            .chain([&self.old]);
         if seen_macs.all(|mac| *mac == owner) {
             return corrections;
         }

@@ -223,8 +223,11 @@ fn with_checksum(mut body: Vec<u8>, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
     let length = u32::try_from(body.len()).unwrap_or_default();
     // No padding is needed because message lengths are always a multiple of eight.
     let bytes = [&from.octets()[..], &to.octets(), &body].concat();
-    let pairs = bytes.as_chunks().0.iter();
-    let words = pairs.map(|pair| u32::from(u16::from_be_bytes(*pair)));
+    let words = bytes
+        .as_chunks()
+        .0
+        .iter()
+        .map(|pair| u32::from(u16::from_be_bytes(*pair)));
     let mut sum = words.sum::<u32>() + length + u32::from(PROTOCOL_ICMPV6);
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);

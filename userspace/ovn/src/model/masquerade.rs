@@ -29,8 +29,11 @@ impl Masquerade {
     /// Creates a set covering `subnets` and the defaults.
     #[must_use]
     pub fn new(subnets: impl IntoIterator<Item = Prefix>) -> Self {
-        let defaults = DEFAULTS.iter().filter_map(|text| text.parse().ok());
-        let mut subnets: Vec<Prefix> = defaults.chain(subnets).collect();
+        let mut subnets: Vec<Prefix> = DEFAULTS
+            .iter()
+            .filter_map(|text| text.parse().ok())
+            .chain(subnets)
+            .collect();
         subnets.sort();
         subnets.dedup();
         Self { subnets }

@@ -30,8 +30,11 @@ pub enum AnyCause {
 impl AnyCause {
     pub fn all() -> impl Iterator<Item = Self> {
         let added = AddedCause::value_variants().iter().copied().map(Self::from);
-        let released = Cause::value_variants().iter().copied().map(Self::from);
-        released.chain(added)
+        Cause::value_variants()
+            .iter()
+            .copied()
+            .map(Self::from)
+            .chain(added)
     }
 
     #[must_use]
@@ -49,8 +52,9 @@ impl AnyCause {
     }
 
     fn of(cause: live::Cause) -> Self {
-        let found = Self::all().find(|any| any.live() == cause);
-        found.unwrap_or_default()
+        Self::all()
+            .find(|any| any.live() == cause)
+            .unwrap_or_default()
     }
 }
 

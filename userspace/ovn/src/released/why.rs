@@ -248,7 +248,7 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
             steering: Steering::Ours,
         },
     };
-    let steps = evidence
+    evidence
         .checks()
         .into_iter()
         .map(|check| match check.outcome {
@@ -256,8 +256,8 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
                 Step::wrong(check.part, check.found, check.advice.unwrap_or_default())
             }
             _ => Step::right(check.part, check.found),
-        });
-    steps.collect()
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -92,14 +92,17 @@ impl Cache {
 
     /// Iterates over a table's rows. `table` is its index in the monitor request.
     pub fn rows(&self, table: usize) -> impl Iterator<Item = (Uuid, &Row)> {
-        let rows = self.tables.get(table).into_iter();
-        rows.flat_map(|table| table.rows.iter().map(|(uuid, row)| (*uuid, row)))
+        self.tables
+            .get(table)
+            .into_iter()
+            .flat_map(|table| table.rows.iter().map(|(uuid, row)| (*uuid, row)))
     }
 
     /// Returns all rows, grouped by table name.
     pub(crate) fn into_rows(self) -> impl Iterator<Item = (Arc<str>, Vec<(Uuid, Row)>)> {
-        let tables = self.tables.into_iter();
-        tables.map(|table| (table.layout.table, table.rows.into_iter().collect()))
+        self.tables
+            .into_iter()
+            .map(|table| (table.layout.table, table.rows.into_iter().collect()))
     }
 
     /// Applies a `monitor_cond_since` result, which is either a snapshot or the changes since the

@@ -118,8 +118,8 @@ fn apply_snapshot(
     models: &BTreeMap<u128, Model>,
     changes: &mut Vec<Change>,
 ) -> Result<Uuid, Error> {
-    let rows = models.iter();
-    let rows: BTreeMap<_, _> = rows
+    let rows: BTreeMap<_, _> = models
+        .iter()
         .map(|(number, model)| (uuid(*number), model.initial()))
         .collect();
     let reply = json!([false, uuid(7), {"T": rows}]).to_string();

@@ -39,8 +39,9 @@ fn datums((one, set, map): Values) -> [Datum; 3] {
 
 /// Builds the record that ovsdb-server would write to turn `old` into `new`.
 fn transaction(old: &State, new: &State, is_diff: bool) -> String {
-    let deleted = old.keys().filter(|key| !new.contains_key(key));
-    let mut rows: BTreeMap<_, _> = deleted
+    let mut rows: BTreeMap<_, _> = old
+        .keys()
+        .filter(|key| !new.contains_key(key))
         .map(|key| (uuid(*key).to_string(), Value::Null))
         .collect();
     for (key, values) in new {
@@ -56,8 +57,8 @@ fn transaction(old: &State, new: &State, is_diff: bool) -> String {
                 .retain(|key, _| before.2.get(key) != values.2.get(key));
         }
         let columns = ["one", "set", "map"].into_iter().zip(datums(written));
-        let columns = columns.zip(datums(before).into_iter().zip(datums(values.clone())));
         let changed: BTreeMap<_, _> = columns
+            .zip(datums(before).into_iter().zip(datums(values.clone())))
             .filter(|(_, (old, new))| old != new)
             .map(|(column, _)| column)
             .collect();
@@ -72,8 +73,10 @@ fn read(file: &[u8]) -> Result<Contents, FileError> {
 }
 
 fn has_rows(contents: &Contents, state: &State) -> bool {
-    let rows = contents.snapshot.rows("T");
-    let rows = rows.map(|(uuid, row)| (uuid, row.values().to_vec()));
+    let rows = contents
+        .snapshot
+        .rows("T")
+        .map(|(uuid, row)| (uuid, row.values().to_vec()));
     rows.eq(state
         .iter()
         .map(|(key, values)| (uuid(*key), datums(values.clone()).to_vec())))

@@ -84,8 +84,9 @@ impl ServerHealth {
     /// # Errors
     /// Fails if the result is malformed, or the server is unhealthy.
     pub(crate) fn reply(&mut self, result: &[u8]) -> Result<(), SessionError> {
-        let reply = self.cache.monitor_reply(result, &mut Vec::new());
-        reply.map_err(unreadable(DATABASE))?;
+        self.cache
+            .monitor_reply(result, &mut Vec::new())
+            .map_err(unreadable(DATABASE))?;
         Ok(self.check()?)
     }
 
@@ -94,8 +95,9 @@ impl ServerHealth {
     /// # Errors
     /// Fails if the update is malformed, or the server has become unhealthy.
     pub(crate) fn update(&mut self, params: &[u8]) -> Result<(), SessionError> {
-        let update = self.cache.update3(params, MONITOR, &mut Vec::new());
-        update.map_err(unreadable(DATABASE))?;
+        self.cache
+            .update3(params, MONITOR, &mut Vec::new())
+            .map_err(unreadable(DATABASE))?;
         Ok(self.check()?)
     }
 

@@ -104,9 +104,9 @@ fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option
         .iter()
         .filter_map(|name| match (server_name, name.tag().number().0) {
             (ServerName::IpAddress(_), IP) => {
-                let ipv4 = <[u8; 4]>::try_from(name.value()).map(IpAddr::from);
-                let address =
-                    ipv4.or_else(|_| <[u8; 16]>::try_from(name.value()).map(IpAddr::from));
+                let address = <[u8; 4]>::try_from(name.value())
+                    .map(IpAddr::from)
+                    .or_else(|_| <[u8; 16]>::try_from(name.value()).map(IpAddr::from));
                 Some(address.map_or_else(|_| "an invalid address".to_owned(), |ip| ip.to_string()))
             }
             (ServerName::DnsName(_), DNS) => String::from_utf8(name.value().to_vec())
@@ -149,16 +149,16 @@ fn alternative_names(extensions: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
 /// Returns the first common name in `subject`.
 fn common_name(subject: AnyRef<'_>) -> Option<String> {
     const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
-    let mut attributes = children(subject)?
+    children(subject)?
         .into_iter()
         .filter_map(children)
-        .flatten();
-    attributes.find_map(|attribute| match *children(attribute)? {
-        [kind, text] if kind.value() == COMMON_NAME => {
-            String::from_utf8(text.value().to_vec()).ok()
-        }
-        _ => None,
-    })
+        .flatten()
+        .find_map(|attribute| match *children(attribute)? {
+            [kind, text] if kind.value() == COMMON_NAME => {
+                String::from_utf8(text.value().to_vec()).ok()
+            }
+            _ => None,
+        })
 }
 
 fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {

@@ -51,8 +51,10 @@ impl MonitorRequest {
 
     /// Returns each table's condition, in request order.
     pub(crate) fn conditions(&self) -> Vec<MonitorCondition> {
-        let conditions = self.tables.iter().map(|table| table.condition.clone());
-        conditions.collect()
+        self.tables
+            .iter()
+            .map(|table| table.condition.clone())
+            .collect()
     }
 }
 
@@ -100,6 +102,7 @@ impl Serialize for MonitorCondition {
 pub(crate) fn condition_changes<'a>(
     changes: impl Iterator<Item = (&'a str, &'a MonitorCondition)>,
 ) -> BTreeMap<&'a str, [BTreeMap<&'static str, &'a MonitorCondition>; 1]> {
-    let changes = changes.map(|(table, condition)| (table, [[("where", condition)].into()]));
-    changes.collect()
+    changes
+        .map(|(table, condition)| (table, [[("where", condition)].into()]))
+        .collect()
 }

@@ -98,11 +98,16 @@ impl Scanner {
         let mut all = Inventory::default();
         let mut owners = BTreeMap::new();
         let mut refused = Vec::new();
-        let skipped = self.skipped.iter().map(|path| {
-            let path = path.display();
-            format!("{path} is skipped: only regular files named *.yaml, *.yml or *.json are read")
-        });
-        let mut skipped: Vec<_> = skipped.collect();
+        let mut skipped: Vec<_> = self
+            .skipped
+            .iter()
+            .map(|path| {
+                let path = path.display();
+                format!(
+                    "{path} is skipped: only regular files named *.yaml, *.yml or *.json are read"
+                )
+            })
+            .collect();
 
         for (path, file) in &self.files {
             let path = path.display();
@@ -145,8 +150,10 @@ impl Scanner {
         }
 
         // If we end up with no Nodes, the first warning probably explains why.
-        let first = refused.first().map(|(_, error)| error).or(skipped.first());
-        let reason = first
+        let reason = refused
+            .first()
+            .map(|(_, error)| error)
+            .or(skipped.first())
             .map(|warning| format!(" ({warning})"))
             .unwrap_or_default();
         for (kind, error) in &refused {
@@ -157,8 +164,11 @@ impl Scanner {
             refused.into_iter().map(|(_, error)| error).collect(),
         );
 
-        let errors = self.files.values().filter_map(|file| file.error.clone());
-        let mut errors: Vec<String> = errors.collect();
+        let mut errors: Vec<String> = self
+            .files
+            .values()
+            .filter_map(|file| file.error.clone())
+            .collect();
         let is_complete = self.files.values().all(|file| file.manifest.is_some());
         if (is_complete || publisher.is_synced())
             && let Err(error) = publisher.replace_both(all)

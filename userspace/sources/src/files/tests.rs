@@ -38,8 +38,9 @@ fn follow(path: &Path) -> NodeFeed {
 
 /// Formats each node as `name=address`.
 fn addresses(inventory: &Inventory) -> BTreeSet<String> {
-    let nodes = inventory.nodes.iter();
-    nodes
+    inventory
+        .nodes
+        .iter()
         .map(|(name, node)| {
             let address: &IpAddr = node.internal_ips.first().unwrap();
             format!("{name}={address}")
@@ -282,8 +283,10 @@ async fn read_once(path: &Path) -> (Vec<String>, Vec<String>) {
     let mut feed = follow(path);
     let inventory = timeout(DEADLINE, feed.changed()).await.unwrap().unwrap();
     let names = inventory.nodes.keys().map(ToString::to_string).collect();
-    let warnings = feed.warnings().into_iter();
-    let warnings = warnings.map(|warning| warning.replace(path.to_str().unwrap(), ""));
+    let warnings = feed
+        .warnings()
+        .into_iter()
+        .map(|warning| warning.replace(path.to_str().unwrap(), ""));
     (names, warnings.collect())
 }
 

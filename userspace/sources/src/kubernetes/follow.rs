@@ -76,8 +76,10 @@ impl List<'_> {
     /// Splits a list response into its metadata and the JSON of each object.
     fn split(bytes: &Bytes) -> serde_json::Result<(ListMeta, Vec<Bytes>)> {
         let List { metadata, items } = serde_json::from_slice(bytes)?;
-        let items = items.into_iter().flatten();
-        let items = items.map(|item| bytes.slice_ref(item.get().as_bytes()));
+        let items = items
+            .into_iter()
+            .flatten()
+            .map(|item| bytes.slice_ref(item.get().as_bytes()));
         Ok((metadata, items.collect()))
     }
 }

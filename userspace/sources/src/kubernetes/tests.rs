@@ -147,8 +147,8 @@ async fn errors_never_leak_kubeconfig_contents() {
     ] {
         let error = access(directory.path(), config_yaml.as_bytes())
             .client()
-            .err();
-        let error = error.unwrap_or_else(|| panic!("{config_yaml}"));
+            .err()
+            .unwrap_or_else(|| panic!("{config_yaml}"));
         let line = with_causes(&error);
         assert!(
             line.contains(cause) && !line.contains('\n'),

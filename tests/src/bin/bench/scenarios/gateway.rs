@@ -223,8 +223,9 @@ fn wait_for_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
         SETUP_TIMEOUT,
         "all routers to have the gateway's MAC",
         || {
-            let rows = lab.mac_bindings(GATEWAY_IPV4.into());
-            let rows = rows.map_err(|error| error.to_string())?;
+            let rows = lab
+                .mac_bindings(GATEWAY_IPV4.into())
+                .map_err(|error| error.to_string())?;
             match rows.iter().filter(|row| row.mac == mac).count() {
                 matches_found if matches_found >= routers => Ok(()),
                 matches_found => Err(format!("{matches_found} of {routers}")),

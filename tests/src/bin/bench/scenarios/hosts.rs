@@ -100,8 +100,9 @@ fn learn(lab: &Lab, mut hosts: Vec<IpAddr>) -> anyhow::Result<()> {
         let replies: Vec<_> = hosts.iter().map(|host| reply(GATEWAY_MAC, *host)).collect();
         lab.send_from_outside(&replies, ARRIVAL_INTERVAL)?;
         wait_until_idle(lab)?;
-        let rows = lab.all_mac_bindings()?.into_iter();
-        let known: BTreeSet<_> = rows
+        let known: BTreeSet<_> = lab
+            .all_mac_bindings()?
+            .into_iter()
             .filter(|row| row.logical_port == source)
             .map(|row| row.ip)
             .collect();

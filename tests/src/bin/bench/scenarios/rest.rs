@@ -61,8 +61,10 @@ pub(crate) fn measure(
     figures: &mut Vec<Figure>,
 ) -> anyhow::Result<()> {
     let start = |agent: fn(&Lab) -> anyhow::Result<AgentProcess>| {
-        let agents = cases.iter().map(|case| agent(&case.lab));
-        agents.collect::<anyhow::Result<Vec<_>>>()
+        cases
+            .iter()
+            .map(|case| agent(&case.lab))
+            .collect::<anyhow::Result<Vec<_>>>()
     };
     let observers = start(node::spawn_observer)?;
     thread::sleep(SETTLE_TIME);

@@ -93,10 +93,10 @@ async fn an_agent_catches_up_after_a_downtime_longer_than_the_rows_lifetime() {
     mirror.converge().await;
     // While the agent is down, the followers' rows expire. One neighbour is removed, one changes
     // its MAC, and one is added.
-    let expired = ["10.0.0.1", "10.0.0.2"]
+    let mut meanwhile: Vec<_> = ["10.0.0.1", "10.0.0.2"]
         .into_iter()
-        .flat_map(|ip| (1..=FOLLOWERS).map(move |number| delete(&follower_port(number), ip)));
-    let mut meanwhile: Vec<_> = expired.collect();
+        .flat_map(|ip| (1..=FOLLOWERS).map(move |number| delete(&follower_port(number), ip)))
+        .collect();
     meanwhile.push(delete("rtoe-GR_node", "10.0.0.1"));
     meanwhile.push(relearn("10.0.0.3", "02:00:00:00:00:33"));
     mirror.write(&meanwhile).await;

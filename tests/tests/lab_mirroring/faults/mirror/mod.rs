@@ -182,10 +182,11 @@ impl Subject for Mirror {
         }
         for follower in &self.group.followers {
             for (ip, mac) in &source_macs {
-                let matching = rows
+                let macs: Vec<_> = rows
                     .iter()
-                    .filter(|row| row.port == follower.external_port && row.ip == *ip);
-                let macs: Vec<_> = matching.map(|row| row.mac).collect();
+                    .filter(|row| row.port == follower.external_port && row.ip == *ip)
+                    .map(|row| row.mac)
+                    .collect();
                 assert_eq!(macs, [*mac], "{ip} on {}", follower.external_port);
             }
         }

@@ -10,8 +10,10 @@ const FOLLOWERS: usize = 20;
 fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
     let cable = Cable::new().unwrap();
     let builder = DatabaseServer::builder(DatabaseServer::SOUTHBOUND);
-    let server = builder.inside(&cable.server, cable.address()).start();
-    let server = server.unwrap();
+    let server = builder
+        .inside(&cable.server, cable.address())
+        .start()
+        .unwrap();
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -175,10 +175,9 @@ async fn after_ten_thousand_operations_of_another_client_all_is_as_computed_from
     println!("{} of {OPERATIONS} refused", others.await.unwrap());
     // Unreadable rows of the source are not mirrored, so they do not count.
     let sources = mirror.rows().await;
-    let unreadable = sources
+    let unreadable: Vec<_> = sources
         .iter()
-        .filter(|row| &*row.port == SOURCE && row.mac.is_none());
-    let unreadable: Vec<_> = unreadable
+        .filter(|row| &*row.port == SOURCE && row.mac.is_none())
         .map(|row| Operation::delete(MAC_BINDING).by_uuid(row.uuid).into())
         .collect();
     if !unreadable.is_empty() {

@@ -19,8 +19,12 @@ pub fn changes<'a>(
     transaction: &'a Value,
     table: &str,
 ) -> impl Iterator<Item = (&'a str, &'a Value)> {
-    let rows = transaction.get(table).and_then(Value::as_object);
-    rows.into_iter().flatten().map(|(uuid, row)| (&**uuid, row))
+    transaction
+        .get(table)
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten()
+        .map(|(uuid, row)| (&**uuid, row))
 }
 
 impl History {

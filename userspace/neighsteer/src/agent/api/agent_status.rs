@@ -166,8 +166,7 @@ impl AgentStatus {
         let topology = parts.model.topology();
         let mirrors = parts.mirrors;
         let settled = parts.desired.iter().all(|(bridge, desired)| {
-            let status = parts.steering.get(bridge);
-            status.is_some_and(|steering| {
+            parts.steering.get(bridge).is_some_and(|steering| {
                 steering.converged && steering.done.as_ref() == Some(desired)
             })
         });
@@ -250,8 +249,13 @@ pub(crate) fn node_name(
 ) -> String {
     let node_object = || Some(nodes?.own_name(model?.topology())?.to_string());
     let name_in_ovs = || model?.node_name(None).map(str::to_owned);
-    let name = config.nodes.name.clone().or_else(node_object);
-    name.or_else(name_in_ovs).unwrap_or_else(host_name)
+    config
+        .nodes
+        .name
+        .clone()
+        .or_else(node_object)
+        .or_else(name_in_ovs)
+        .unwrap_or_else(host_name)
 }
 
 pub(crate) fn host_name() -> String {

@@ -469,8 +469,12 @@ impl Collector for Samples {
 fn process_usage() -> Option<(f64, f64)> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // Skip the command name, which may contain spaces and parentheses.
-    let fields = stat.rsplit_once(')')?.1.split_whitespace();
-    let fields: Vec<f64> = fields.map(|field| field.parse().unwrap_or(0.0)).collect();
+    let fields: Vec<f64> = stat
+        .rsplit_once(')')?
+        .1
+        .split_whitespace()
+        .map(|field| field.parse().unwrap_or(0.0))
+        .collect();
     // Fields 14, 15 (ticks of 10 ms) and 24 (pages) of proc(5); `fields` starts at field 3.
     let field = |index: usize| fields.get(index).copied().unwrap_or(0.0);
     let user = field(11);

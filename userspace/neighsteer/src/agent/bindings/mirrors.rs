@@ -78,8 +78,10 @@ impl Mirrors {
     /// Returns `true` if the source on any bridge has a row for `ip`.
     #[must_use]
     pub fn source_knows(&self, ip: IpAddr) -> bool {
-        let mut mirrors = self.set.mirrors.values();
-        mirrors.any(|mirror| mirror.source_learnt(ip).is_some())
+        self.set
+            .mirrors
+            .values()
+            .any(|mirror| mirror.source_learnt(ip).is_some())
     }
 
     /// Returns the mirror for `bridge`.

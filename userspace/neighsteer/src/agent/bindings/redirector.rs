@@ -142,11 +142,12 @@ impl Redirector {
     /// a writer report was applied. A failed write withdraws all redirects on that bridge.
     /// Cancel-safe.
     pub(crate) async fn due(&mut self) {
-        let deadlines = self.bridges.values();
-        let deadline = deadlines
+        let deadline = self
+            .bridges
+            .values()
             .filter_map(|bridge| bridge.redirects.next_deadline())
-            .min();
-        let deadline = deadline.map(|at| self.clock.instant(at).into());
+            .min()
+            .map(|at| self.clock.instant(at).into());
         tokio::select! {
             () = if_any(deadline.map(sleep_until)) => {}
             Some((name, report)) = self.reports.recv() => match (self.bridges.get_mut(&name), report) {

@@ -66,11 +66,12 @@ where
 
     /// Replaces the set of monitored ports. Returns `true` if all their rows have already arrived.
     pub(crate) fn cover(&mut self, ports: BTreeSet<Arc<str>>) -> bool {
-        let covered = self.covered.cover(&self.client, ports);
-        covered.unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot monitor the MAC bindings");
-            false
-        })
+        self.covered
+            .cover(&self.client, ports)
+            .unwrap_or_else(|error| {
+                tracing::error!(%error, "cannot monitor the MAC bindings");
+                false
+            })
     }
 
     /// Requests a lock. From now on, a transaction commits only while the lock is held.

@@ -64,8 +64,10 @@ fn default_interface(routes: &str) -> Option<&str> {
             None
         }
     };
-    let defaults = routes.lines().skip(1).filter_map(default);
-    defaults
+    routes
+        .lines()
+        .skip(1)
+        .filter_map(default)
         .min_by_key(|(metric, _)| *metric)
         .map(|(_, interface)| interface)
 }
@@ -150,17 +152,17 @@ fn attach_targets(
     interfaces: &[Arc<str>],
     links: &LinkTable,
 ) -> impl Iterator<Item = (Arc<str>, Behind)> {
-    let existing = links
+    links
         .values()
-        .filter(|link| interfaces.contains(&link.name));
-    existing.filter_map(|link| {
-        let policy = Policy {
-            bridge_mac: link.mac?.0,
-            gateway_vlan: None,
-            node_addresses: NodeAddresses::NONE,
-        };
-        Some((Arc::clone(&link.name), Behind::Network(policy)))
-    })
+        .filter(|link| interfaces.contains(&link.name))
+        .filter_map(|link| {
+            let policy = Policy {
+                bridge_mac: link.mac?.0,
+                gateway_vlan: None,
+                node_addresses: NodeAddresses::NONE,
+            };
+            Some((Arc::clone(&link.name), Behind::Network(policy)))
+        })
 }
 
 fn answer(

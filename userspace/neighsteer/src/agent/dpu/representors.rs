@@ -190,9 +190,11 @@ impl HostSide {
     /// queues interfaces without switch attributes, since a driver may add them late. Returns
     /// `true` if anything was queued.
     pub fn read_again(&mut self, plain: bool) -> bool {
-        let readings = self.dpu.representors.readings();
-        let candidates =
-            readings.filter(|(_, reading)| reading.is_err() || plain && **reading == Ok(None));
+        let candidates = self
+            .dpu
+            .representors
+            .readings()
+            .filter(|(_, reading)| reading.is_err() || plain && **reading == Ok(None));
         self.to_reread = candidates.map(|(name, _)| Arc::clone(name)).collect();
         !self.to_reread.is_empty()
     }
@@ -227,8 +229,10 @@ impl HostSide {
         let configured: Vec<Arc<str>> = representors.configured().names().cloned().collect();
         for name in configured {
             let by_name = self.links.iter().find(|(_, link)| link.name == name);
-            let last = self.indexes.get(&name);
-            let last = last.and_then(|index| self.links.get_key_value(index));
+            let last = self
+                .indexes
+                .get(&name)
+                .and_then(|index| self.links.get_key_value(index));
             let Some((index, link)) = by_name.or(last) else {
                 // The interface is gone. The next one with the configured name takes its place.
                 self.indexes.remove(&name);
@@ -252,14 +256,16 @@ mod tests {
     use crate::{datapath::netlink::Link, fixtures::Node};
 
     fn table(links: &[(u32, &str)]) -> LinkTable {
-        let links = links.iter().map(|(index, name)| {
-            let link = Link {
-                name: (*name).into(),
-                mac: None,
-            };
-            (*index, link)
-        });
-        links.collect()
+        links
+            .iter()
+            .map(|(index, name)| {
+                let link = Link {
+                    name: (*name).into(),
+                    mac: None,
+                };
+                (*index, link)
+            })
+            .collect()
     }
 
     fn on_dpu(named: &str) -> HostSide {
@@ -272,8 +278,11 @@ mod tests {
     }
 
     fn host_port(host: &HostSide, ports: &[&str]) -> Option<String> {
-        let host_port = host.dpu.representors.host_of("br-ex", true, ports);
-        host_port.ok().map(str::to_owned)
+        host.dpu
+            .representors
+            .host_of("br-ex", true, ports)
+            .ok()
+            .map(str::to_owned)
     }
 
     #[test]

@@ -43,8 +43,10 @@ impl Driver {
                     mirrors: self.mirrors.as_ref(),
                     nodes: self.nodes.as_ref(),
                 };
-                let entries = self.neighbours.entries(known).into_iter();
-                let neighbors: Vec<_> = entries
+                let neighbors: Vec<_> = self
+                    .neighbours
+                    .entries(known)
+                    .into_iter()
                     .map(|entry| neighbor(entry.listed, entry.routers_not_read, entry.record))
                     .collect();
                 serde_json::to_value(neighbors)?

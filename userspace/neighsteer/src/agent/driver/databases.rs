@@ -93,8 +93,13 @@ impl Driver {
 
     /// Updates the southbound monitor to include every datapath referenced by a known port binding.
     pub(super) fn cover_datapaths(&mut self) {
-        let bindings = self.model.rows().port_bindings.values();
-        let datapaths: BTreeSet<Uuid> = bindings.map(|binding| binding.datapath).collect();
+        let datapaths: BTreeSet<Uuid> = self
+            .model
+            .rows()
+            .port_bindings
+            .values()
+            .map(|binding| binding.datapath)
+            .collect();
         if datapaths != self.datapaths {
             let clauses = datapaths.iter().map(|uuid| Clause::equal("_uuid", *uuid));
             let condition = MonitorCondition::AnyOf(clauses.collect());

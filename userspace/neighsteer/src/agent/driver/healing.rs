@@ -194,11 +194,14 @@ impl Driver {
     }
 
     pub(super) fn healing_status(&self) -> BTreeMap<Arc<str>, Status> {
-        let groups = self.model.topology().groups.iter();
-        let statuses = groups.filter_map(|group| {
-            let status = self.healers.status(group, sources!(self, &group.bridge))?;
-            Some((Arc::clone(&group.bridge), status))
-        });
-        statuses.collect()
+        self.model
+            .topology()
+            .groups
+            .iter()
+            .filter_map(|group| {
+                let status = self.healers.status(group, sources!(self, &group.bridge))?;
+                Some((Arc::clone(&group.bridge), status))
+            })
+            .collect()
     }
 }

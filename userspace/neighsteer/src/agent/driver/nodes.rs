@@ -46,10 +46,10 @@ impl Driver {
                 .as_ref()
                 .and_then(|mirrors| mirrors.of_bridge(&group.bridge));
             nodes.observe(group, |ip| {
-                let mut rows = mirror
+                let source = mirror
                     .into_iter()
-                    .flat_map(|mirror| mirror.macs_by_router(ip));
-                let source = rows.find(|(port, _)| **port == group.source.external_port);
+                    .flat_map(|mirror| mirror.macs_by_router(ip))
+                    .find(|(port, _)| **port == group.source.external_port);
                 [
                     self.neighbours.host_mac(&group.bridge, ip),
                     source.map(|(_, mac)| mac),
@@ -75,8 +75,9 @@ pub(super) fn members(
     config: &Config,
     nodes: Option<&NodeBindings>,
 ) -> GroupMembers {
-    let nodes = nodes.map(|nodes| nodes.node_ips(&group.bridge));
-    let nodes = nodes.unwrap_or_default();
+    let nodes = nodes
+        .map(|nodes| nodes.node_ips(&group.bridge))
+        .unwrap_or_default();
     let node_ips = &nodes.not_mirrored | &config.node_addresses;
     GroupMembers {
         nodes: Arc::new(nodes.asked),

@@ -24,11 +24,14 @@ const MAX_LOGGED_REASONS: usize = 5;
 impl Driver {
     pub(super) fn groups_changed(&mut self) {
         let topology = self.model.topology();
-        let groups = topology.groups.iter().map(|group| {
-            let source = Arc::clone(&group.source.name);
-            (Arc::clone(&group.bridge), (source, group.followers.len()))
-        });
-        let groups: Sources = groups.collect();
+        let groups: Sources = topology
+            .groups
+            .iter()
+            .map(|group| {
+                let source = Arc::clone(&group.source.name);
+                (Arc::clone(&group.bridge), (source, group.followers.len()))
+            })
+            .collect();
         for (bridge, (source, followers)) in &groups {
             match self.sources.get(bridge) {
                 Some((previous, _)) if previous != source => {
@@ -42,8 +45,12 @@ impl Driver {
         }
         for (bridge, (previous, _)) in &self.sources {
             if !groups.contains_key(bridge) {
-                let skipped = topology.skipped.iter().take(MAX_LOGGED_REASONS);
-                let skipped = skipped.map(ToString::to_string).collect::<Vec<_>>();
+                let skipped = topology
+                    .skipped
+                    .iter()
+                    .take(MAX_LOGGED_REASONS)
+                    .map(ToString::to_string)
+                    .collect::<Vec<_>>();
                 tracing::warn!(%bridge, source = %previous, skipped = skipped.join("; "), "a bridge has no usable gateway router any more, and is not steered");
             }
         }
@@ -88,15 +95,18 @@ impl Driver {
         }
         let mirrored = || groups.iter().filter(|group| duties.mirrors(&group.bridge));
         self.resolvers.serve(mirrored());
-        let followers = mirrored().flat_map(|group| &group.followers);
-        let followers = followers.map(|router| Arc::clone(&router.name)).collect();
+        let followers = mirrored()
+            .flat_map(|group| &group.followers)
+            .map(|router| Arc::clone(&router.name))
+            .collect();
         self.scans.scanners.retain(&followers);
 
-        let members = mirrored().map(|group| {
-            let members = nodes::members(group, &self.config, self.nodes.as_ref());
-            (Arc::clone(&group.bridge), members)
-        });
-        let members = members.collect();
+        let members = mirrored()
+            .map(|group| {
+                let members = nodes::members(group, &self.config, self.nodes.as_ref());
+                (Arc::clone(&group.bridge), members)
+            })
+            .collect();
         let modes = mirrored().map(|group| {
             let mode = Mode {
                 setting: self.config.mirror_to,

@@ -43,8 +43,10 @@ impl Driver {
     pub(super) fn update_redirects(&mut self, announced: Option<(&str, &[Announcement])>) {
         self.cover_routing();
         for group in &self.model.topology().groups {
-            let mirror = self.mirrors.as_ref();
-            let mirror = mirror.and_then(|mirrors| mirrors.of_bridge(&group.bridge));
+            let mirror = self
+                .mirrors
+                .as_ref()
+                .and_then(|mirrors| mirrors.of_bridge(&group.bridge));
             let rows = |ip| Bindings {
                 is_static: self
                     .nodes
@@ -52,8 +54,10 @@ impl Driver {
                     .is_some_and(|nodes| nodes.rows.has_row(ip)),
                 ..mirror.map(|mirror| mirror.bindings(ip)).unwrap_or_default()
             };
-            let announced = announced.filter(|(bridge, _)| *bridge == &*group.bridge);
-            let announcements = announced.map(|(_, frames)| frames).unwrap_or_default();
+            let announcements = announced
+                .filter(|(bridge, _)| *bridge == &*group.bridge)
+                .map(|(_, frames)| frames)
+                .unwrap_or_default();
             self.redirector
                 .update(group, &self.routing, announcements, rows);
         }

@@ -10,8 +10,11 @@ use crate::{agent::monitor::switch::integration_bridge, mirror::Mirror, topology
 
 impl Driver {
     fn groups_with_followers(&self) -> impl Iterator<Item = &BridgeGroup> {
-        let groups = self.model.topology().groups.iter();
-        groups.filter(|group| self.duties.mirrors(&group.bridge) && !group.followers.is_empty())
+        self.model
+            .topology()
+            .groups
+            .iter()
+            .filter(|group| self.duties.mirrors(&group.bridge) && !group.followers.is_empty())
     }
 
     pub(super) fn serve_lookup(&self) {
@@ -73,8 +76,8 @@ impl Driver {
             },
             None => report.others.clone(),
         };
-        let bridges = self.groups_with_followers().map(|group| &group.bridge);
-        bridges
+        self.groups_with_followers()
+            .map(|group| &group.bridge)
             .map(|bridge| (Arc::clone(bridge), status(bridge)))
             .collect()
     }

@@ -170,8 +170,13 @@ pub(crate) async fn run_with(
         None
     };
     let neighbours = Neighbours::from_config(&config, clock.clone());
-    let reporter = config.nodes.source.as_ref().map(sources::reporter);
-    let reporter = reporter.transpose()?.flatten();
+    let reporter = config
+        .nodes
+        .source
+        .as_ref()
+        .map(sources::reporter)
+        .transpose()?
+        .flatten();
     let manages_static_rows = manages_static_rows || !inherited.ports.is_empty();
     let nodes = if manages_static_rows {
         Some(NodeBindings::start(

@@ -165,11 +165,12 @@ impl Driver {
 
     /// Returns the name of a disconnected database that is needed to discover new routers.
     fn lost_database(&self) -> Option<&'static str> {
-        let mut databases = [Database::OpenVSwitch.name(), Database::Northbound.name()].into_iter();
-        databases.find(|name| {
-            self.statuses
-                .get(name)
-                .is_some_and(|status| !status.connected)
-        })
+        [Database::OpenVSwitch.name(), Database::Northbound.name()]
+            .into_iter()
+            .find(|name| {
+                self.statuses
+                    .get(name)
+                    .is_some_and(|status| !status.connected)
+            })
     }
 }

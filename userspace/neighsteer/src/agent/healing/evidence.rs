@@ -103,11 +103,11 @@ impl Evidence {
     }
 
     pub(super) fn traffic(&self, (ip, mac): Path) -> Traffic {
-        let slot = self
-            .open
+        self.open
             .as_ref()
-            .and_then(|(_, paths)| paths.get_ref().slot(ip, mac));
-        slot.map(Traffic::from).unwrap_or_default()
+            .and_then(|(_, paths)| paths.get_ref().slot(ip, mac))
+            .map(Traffic::from)
+            .unwrap_or_default()
     }
 }
 

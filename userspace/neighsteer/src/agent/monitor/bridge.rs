@@ -209,10 +209,11 @@ impl Bridge {
         self.own
             .read(&self.neighbors, &self.gateway, group.bridge_mac, read_at);
 
-        let uplink = group
+        let last_frame = group
             .counted_interfaces()
-            .filter_map(|name| counted.get(name));
-        let last_frame = uplink.filter_map(Counted::last_frame).max();
+            .filter_map(|name| counted.get(name))
+            .filter_map(Counted::last_frame)
+            .max();
         let last_frame = last_frame.max(self.destinations.last_answered());
         if self.carrier.read(reading.links, last_frame, read_at) {
             self.destinations.ignore_until(read_at);

@@ -73,16 +73,18 @@ pub(super) struct Counted {
 impl Counted {
     /// Total incoming ARP and NDP frames. The counters are pinned, so they survive a reattach.
     pub(super) fn frames(&self) -> u64 {
-        let counters = self.counters.iter();
-        let incoming = counters.filter(|counter| counter.direction == Direction::Ingress);
-        incoming.map(|counter| counter.packets).sum()
+        self.counters
+            .iter()
+            .filter(|counter| counter.direction == Direction::Ingress)
+            .map(|counter| counter.packets)
+            .sum()
     }
 
     /// The time of the last incoming ARP or NDP frame.
     pub(super) fn last_frame(&self) -> Option<Millis> {
-        let counters = self.counters.iter();
-        let incoming = counters.filter(|counter| counter.direction == Direction::Ingress);
-        incoming
+        self.counters
+            .iter()
+            .filter(|counter| counter.direction == Direction::Ingress)
             .map(|counter| millis_from_ns(counter.last_seen_ns))
             .max()
     }
@@ -200,19 +202,21 @@ fn requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
 }
 
 fn links(interfaces: &[Arc<str>]) -> Option<BTreeMap<Arc<str>, LinkState>> {
-    let links = interfaces.iter().map(|interface| {
-        let read = netlink::carrier(interface)
-            .inspect_err(|error| tracing::debug!(%interface, %error, "the carrier is not read"));
-        let (has_carrier, losses) = read.ok()?;
-        Some((
-            Arc::clone(interface),
-            LinkState {
-                has_carrier,
-                losses,
-            },
-        ))
-    });
-    links.collect()
+    interfaces
+        .iter()
+        .map(|interface| {
+            let (has_carrier, losses) = netlink::carrier(interface)
+                .inspect_err(|error| tracing::debug!(%interface, %error, "the carrier is not read"))
+                .ok()?;
+            Some((
+                Arc::clone(interface),
+                LinkState {
+                    has_carrier,
+                    losses,
+                },
+            ))
+        })
+        .collect()
 }
 
 fn destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {

@@ -21,12 +21,15 @@ use crate::{
 /// are, plus the Open vSwitch run directory.
 pub(crate) fn ovn_directories(connection: &Connection) -> BTreeSet<PathBuf> {
     let southbound = connection.southbound.iter().flatten();
-    let sockets = connection.northbound.iter().chain(southbound);
-    let socket_directories = sockets.filter_map(|remote| match remote {
-        Remote::Unix(path) => path.parent().map(PathBuf::from),
-        Remote::Tcp { .. } | Remote::Ssl { .. } => None,
-    });
-    let directories = socket_directories.chain([connection.ovs_run_directory.clone()]);
+    let directories = connection
+        .northbound
+        .iter()
+        .chain(southbound)
+        .filter_map(|remote| match remote {
+            Remote::Unix(path) => path.parent().map(PathBuf::from),
+            Remote::Tcp { .. } | Remote::Ssl { .. } => None,
+        })
+        .chain([connection.ovs_run_directory.clone()]);
     // In a pod, the same directory may be reachable through two paths.
     directories
         .map(|path| path.canonicalize().unwrap_or(path))

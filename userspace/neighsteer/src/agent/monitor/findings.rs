@@ -106,12 +106,12 @@ impl Neighbours {
 
         // Inspections cannot see that static bindings have switched to a node's new MAC, so
         // failover findings take precedence.
-        let failovers = known
+        let failovers: Vec<_> = known
             .nodes
             .iter()
             .flat_map(|nodes| nodes.probes.failovers.active())
-            .map(Diagnosis::from);
-        let failovers: Vec<_> = failovers.collect();
+            .map(Diagnosis::from)
+            .collect();
         let is_same = |one: &Diagnosis, other: &Diagnosis| {
             (one.cause, &one.bridge, &one.subject) == (other.cause, &other.bridge, &other.subject)
         };

@@ -168,8 +168,8 @@ pub(super) async fn dump(
 /// Estimates the size of a dump. Flows with many actions, such as an output to every router, are
 /// weighted as several entries.
 fn entries(flows: &[InstalledFlow]) -> usize {
-    let sizes = flows
+    flows
         .iter()
-        .map(|installed| 1 + installed.flow.actions.len() / 32);
-    sizes.sum()
+        .map(|installed| 1 + installed.flow.actions.len() / 32)
+        .sum()
 }

@@ -159,8 +159,12 @@ fn hex(event: &Event) -> String {
     let tag = event
         .outer_tag
         .map(|tag| [tag.tpid.to_be_bytes(), tag.tci.to_be_bytes()].concat());
-    let bytes = addresses.iter().chain(tag.iter().flatten()).chain(rest);
-    bytes.map(|byte| format!("{byte:02x}")).collect()
+    addresses
+        .iter()
+        .chain(tag.iter().flatten())
+        .chain(rest)
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 #[cfg(test)]

@@ -102,11 +102,13 @@ impl Host {
         // Skip the query if the 8021q module is not loaded. There can be no VLAN interfaces, and
         // the kernel would list every other interface instead.
         if fs::exists("/proc/thread-self/net/vlan").unwrap_or(true) {
-            let ports = ports.filter_map(|name| Some((if_nametoindex(&**name).ok()?, name)));
-            let ports: BTreeMap<_, _> = ports.collect();
+            let ports: BTreeMap<_, _> = ports
+                .filter_map(|name| Some((if_nametoindex(&**name).ok()?, name)))
+                .collect();
             let vlans = netlink::vlans()
-                .inspect_err(|error| tracing::debug!(%error, "the host's VLANs are not read"));
-            let vlans = vlans.into_iter().flatten();
+                .inspect_err(|error| tracing::debug!(%error, "the host's VLANs are not read"))
+                .into_iter()
+                .flatten();
             host.vlans.extend(
                 vlans.filter_map(|(parent, id)| Some((Arc::clone(ports.get(&parent)?), id))),
             );
@@ -115,16 +117,18 @@ impl Host {
     }
 
     pub(super) fn into_addresses(self) -> BTreeMap<String, Vec<IpAddr>> {
-        let names = self.0.keys();
-        names
+        self.0
+            .keys()
             .map(|name| (name.to_string(), self.addresses(name)))
             .collect()
     }
 }
 
 fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
-    let ipv4 = address.as_sockaddr_in().map(|socket| socket.ip().into());
-    ipv4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
+    address
+        .as_sockaddr_in()
+        .map(|socket| socket.ip().into())
+        .or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
 }
 
 /// Returns `true` if `interface` answers ARP requests for another interface's address, even when

@@ -72,11 +72,13 @@ pub(crate) fn node_event(incident: &Incident, node: &str) -> NodeEvent {
     let is_warning = !incident.is_over;
     let cause = incident.cause().to_string();
     // Kubernetes reasons are UpperCamelCase, such as `AddressDisputed`.
-    let words = cause.split('-').map(|word| {
-        let (first, rest) = word.split_at(1);
-        first.to_ascii_uppercase() + rest
-    });
-    let reason: String = words.collect();
+    let reason: String = cause
+        .split('-')
+        .map(|word| {
+            let (first, rest) = word.split_at(1);
+            first.to_ascii_uppercase() + rest
+        })
+        .collect();
     NodeEvent {
         node: node.to_owned(),
         reason: if is_warning { reason } else { reason + "Over" },

@@ -50,7 +50,7 @@ pub(super) fn tables() -> Vec<KernelTableUse> {
 /// The IPv4 and IPv6 neighbour tables with a breakdown of their entries; `overflows` is always 0.
 /// This uses netlink, and works in any network namespace.
 pub(crate) fn listed_tables() -> Vec<KernelTableUse> {
-    let tables = FAMILIES
+    FAMILIES
         .into_iter()
         .filter_map(|(address_family, family, ..)| {
             let (entries, most) = neighbour_tables::size(address_family).ok()?;
@@ -63,16 +63,18 @@ pub(crate) fn listed_tables() -> Vec<KernelTableUse> {
                 host: host_entries(address_family),
                 overflows: 0,
             })
-        });
-    tables.collect()
+        })
+        .collect()
 }
 
 fn host_entries(family: AddressFamily) -> Option<HostEntries> {
     let interfaces = neighbour_tables::by_interface(family)
         .inspect_err(|error| tracing::debug!(%error, "the host's neighbours are not counted"))
         .ok()?;
-    let used = interfaces.iter().filter(|(_, entries)| entries.counted > 0);
-    let busiest = used.max_by_key(|(_, entries)| entries.counted);
+    let busiest = interfaces
+        .iter()
+        .filter(|(_, entries)| entries.counted > 0)
+        .max_by_key(|(_, entries)| entries.counted);
     let busiest = busiest.and_then(|(index, entries)| {
         Some(BusiestInterface {
             name: if_indextoname(*index).ok()?.to_string_lossy().into_owned(),

@@ -303,8 +303,9 @@ impl Neighbours {
     /// The groups that this agent neither steers nor mirrors.
     fn unsteered<'a>(&self, topology: &'a Topology) -> Vec<&'a BridgeGroup> {
         let is_steered = |bridge: &Bridge| matches!(bridge.mode, AgentMode::Steering { .. });
-        let groups = topology.groups.iter();
-        groups
+        topology
+            .groups
+            .iter()
             .filter(|group| !self.bridges.get(&group.bridge).is_some_and(is_steered))
             .collect()
     }
@@ -379,10 +380,9 @@ impl Neighbours {
         let bridge = self.bridges.get(&group.bridge);
         let neighbour =
             bridge.and_then(|bridge| bridge.neighbors.get(VlanAddress { vlan, address }));
-        let claims = neighbour
+        neighbour
             .into_iter()
-            .flat_map(|neighbour| neighbour.claims.iter().rev());
-        claims
+            .flat_map(|neighbour| neighbour.claims.iter().rev())
             .filter(|claim| claim.port.is_some())
             .map(|claim| (claim.mac, claim.last))
     }
@@ -465,10 +465,9 @@ fn bindings<'a>(
     known: Known<'a>,
     southbound: Option<&'a Southbound>,
 ) -> Option<Bindings<'a>> {
-    let mirror = known
+    known
         .mirrors
-        .and_then(|mirrors| mirrors.of_bridge(&group.bridge));
-    mirror
+        .and_then(|mirrors| mirrors.of_bridge(&group.bridge))
         .map(Bindings::from)
         .or_else(|| southbound?.table()?.of_group(group))
 }

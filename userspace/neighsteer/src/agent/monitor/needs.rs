@@ -99,15 +99,17 @@ impl Needs {
     }
 
     pub(crate) fn verdicts(&self) -> BTreeMap<Arc<str>, Need<String>> {
-        let verdicts = self.loads.iter().map(|(bridge, load)| {
-            let load = Load {
-                setup: self.setup(bridge),
-                observed: self.observed.get(bridge).copied().unwrap_or_default(),
-                ..load.clone()
-            };
-            (Arc::clone(bridge), load.need())
-        });
-        verdicts.collect()
+        self.loads
+            .iter()
+            .map(|(bridge, load)| {
+                let load = Load {
+                    setup: self.setup(bridge),
+                    observed: self.observed.get(bridge).copied().unwrap_or_default(),
+                    ..load.clone()
+                };
+                (Arc::clone(bridge), load.need())
+            })
+            .collect()
     }
 }
 

@@ -249,12 +249,15 @@ impl NodeChecks {
             may_retrace: budget.has_reserve(Urgency::Change, now),
         };
         let has_changed = std::mem::take(&mut self.has_changed);
-        let bridges = self.groups.iter().map(|group| {
-            let mut traces = self.traces.remove(&group.bridge).unwrap_or_default();
-            traces.are_outdated |= has_changed;
-            (Subject::new(group, rows), traces)
-        });
-        let bridges = bridges.collect();
+        let bridges = self
+            .groups
+            .iter()
+            .map(|group| {
+                let mut traces = self.traces.remove(&group.bridge).unwrap_or_default();
+                traces.are_outdated |= has_changed;
+                (Subject::new(group, rows), traces)
+            })
+            .collect();
         let switch = self.switch.clone();
         let clock = self.clock.clone();
         self.flows.spawn(async move {

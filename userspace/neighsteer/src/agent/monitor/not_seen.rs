@@ -27,9 +27,10 @@ impl Neighbours {
     /// are omitted, because they either don't affect the check of the node's first packets or are
     /// already reported by `status`.
     pub(crate) fn unchecked_bridges(&self) -> BTreeMap<Arc<str>, String> {
-        let failures = self.node_checks.unchecked.sentences(&self.incidents);
-        let flows = failures.filter(|(_, input, _)| *input == Input::Flows);
-        flows
+        self.node_checks
+            .unchecked
+            .sentences(&self.incidents)
+            .filter(|(_, input, _)| *input == Input::Flows)
             .map(|(bridge, _, sentence)| (Arc::clone(bridge), sentence))
             .collect()
     }
@@ -37,14 +38,20 @@ impl Neighbours {
     /// Returns a message for each bridge explaining which incidents are currently undetectable and
     /// why.
     pub(crate) fn not_seen(&self) -> BTreeMap<Arc<str>, String> {
-        let blind_spots = self.bridges.iter();
-        let blind_spots =
-            blind_spots.filter_map(|(name, bridge)| Some((name, bridge.blind_spot?.to_string())));
-        let startup_faults = self.node_checks.history.of_startup();
-        let startup_faults =
-            startup_faults.filter_map(|fault| Some((fault.bridge.as_ref()?, fault.to_string())));
-        let failures = self.node_checks.unchecked.sentences(&self.incidents);
-        let failures = failures.map(|(bridge, _, sentence)| (bridge, sentence));
+        let blind_spots = self
+            .bridges
+            .iter()
+            .filter_map(|(name, bridge)| Some((name, bridge.blind_spot?.to_string())));
+        let startup_faults = self
+            .node_checks
+            .history
+            .of_startup()
+            .filter_map(|fault| Some((fault.bridge.as_ref()?, fault.to_string())));
+        let failures = self
+            .node_checks
+            .unchecked
+            .sentences(&self.incidents)
+            .map(|(bridge, _, sentence)| (bridge, sentence));
         let mut messages = BTreeMap::<Arc<str>, String>::new();
         for (bridge, sentence) in blind_spots.chain(failures).chain(startup_faults) {
             let text = messages.entry(Arc::clone(bridge)).or_default();

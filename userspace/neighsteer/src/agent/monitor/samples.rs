@@ -49,9 +49,10 @@ impl Neighbours {
                 )
             };
             // Duplicate address detection sends from the unspecified address.
-            let seen = neighbors.neighbours().map(|(key, _)| key);
-            let seen = seen.filter(|key| !key.address.is_unspecified());
-            let neighbours = seen
+            let neighbours = neighbors
+                .neighbours()
+                .map(|(key, _)| key)
+                .filter(|key| !key.address.is_unspecified())
                 .filter(|key| key.vlan != gateway.vlan() || !is_own(key.address))
                 .count();
             samples.add(metrics::NEIGHBOURS, [bridge], neighbours as f64);

@@ -63,8 +63,10 @@ pub(super) struct FdbReader {
 
 /// The bridge that ovn-controller writes flows to.
 pub(crate) fn integration_bridge(rows: &Rows) -> Arc<str> {
-    let mut roots = rows.open_vswitch.values();
-    let named = roots.find_map(|row| row.external_ids.get("ovn-bridge"));
+    let named = rows
+        .open_vswitch
+        .values()
+        .find_map(|row| row.external_ids.get("ovn-bridge"));
     named
         .cloned()
         .unwrap_or_else(|| DEFAULT_INTEGRATION_BRIDGE.into())
@@ -145,11 +147,13 @@ pub(super) async fn read_meters(
 
 /// Maps FDB entries to the names of their ports.
 pub(super) fn named(entries: Vec<FdbEntry>, names: &PortNames) -> BTreeMap<FdbKey, Arc<str>> {
-    let ports = entries.into_iter().filter_map(|entry| {
-        let name = names.name(entry.port?);
-        Some(((entry.vlan, entry.mac), name))
-    });
-    ports.collect()
+    entries
+        .into_iter()
+        .filter_map(|entry| {
+            let name = names.name(entry.port?);
+            Some(((entry.vlan, entry.mac), name))
+        })
+        .collect()
 }
 
 /// Parses the current and maximum number of FDB entries from the output of `fdb/stats-show`.
@@ -190,21 +194,27 @@ async fn meters(
     let Some(dropped) = dropped else {
         return Ok(());
     };
-    let drops = meters.iter().map(|meter| {
-        let before = dropped.get(&meter.number).copied().unwrap_or_default();
-        (
-            meter.number,
-            meter.dropped.checked_sub(before).unwrap_or(meter.dropped),
-        )
-    });
-    let drops: BTreeMap<_, _> = drops.filter(|(_, new)| *new > 0).collect();
+    let drops: BTreeMap<_, _> = meters
+        .iter()
+        .map(|meter| {
+            let before = dropped.get(&meter.number).copied().unwrap_or_default();
+            (
+                meter.number,
+                meter.dropped.checked_sub(before).unwrap_or(meter.dropped),
+            )
+        })
+        .filter(|(_, new)| *new > 0)
+        .collect();
     if drops.is_empty() {
         return Ok(());
     }
 
     let names = read_meter_names(run_directory).await?;
-    let rates = switch.meter_rates(bridge).await?.into_iter();
-    let rates = rates.filter(|(number, _)| drops.contains_key(number));
+    let rates = switch
+        .meter_rates(bridge)
+        .await?
+        .into_iter()
+        .filter(|(number, _)| drops.contains_key(number));
     snapshot.rates = rates
         .filter_map(|(number, rate)| Some((names.get(&number)?.clone(), rate)))
         .collect();
@@ -222,9 +232,10 @@ async fn read_meter_names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, 
         .into_iter()
         .chain([OPENSHIFT_RUN_DIRECTORY])
         .map(Path::new);
-    let mut directories = [run_directory].into_iter().chain(defaults);
-    let control =
-        directories.find_map(|directory| UnixCtl::of_daemon(directory, "ovn-controller").ok());
+    let control = [run_directory]
+        .into_iter()
+        .chain(defaults)
+        .find_map(|directory| UnixCtl::of_daemon(directory, "ovn-controller").ok());
     let control = control.ok_or_else(|| anyhow::anyhow!("ovn-controller has no control socket"))?;
     let text = control.call("meter-table-list", &[]).await?;
     Ok(meter_names(&text))
@@ -232,12 +243,13 @@ async fn read_meter_names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, 
 
 /// Parses lines such as `arp-rate-limiter: 3`, stripping the `__` suffix from fair meters.
 fn meter_names(text: &str) -> BTreeMap<u32, String> {
-    let names = text.lines().filter_map(|line| {
-        let (name, number) = line.rsplit_once(':')?;
-        let name = name.split("__").next()?.trim();
-        Some((number.trim().parse().ok()?, name.to_owned()))
-    });
-    names.collect()
+    text.lines()
+        .filter_map(|line| {
+            let (name, number) = line.rsplit_once(':')?;
+            let name = name.split("__").next()?.trim();
+            Some((number.trim().parse().ok()?, name.to_owned()))
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -33,15 +33,20 @@ pub(crate) struct Losses(BTreeMap<Arc<str>, (u64, Instant)>);
 
 impl Losses {
     pub(crate) fn update(&mut self, statuses: &Statuses, now: Instant) {
-        let with_losses = statuses.iter().filter(|(_, status)| status.flows_lost > 0);
-        let losses = with_losses.map(|(bridge, status)| {
-            let previous = self.0.get(bridge).copied();
-            let previous = previous.filter(|(lost, _)| *lost == status.flows_lost);
-            (
-                Arc::clone(bridge),
-                previous.unwrap_or((status.flows_lost, now)),
-            )
-        });
+        let losses = statuses
+            .iter()
+            .filter(|(_, status)| status.flows_lost > 0)
+            .map(|(bridge, status)| {
+                let previous = self
+                    .0
+                    .get(bridge)
+                    .copied()
+                    .filter(|(lost, _)| *lost == status.flows_lost);
+                (
+                    Arc::clone(bridge),
+                    previous.unwrap_or((status.flows_lost, now)),
+                )
+            });
         self.0 = losses.collect();
     }
 
@@ -54,16 +59,17 @@ impl Losses {
         now: Instant,
     ) -> BTreeMap<Arc<str>, Lasting> {
         let steered = statuses.iter().filter(|(_, status)| status.flows > 0);
-        let verdicts = steered.map(|(bridge, status)| {
-            let verdict = match self.0.get(bridge) {
-                _ if !enabled => Lasting::Off,
-                Some((_, at)) if now < *at + WINDOW => Lasting::No,
-                _ if !status.watched => Lasting::Unknown,
-                _ => Lasting::Yes,
-            };
-            (Arc::clone(bridge), verdict)
-        });
-        verdicts.collect()
+        steered
+            .map(|(bridge, status)| {
+                let verdict = match self.0.get(bridge) {
+                    _ if !enabled => Lasting::Off,
+                    Some((_, at)) if now < *at + WINDOW => Lasting::No,
+                    _ if !status.watched => Lasting::Unknown,
+                    _ => Lasting::Yes,
+                };
+                (Arc::clone(bridge), verdict)
+            })
+            .collect()
     }
 }
 

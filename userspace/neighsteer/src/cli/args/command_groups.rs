@@ -25,8 +25,10 @@ pub(super) fn apply(command: Command) -> Command {
     for (heading, names) in GROUPS {
         let _ = writeln!(template, "\n{header}{heading}:{header:#}");
         for name in names {
-            let about = command.find_subcommand(name).and_then(Command::get_about);
-            let about = about.map_or_else(|| HELP.to_owned(), ToString::to_string);
+            let about = command
+                .find_subcommand(name)
+                .and_then(Command::get_about)
+                .map_or_else(|| HELP.to_owned(), ToString::to_string);
             let _ = writeln!(template, "  {literal}{name:<9}{literal:#}  {about}");
         }
     }
@@ -51,15 +53,16 @@ mod tests {
         let mut command = apply(Cli::command());
         let help = command.render_long_help().to_string();
         let (commands, _) = help.split_once("\nOptions:\n").unwrap();
-        let lines = commands.lines();
-        let listed: Vec<_> = lines
+        let listed: Vec<_> = commands
+            .lines()
             .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
             .collect();
         assert_eq!(listed[..3], ["status", "incidents", "why"]);
-        let visible = command
+        let visible: BTreeSet<_> = command
             .get_subcommands()
-            .filter(|subcommand| !subcommand.is_hide_set());
-        let visible: BTreeSet<_> = visible.map(Command::get_name).collect();
+            .filter(|subcommand| !subcommand.is_hide_set())
+            .map(Command::get_name)
+            .collect();
         assert_eq!(listed.len(), visible.len());
         assert_eq!(listed.into_iter().collect::<BTreeSet<_>>(), visible);
     }

@@ -128,8 +128,10 @@ fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<Str
 /// Formats a TOML error on one line. File contents are never quoted, in case `--config`
 /// accidentally points to a file containing secrets.
 fn syntax_error(text: &str, error: &toml::de::Error) -> anyhow::Error {
-    let before = error.span().and_then(|span| text.get(..span.start));
-    let before = before.unwrap_or_default();
+    let before = error
+        .span()
+        .and_then(|span| text.get(..span.start))
+        .unwrap_or_default();
     let line = before.split('\n').count();
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
     let message = error.message().replace('\n', ", ");
@@ -262,8 +264,9 @@ mod tests {
         ] {
             let flag = format!("--disable-udn-arp-ndp-flood{value}");
             let command = file.as_defaults(Cli::command());
-            let matches = command.try_get_matches_from(["neighsteer", "agent", &flag]);
-            let matches = matches.unwrap();
+            let matches = command
+                .try_get_matches_from(["neighsteer", "agent", &flag])
+                .unwrap();
             let agent = matches.subcommand_matches("agent").unwrap();
             assert_eq!(agent.get_flag("disable_udn_arp_ndp_flood"), is_on, "{flag}");
         }
@@ -277,8 +280,9 @@ mod tests {
             values: parse_config("keep-rows = true\nstate-dir = \"/x\"\n").unwrap(),
         };
         let command = file.as_defaults(Cli::command());
-        let matches = command.try_get_matches_from(["neighsteer", "cleanup"]);
-        let matches = matches.unwrap();
+        let matches = command
+            .try_get_matches_from(["neighsteer", "cleanup"])
+            .unwrap();
         let cleanup = matches.subcommand_matches("cleanup").unwrap();
         assert!(!cleanup.get_flag("keep_rows"));
         let directory = cleanup.get_one::<std::path::PathBuf>("state_dir");

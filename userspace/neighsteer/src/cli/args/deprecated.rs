@@ -72,8 +72,10 @@ pub(super) fn node_bindings() -> impl TypedValueParser<Value = Strategy> {
         .into_iter()
         .chain(legacy);
     PossibleValuesParser::new(names).try_map(move |input| {
-        let mut all = current.into_iter().chain(NODE_BINDINGS);
-        all.find(|(name, _)| *name == input)
+        current
+            .into_iter()
+            .chain(NODE_BINDINGS)
+            .find(|(name, _)| *name == input)
             .map(|(_, strategy)| strategy)
             .ok_or("expected static or asked")
     })
@@ -95,9 +97,9 @@ pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
     });
     let replaced = NODE_BINDINGS
         .iter()
-        .filter(|(name, _)| value("node_bindings").is_some_and(|input| input == *name));
-    let replaced = replaced.map(|(name, strategy)| {
-        format!("--node-bindings {name} is deprecated and is taken as {strategy}")
-    });
+        .filter(|(name, _)| value("node_bindings").is_some_and(|input| input == *name))
+        .map(|(name, strategy)| {
+            format!("--node-bindings {name} is deprecated and is taken as {strategy}")
+        });
     ignored.chain(replaced).collect()
 }

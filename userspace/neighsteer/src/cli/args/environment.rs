@@ -53,13 +53,13 @@ fn flags(command: &Command) -> Vec<&Arg> {
 /// Returns a warning for each `NEIGHSTEER_` variable that is unknown or ends with a carriage
 /// return. Warnings never include the value.
 pub(super) fn unknown(command: &Command) -> Vec<String> {
-    let known = flags(command)
+    let known: BTreeSet<String> = flags(command)
         .into_iter()
         .filter_map(name)
-        .flat_map(spellings);
-    let known: BTreeSet<String> = known.collect();
-    let set = env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
-    let set: BTreeSet<String> = set
+        .flat_map(spellings)
+        .collect();
+    let set: BTreeSet<String> = env::vars_os()
+        .map(|(name, _)| name.to_string_lossy().into_owned())
         .filter(|name| name.to_ascii_uppercase().starts_with(PREFIX))
         .collect();
     // Kubernetes injects these variables into every pod for each Service in its namespace.
@@ -78,10 +78,11 @@ pub(super) fn unknown(command: &Command) -> Vec<String> {
         .intersection(&known)
         .filter(has_cr)
         .map(|name| carriage_return(name));
-    let unknown = set
-        .difference(&known)
-        .filter(|name| !is_development_variable(name) && !is_service_variable(name, &services));
-    unknown.map(warning).chain(with_cr).collect()
+    set.difference(&known)
+        .filter(|name| !is_development_variable(name) && !is_service_variable(name, &services))
+        .map(warning)
+        .chain(with_cr)
+        .collect()
 }
 
 fn is_development_variable(name: &str) -> bool {
@@ -119,16 +120,17 @@ pub(super) fn refused<'a>(
     };
     let long = flag.split([' ', '[']).next()?;
     let is_on_command_line = |long: String| {
-        let mut arguments = arguments.iter().map(|argument| argument.to_string_lossy());
-        arguments.any(|argument| argument.split('=').next() == Some(&long))
+        arguments
+            .iter()
+            .map(|argument| argument.to_string_lossy())
+            .any(|argument| argument.split('=').next() == Some(&long))
     };
     if spellings(long).any(is_on_command_line) {
         return None;
     }
-    let flags = flags(command)
+    flags(command)
         .into_iter()
-        .filter(|flag| flag.get_long() == long.strip_prefix("--"));
-    flags
+        .filter(|flag| flag.get_long() == long.strip_prefix("--"))
         .filter_map(name)
         .find(|name| env::var_os(name).is_some())
 }

@@ -59,8 +59,9 @@ pub(crate) fn validate() -> impl TypedValueParser<Value = Validate> {
         })
     });
     PossibleValuesParser::new(values).try_map(|name| {
-        let mut all = Validate::ALL.into_iter();
-        all.find(|action| action.name() == name)
+        Validate::ALL
+            .into_iter()
+            .find(|action| action.name() == name)
             .ok_or("no such action")
     })
 }

@@ -19,10 +19,10 @@ pub(super) fn add_aliases(command: Command) -> Command {
 /// Swaps "neighbor" and "neighbour" in a name; `None` if the name has neither.
 pub(super) fn other(name: &str) -> Option<String> {
     let spellings = [("neighbor", "neighbour"), ("NEIGHBOR", "NEIGHBOUR")];
-    let mut both_ways = spellings
+    let (from, to) = spellings
         .into_iter()
-        .flat_map(|(us, uk)| [(us, uk), (uk, us)]);
-    let (from, to) = both_ways.find(|(from, _)| name.contains(from))?;
+        .flat_map(|(us, uk)| [(us, uk), (uk, us)])
+        .find(|(from, _)| name.contains(from))?;
     Some(name.replace(from, to))
 }
 

@@ -29,10 +29,10 @@ use crate::{
 impl Bundle {
     /// Returns the agent's recorded response to `command`.
     pub(crate) fn answer<T: DeserializeOwned>(&self, command: Command) -> anyhow::Result<T> {
-        let part = parts::ANSWERS
+        let (_, name) = parts::ANSWERS
             .iter()
-            .find(|(recorded, _)| *recorded == command);
-        let (_, name) = part.context("a bundle has no answer to this command")?;
+            .find(|(recorded, _)| *recorded == command)
+            .context("a bundle has no answer to this command")?;
         self.json(name)
     }
 

@@ -143,9 +143,9 @@ impl Bundle {
         let manifest: Manifest = serde_json::from_slice(&manifest).context(damaged(MANIFEST))?;
         for (name, at_ms) in &manifest.parts {
             Timestamp::from_millisecond(*at_ms).map_err(|_| anyhow::anyhow!(damaged(MANIFEST)))?;
-            let bytes = files.get(name);
-            let bytes =
-                bytes.with_context(|| format!("it lacks {name}, which its manifest lists"))?;
+            let bytes = files
+                .get(name)
+                .with_context(|| format!("it lacks {name}, which its manifest lists"))?;
             // Validate the agent's JSON up front. Otherwise, commands would mistake a corrupt part
             // for an agent that was not running.
             if name.starts_with(parts::AGENT_FOLDER) && name.ends_with(".json") {
@@ -187,8 +187,10 @@ impl Bundle {
             }
             (None, None) => bail!("the bundle has no {name}"),
         };
-        let parsed = str::from_utf8(bytes).map_err(Into::into).and_then(parse);
-        parsed.with_context(|| format!("the bundle's part {name} is damaged"))
+        str::from_utf8(bytes)
+            .map_err(Into::into)
+            .and_then(parse)
+            .with_context(|| format!("the bundle's part {name} is damaged"))
     }
 
     fn json<T: DeserializeOwned>(&self, name: &str) -> anyhow::Result<T> {

@@ -145,23 +145,28 @@ pub(crate) fn encode_ports(ports: Vec<PortDescription>) -> io::Result<Vec<u8>> {
 
 pub(super) fn decode_ports(text: &str) -> anyhow::Result<Vec<PortDescription>> {
     let ports: Vec<RecordedPort> = serde_json::from_str(text)?;
-    let ports = ports.into_iter().map(|port| {
-        let ofport = OfPort::from_column(Some(port.ofport));
-        Ok(PortDescription {
-            ofport: ofport.with_context(|| format!("{} is no port number", port.ofport))?,
-            name: port.name,
-            no_flood: port.no_flood,
+    ports
+        .into_iter()
+        .map(|port| {
+            let ofport = OfPort::from_column(Some(port.ofport));
+            Ok(PortDescription {
+                ofport: ofport.with_context(|| format!("{} is no port number", port.ofport))?,
+                name: port.name,
+                no_flood: port.no_flood,
+            })
         })
-    });
-    ports.collect()
+        .collect()
 }
 
 /// Encodes rows as JSON Lines, redacting any secrets.
 pub(crate) fn encode_rows(changes: &[Change]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     for change in changes {
-        let columns = change.new.iter().flat_map(Row::iter);
-        let columns = columns.map(|(name, value)| (name.into(), without_secrets(value)));
+        let columns = change
+            .new
+            .iter()
+            .flat_map(Row::iter)
+            .map(|(name, value)| (name.into(), without_secrets(value)));
         let row = RecordedRow {
             table: Arc::clone(&change.table),
             uuid: change.uuid,

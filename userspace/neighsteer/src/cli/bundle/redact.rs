@@ -35,8 +35,10 @@ fn is_secret(key: &str, value: &str) -> bool {
     let key = key.to_ascii_lowercase().replace("tnl-key", "");
     // Also check the keys of any JSON embedded in the value.
     let lower = value.to_ascii_lowercase();
-    let json_keys = lower.split("\":").zip(lower.split("\":").skip(1));
-    let json_keys = json_keys.filter_map(|(before, _)| before.rsplit('"').next());
+    let json_keys = lower
+        .split("\":")
+        .zip(lower.split("\":").skip(1))
+        .filter_map(|(before, _)| before.rsplit('"').next());
     let mut hosts = value
         .split("://")
         .skip(1)

@@ -211,9 +211,10 @@ pub(crate) async fn binding_rows<'a>(
     model: &Model,
     groups: impl IntoIterator<Item = &'a GroupMembers>,
 ) -> anyhow::Result<Vec<BindingRow>> {
-    let members = groups.into_iter();
-    let members = members.flat_map(|group| group.source.iter().chain(&group.followers));
-    let ports = members.map(|member| &member.port);
+    let ports = groups
+        .into_iter()
+        .flat_map(|group| group.source.iter().chain(&group.followers))
+        .map(|member| &member.port);
     let request = request_for_ports(MAC_BINDING, MAC_BINDING_COLUMNS, ports);
     let changes = fetch(connection, model, Database::Southbound, request).await?;
     // Match the mirror, which ignores rows without an address, and ignores IPv6 on a DPU.

@@ -50,23 +50,26 @@ pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
     if let Some(fault) = Daemon::Controller.fault(state) {
         return Some(fault);
     }
-    let mut open = open_faults(source, Cause::DaemonDown).await.into_iter();
-    open.find(|fault| {
-        fault.subject == Daemon::Southbound.name()
-            || state == DaemonState::Unknown && fault.subject == Daemon::Controller.name()
-    })
+    open_faults(source, Cause::DaemonDown)
+        .await
+        .into_iter()
+        .find(|fault| {
+            fault.subject == Daemon::Southbound.name()
+                || state == DaemonState::Unknown && fault.subject == Daemon::Controller.name()
+        })
 }
 
 /// The agent's open incidents with this cause.
 pub(crate) async fn open_faults(source: &Source, cause: Cause) -> Vec<Fault> {
     let answer = source.agent::<IncidentsAnswer>(Command::Incidents).await;
-    let open = answer
+    answer
         .unwrap_or_default()
         .open
         .0
         .into_iter()
-        .map(Fault::from);
-    open.filter(|fault| fault.is(cause)).collect()
+        .map(Fault::from)
+        .filter(|fault| fault.is(cause))
+        .collect()
 }
 
 /// Collects the data needed to check a bridge. Port flags are only available on a live node.

@@ -201,8 +201,9 @@ impl Source {
         match self {
             Self::Live { connection, .. } => live::binding_rows(connection, model, groups).await,
             Self::Recorded { bundle, bindings } => {
-                let members = groups.into_iter();
-                let members = members.flat_map(|group| group.source.iter().chain(&group.followers));
+                let members = groups
+                    .into_iter()
+                    .flat_map(|group| group.source.iter().chain(&group.followers));
                 bundle.binding_rows(
                     bindings,
                     &members.map(|member| Arc::clone(&member.port)).collect(),
@@ -265,9 +266,12 @@ impl Source {
 /// Lists the kernel interfaces that are down or have no carrier (`IFF_RUNNING` is unset). Returns
 /// an empty set on error.
 pub(crate) fn without_carrier() -> BTreeSet<String> {
-    let all = getifaddrs().into_iter().flatten();
-    let down = all.filter(|address| !address.flags.contains(InterfaceFlags::IFF_RUNNING));
-    down.map(|address| address.interface_name).collect()
+    getifaddrs()
+        .into_iter()
+        .flatten()
+        .filter(|address| !address.flags.contains(InterfaceFlags::IFF_RUNNING))
+        .map(|address| address.interface_name)
+        .collect()
 }
 
 /// Access to ovs-vswitchd: either a live control socket and run directory, or the replies recorded

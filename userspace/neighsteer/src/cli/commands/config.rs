@@ -74,12 +74,16 @@ pub(super) fn settings(parsed: &Parsed) -> anyhow::Result<Vec<Setting>> {
 }
 
 fn all_settings(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Setting>> {
-    let show_matches = matches.subcommand_matches("config");
-    let show_matches = show_matches.and_then(|matches| matches.subcommand_matches("show"));
-    let show_matches = show_matches.context("there is nothing to show")?;
-    let agent = parsed.command.find_subcommand("agent");
-    let arguments = agent.into_iter().flat_map(clap::Command::get_arguments);
-    let values = arguments.filter_map(|arg| resolve_setting(arg, show_matches, &parsed.file));
+    let show_matches = matches
+        .subcommand_matches("config")
+        .and_then(|matches| matches.subcommand_matches("show"))
+        .context("there is nothing to show")?;
+    let values = parsed
+        .command
+        .find_subcommand("agent")
+        .into_iter()
+        .flat_map(clap::Command::get_arguments)
+        .filter_map(|arg| resolve_setting(arg, show_matches, &parsed.file));
     Ok(values.collect())
 }
 

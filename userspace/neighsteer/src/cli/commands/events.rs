@@ -50,8 +50,9 @@ pub(crate) struct EventsArgs {
 /// SIGTERM or SIGINT arrives or the output is closed.
 pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let create = |path: &PathBuf| {
-        let file = File::create(path).and_then(|file| Pcapng::new(BufWriter::new(file)));
-        file.with_context(|| format!("cannot write {}", path.display()))
+        File::create(path)
+            .and_then(|file| Pcapng::new(BufWriter::new(file)))
+            .with_context(|| format!("cannot write {}", path.display()))
     };
     let mut file = args.write.as_ref().map(create).transpose()?;
     let mut stop = pin!(signals::ended_or_stdout_closed()?);

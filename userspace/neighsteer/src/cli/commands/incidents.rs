@@ -86,8 +86,11 @@ fn print(incident: &Incident, now_ms: i64, output: &mut Output<'_>) -> io::Resul
         Some(changed_ms) => format!("began {began}, changed {}", age_ms(now_ms, changed_ms)),
         None => format!("began {began}"),
     };
-    let bridge = issue.bridge.as_ref().map(|bridge| format!("{bridge}: "));
-    let bridge = bridge.unwrap_or_default();
+    let bridge = issue
+        .bridge
+        .as_ref()
+        .map(|bridge| format!("{bridge}: "))
+        .unwrap_or_default();
     let cause = incident.cause();
     writeln!(output, "{bridge}{} ({cause}, {state})", issue.what)?;
     writeln!(output, "  effect: {}", issue.effect)?;

@@ -57,8 +57,9 @@ pub(crate) struct NeighborsArgs {
 
 fn parse_wanted(text: String) -> Result<Wanted, &'static str> {
     let address = text.parse().map(Wanted::Address);
-    let wanted = address.or_else(|_| text.parse().map(Wanted::Mac));
-    wanted.map_err(|_| "neither an IP address nor a MAC address")
+    address
+        .or_else(|_| text.parse().map(Wanted::Mac))
+        .map_err(|_| "neither an IP address nor a MAC address")
 }
 
 /// Prints the neighbours that match the filters, or follows changes to them with `--watch`.

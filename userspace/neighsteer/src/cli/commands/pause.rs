@@ -110,8 +110,11 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
         northbound_error: northbound
             .filter(|database| !database.connected)
             .map(|database| {
-                let error = database.last_error.as_deref();
-                error.unwrap_or("it is not connected").to_owned()
+                database
+                    .last_error
+                    .as_deref()
+                    .unwrap_or("it is not connected")
+                    .to_owned()
             }),
     };
     let activity = activity(status);

@@ -50,8 +50,9 @@ pub(crate) fn run(
 fn render_page(page: &Path, generated: &str) -> anyhow::Result<String> {
     let name = page.display();
     let text = fs::read_to_string(page).with_context(|| format!("cannot read {name}"))?;
-    let parts = text.split_once(MARK);
-    let (preamble, _) = parts.with_context(|| format!("{name} lacks the line {MARK}"))?;
+    let (preamble, _) = text
+        .split_once(MARK)
+        .with_context(|| format!("{name} lacks the line {MARK}"))?;
     Ok(format!("{preamble}{MARK}{generated}"))
 }
 
@@ -69,15 +70,17 @@ fn pages(mut cli: clap::Command) -> Result<[(&'static str, String); 4], fmt::Err
 /// The visible, non-global flags of `neighsteer agent` that also have an environment variable and a
 /// key in the configuration file.
 fn settings(cli: &clap::Command) -> impl Iterator<Item = &Arg> {
-    let agent = cli.find_subcommand("agent").into_iter();
-    let flags = agent.flat_map(visible_arguments);
-    flags.filter(|flag| flag.get_env().is_some() && !flag.is_global_set())
+    cli.find_subcommand("agent")
+        .into_iter()
+        .flat_map(visible_arguments)
+        .filter(|flag| flag.get_env().is_some() && !flag.is_global_set())
 }
 
 fn visible_arguments(command: &clap::Command) -> impl Iterator<Item = &Arg> {
     let is_builtin = |arg: &Arg| ["help", "version"].contains(&arg.get_id().as_str());
-    let arguments = command.get_arguments();
-    arguments.filter(move |arg| !arg.is_hide_set() && !is_builtin(arg))
+    command
+        .get_arguments()
+        .filter(move |arg| !arg.is_hide_set() && !is_builtin(arg))
 }
 
 /// Renders a section for each command. Shared flags are documented once, and linked to from the
@@ -85,8 +88,9 @@ fn visible_arguments(command: &clap::Command) -> impl Iterator<Item = &Arg> {
 fn commands(cli: &clap::Command) -> Result<String, fmt::Error> {
     let mut text = String::new();
     let mut owners: BTreeMap<_, _> = settings(cli).map(|flag| (row(flag), SETTINGS)).collect();
-    let subcommands = cli.get_subcommands();
-    let visible = subcommands.filter(|sub| !sub.is_hide_set() && sub.get_name() != "help");
+    let visible = cli
+        .get_subcommands()
+        .filter(|sub| !sub.is_hide_set() && sub.get_name() != "help");
     for command in std::iter::once(cli).chain(visible) {
         let name = command.get_name();
         let about = command.get_long_about().or(command.get_about());
@@ -169,8 +173,9 @@ fn causes_table() -> Result<String, fmt::Error> {
     let mut text = "\n## All causes\n\n| Cause | Meaning |\n| --- | --- |\n".to_owned();
     for cause in Cause::all() {
         let value = cause.to_possible_value();
-        let help = value.and_then(|value| value.get_help().cloned());
-        let help = help.unwrap_or_default();
+        let help = value
+            .and_then(|value| value.get_help().cloned())
+            .unwrap_or_default();
         writeln!(
             text,
             "| [`{cause}`](../troubleshooting.md#{cause}) | {help} |"

@@ -107,8 +107,9 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
 }
 
 fn frames(neighbour: &Neighbor) -> u64 {
-    let claims = neighbour.claims.iter();
-    claims
+    neighbour
+        .claims
+        .iter()
         .map(|claim| claim.asked + claim.answered + claim.announced)
         .sum()
 }
@@ -129,8 +130,10 @@ fn widths(longest_address: u16, max_width: u16) -> [Option<u16>; 6] {
 
 /// Filters out the cells in hidden columns.
 fn visible_cells<T>(cells: [T; 6], widths: [Option<u16>; 6]) -> impl Iterator<Item = T> {
-    let cells = cells.into_iter().zip(widths);
-    cells.filter_map(|(cell, width)| width.map(|_| cell))
+    cells
+        .into_iter()
+        .zip(widths)
+        .filter_map(|(cell, width)| width.map(|_| cell))
 }
 
 /// Wraps `text` to `width` characters, breaking between words where possible.
@@ -185,14 +188,12 @@ impl View {
 
     fn sample_sent(&mut self) {
         for bridge in self.rates.keys() {
-            let on_bridge = self
+            let total = self
                 .neighbours
                 .iter()
-                .filter(|neighbour| *neighbour.bridge == **bridge);
-            let own = on_bridge
+                .filter(|neighbour| *neighbour.bridge == **bridge)
                 .flat_map(|neighbour| neighbour.claims.iter())
-                .filter(|claim| claim.port.is_none());
-            let total = own
+                .filter(|claim| claim.port.is_none())
                 .map(|claim| claim.asked + claim.answered + claim.announced)
                 .sum();
             let samples = self.sent.entry(bridge.clone()).or_default();
@@ -217,12 +218,13 @@ impl View {
     }
 
     fn incident_lines(&self, width: usize) -> Vec<String> {
-        let messages = self
+        let mut lines: Vec<_> = self
             .status
             .incidents
             .iter()
-            .map(|incident| format!("! {}", on_one_line(&incident.issue.what)));
-        let mut lines: Vec<_> = messages.flat_map(|text| wrap_text(&text, width)).collect();
+            .map(|incident| format!("! {}", on_one_line(&incident.issue.what)))
+            .flat_map(|text| wrap_text(&text, width))
+            .collect();
         if lines.is_empty() {
             lines.push("none".to_owned());
         } else if lines.len() > INCIDENT_LINES {
@@ -302,8 +304,8 @@ impl View {
             .mirror
             .values()
             .filter_map(|mirror| mirror.lag_ms)
-            .max();
-        let lag = lag.map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
+            .max()
+            .map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
         let on = if status.node.is_empty() { "" } else { " on " };
         format!(
             "neighsteer{on}{}: {current_activity}{lag}; q ends",

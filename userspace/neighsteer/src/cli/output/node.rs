@@ -38,10 +38,12 @@ impl NodeName {
         while let Some((_, subcommand_matches)) = given.subcommand() {
             given = subcommand_matches;
         }
-        let agent = parsed.command.find_subcommand("agent");
-        let flags = agent.into_iter().flat_map(clap::Command::get_arguments);
-        let flags =
-            flags.filter(|flag| ["node_name", "state_dir"].contains(&flag.get_id().as_str()));
+        let flags = parsed
+            .command
+            .find_subcommand("agent")
+            .into_iter()
+            .flat_map(clap::Command::get_arguments)
+            .filter(|flag| ["node_name", "state_dir"].contains(&flag.get_id().as_str()));
         let defaults = clap::Command::new("")
             .args(flags)
             .try_get_matches_from([""]);

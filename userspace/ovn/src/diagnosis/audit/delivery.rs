@@ -90,12 +90,13 @@ pub fn unrequested<'a>(
     translation: &'a Translation,
     deliveries: &'a [Delivery],
 ) -> impl Iterator<Item = &'a Delivery> {
-    let visits = translation.visits.iter().filter(|visit| visit.depth == 0);
-    let learnt = visits
+    let mut ports: Vec<_> = translation
+        .visits
+        .iter()
+        .filter(|visit| visit.depth == 0)
         .flat_map(|visit| &visit.steps)
-        .filter(|step| step.table == REPLIES_TABLE);
-    let outputs = learnt.flat_map(|step| &step.actions);
-    let mut ports: Vec<_> = outputs
+        .filter(|step| step.table == REPLIES_TABLE)
+        .flat_map(|step| &step.actions)
         .filter_map(|action| action.strip_prefix("output:"))
         .collect();
     deliveries.iter().filter(move |delivery| {

@@ -115,16 +115,23 @@ fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind
         let is_output = |action: &&Action| matches!(action, Action::Output(_));
         flow.actions.iter().filter(is_output).nth(1).is_some()
     };
-    let flows = observed.flows.iter().map(|installed| &installed.flow);
-    let matched_ports = flows
+    let matched_ports = observed
+        .flows
+        .iter()
+        .map(|installed| &installed.flow)
         .filter(outputs_to_several)
         .filter_map(|flow| flow.matches.in_port);
 
     let routers = group.routers().take(2).map(|router| router.ofport);
     let all = observed.ports.iter().map(|port| port.ofport);
     let rest = routers.chain(all.filter(|ofport| !names.patches.contains(ofport)));
-    let ports = outside.iter().copied().chain(host).chain(matched_ports);
-    let ports: BTreeSet<Port> = ports.chain(rest.map(Port::from)).collect();
+    let ports: BTreeSet<Port> = outside
+        .iter()
+        .copied()
+        .chain(host)
+        .chain(matched_ports)
+        .chain(rest.map(Port::from))
+        .collect();
 
     let mut traffic = Vec::new();
     for port in ports {
@@ -174,11 +181,14 @@ struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     fn new(position: usize, flow: &'a Flow, all: &BTreeSet<OfPort>) -> Self {
-        let outputs = flow.actions.iter().filter_map(|action| match action {
-            Action::Output(port) => Some(*port),
-            _ => None,
-        });
-        let outputs: BTreeSet<Port> = outputs.collect();
+        let outputs: BTreeSet<Port> = flow
+            .actions
+            .iter()
+            .filter_map(|action| match action {
+                Action::Output(port) => Some(*port),
+                _ => None,
+            })
+            .collect();
         let is_all = outputs_to_all(flow);
         let is_router = |port: &&OfPort| is_all || outputs.contains(&Port::Number(**port));
         Self {
@@ -222,21 +232,22 @@ fn walk<'a, 'b>(
     while let Some((table, protocol)) = pending.pop() {
         let mut region = region.clone();
         region.fields.protocol = protocol;
-        let table_flows = flows.iter().filter(|entry| entry.flow.table == table);
-        let overlapping =
-            table_flows.filter_map(|entry| Some((entry, region.intersect(&entry.flow.matches)?)));
-        let overlapping: Vec<_> = overlapping.collect();
+        let overlapping: Vec<_> = flows
+            .iter()
+            .filter(|entry| entry.flow.table == table)
+            .filter_map(|entry| Some((entry, region.intersect(&entry.flow.matches)?)))
+            .collect();
 
         for (index, (entry, overlap)) in overlapping.iter().enumerate() {
             let routers = reached(entry);
             if routers < 2 && entry.next_tables.as_ref().is_some_and(BTreeSet::is_empty) {
                 continue;
             }
-            let above = overlapping
+            let mut above = overlapping
                 .iter()
                 .take(index)
-                .map(|(higher, _)| higher.flow);
-            let mut above = above.filter(|higher| higher.priority > entry.flow.priority);
+                .map(|(higher, _)| higher.flow)
+                .filter(|higher| higher.priority > entry.flow.priority);
             if above.any(|higher| overlap.is_covered_by(&higher.matches)) {
                 continue;
             }

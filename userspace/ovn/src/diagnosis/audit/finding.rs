@@ -242,9 +242,10 @@ impl RouterRows {
     }
 
     fn text(&self) -> String {
-        let kinds = self.kinds();
-        let kinds = kinds.map(|(kind, ips)| format!("{kind} {}", names(ips)));
-        kinds.collect::<Vec<_>>().join("; ")
+        self.kinds()
+            .map(|(kind, ips)| format!("{kind} {}", names(ips)))
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 }
 

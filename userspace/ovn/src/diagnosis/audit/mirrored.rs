@@ -78,8 +78,10 @@ pub fn mirrored(
     }
 
     for (ip, macs) in &nodes {
-        let learnt = learnt.of_source(*ip).map(|(mac, _)| mac);
-        let expected = learnt.or_else(|| most_frequent(macs.values().copied().flatten()));
+        let expected = learnt
+            .of_source(*ip)
+            .map(|(mac, _)| mac)
+            .or_else(|| most_frequent(macs.values().copied().flatten()));
         for (port, router) in &mut routers {
             let category = match macs.get(*port) {
                 None => &mut router.missing,
@@ -90,9 +92,11 @@ pub fn mirrored(
         }
     }
 
-    let routers = routers.into_values();
-    let wrong = routers.filter(|router| router.kinds().next().is_some());
-    wrong.map(Finding::Rows).collect()
+    routers
+        .into_values()
+        .filter(|router| router.kinds().next().is_some())
+        .map(Finding::Rows)
+        .collect()
 }
 
 /// Indexes the MACs in follower static bindings by address and port. Anything other than a
@@ -121,6 +125,8 @@ fn most_frequent(macs: impl Iterator<Item = Mac>) -> Option<Mac> {
     for mac in macs {
         *counts.entry(mac).or_default() += 1;
     }
-    let most = counts.into_iter().max_by_key(|(_, count)| *count);
-    most.map(|(mac, _)| mac)
+    counts
+        .into_iter()
+        .max_by_key(|(_, count)| *count)
+        .map(|(mac, _)| mac)
 }

@@ -120,22 +120,25 @@ pub fn left_out(topology: &Topology, rows: &Rows) -> Vec<BridgeAudit> {
         .skipped
         .iter()
         .filter(|skipped| is_bridge(&skipped.object));
-    let audits = skipped.map(|skipped| BridgeAudit {
-        bridge: Arc::clone(&skipped.object),
-        steered: false,
-        findings: vec![Finding::LeftOut {
-            reason: skipped.reason.to_string(),
-        }],
-        lookups: Vec::new(),
-    });
-    audits.collect()
+    skipped
+        .map(|skipped| BridgeAudit {
+            bridge: Arc::clone(&skipped.object),
+            steered: false,
+            findings: vec![Finding::LeftOut {
+                reason: skipped.reason.to_string(),
+            }],
+            lookups: Vec::new(),
+        })
+        .collect()
 }
 
 /// Whether any steering flow is installed.
 #[must_use]
 pub fn is_steered(observed: &Observed) -> bool {
-    let mut flows = observed.flows.iter();
-    flows.any(|installed| is_steering(&installed.flow))
+    observed
+        .flows
+        .iter()
+        .any(|installed| is_steering(&installed.flow))
 }
 
 /// Whether setting no-flood would cut followers off if the steering flows were removed. This is the
@@ -212,16 +215,21 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
 #[must_use]
 pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficKind, Vec<u8>)> {
     let scope = ServiceScope::of(group);
-    let bypasses = findings.iter().map(|finding| match finding {
-        Finding::FanOut(fan_out) => Some((fan_out.routers, scope.service_address(&fan_out.flow)?)),
-        _ => None,
-    });
-    let bypasses = bypasses.collect::<Option<Vec<_>>>().unwrap_or_default();
+    let bypasses = findings
+        .iter()
+        .map(|finding| match finding {
+            Finding::FanOut(fan_out) => {
+                Some((fan_out.routers, scope.service_address(&fan_out.flow)?))
+            }
+            _ => None,
+        })
+        .collect::<Option<Vec<_>>>()
+        .unwrap_or_default();
     let frame = |(kind, message): (TrafficKind, Message)| {
-        let same_family = bypasses
+        let &(_, to) = bypasses
             .iter()
-            .filter(|(_, ip)| ip.is_ipv4() == kind.is_arp());
-        let &(_, to) = same_family.max()?;
+            .filter(|(_, ip)| ip.is_ipv4() == kind.is_arp())
+            .max()?;
         let request = Neighbour {
             message,
             to,

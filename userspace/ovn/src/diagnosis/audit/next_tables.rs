@@ -66,10 +66,12 @@ fn next_table(text: &str, current_table: u8) -> Option<Option<u8>> {
         "resubmit" => Some(Some(current_table)),
         "ct" => match rest.split_once("table=") {
             None => Some(None),
-            Some((_, table)) => {
-                let mut parts = table.split(|c: char| !c.is_ascii_digit());
-                parts.next()?.parse().ok().map(Some)
-            }
+            Some((_, table)) => table
+                .split(|c: char| !c.is_ascii_digit())
+                .next()?
+                .parse()
+                .ok()
+                .map(Some),
         },
         "ct_clear" | "set_field" | "load" | "move" | "push_vlan" | "pop_vlan" | "strip_vlan"
         | "mod_vlan_vid" | "mod_vlan_pcp" | "mod_dl_src" | "mod_dl_dst" | "mod_nw_src"

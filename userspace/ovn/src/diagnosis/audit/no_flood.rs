@@ -124,9 +124,10 @@ fn flows_from_uplink<'a>(
     let mut pending = vec![0];
     let mut seen = BTreeSet::from([0]);
     while let Some(table) = pending.pop() {
-        let flows = flows.iter().map(|installed| &installed.flow);
-        let covering =
-            flows.filter(|flow| flow.table == table && region.is_covered_by(&flow.matches));
+        let covering = flows
+            .iter()
+            .map(|installed| &installed.flow)
+            .filter(|flow| flow.table == table && region.is_covered_by(&flow.matches));
         if let Some(flow) = covering.max_by_key(|flow| flow.priority) {
             pending.extend(
                 next_tables(flow)?

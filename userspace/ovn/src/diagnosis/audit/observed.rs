@@ -102,8 +102,10 @@ impl PortNames {
             return Arc::clone(&self.bridge);
         };
         let names = self.names.get(&self.bridge);
-        let name = names.and_then(|names| names.get(&number)).cloned();
-        name.unwrap_or_else(|| number.to_string().into())
+        names
+            .and_then(|names| names.get(&number))
+            .cloned()
+            .unwrap_or_else(|| number.to_string().into())
     }
 
     /// Looks up a port on this bridge by name or number. `LOCAL` and the bridge name both resolve

@@ -31,11 +31,11 @@ pub(super) fn is_for_resolver(flow: &Flow) -> bool {
 /// Cookies on planned flows are ignored, because another program may have installed the steering
 /// flows.
 pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed) -> Vec<Finding> {
-    let installed = observed
+    let mut installed: BTreeMap<FlowKey, &Flow> = observed
         .flows
         .iter()
-        .map(|installed| (installed.flow.key(), &installed.flow));
-    let mut installed: BTreeMap<FlowKey, &Flow> = installed.collect();
+        .map(|installed| (installed.flow.key(), &installed.flow))
+        .collect();
     let mut findings = Vec::new();
 
     // The design does not require packet-ins, learnt flows, or flows that exist only to support
@@ -44,11 +44,11 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
     let is_agent_only =
         |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_for_followers);
     let design_actions = |flow: &Flow| {
-        let actions = flow
-            .actions
+        flow.actions
             .iter()
-            .filter(|action| !is_for_followers(action));
-        actions.cloned().collect::<Vec<_>>()
+            .filter(|action| !is_for_followers(action))
+            .cloned()
+            .collect::<Vec<_>>()
     };
 
     // An earlier release used one `learn` flow per follower instead of the resolver flows.
@@ -103,8 +103,7 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
         }
     }
 
-    let stale = installed.values().copied();
-    let stale = stale.filter(|flow| {
+    let stale = installed.values().copied().filter(|flow| {
         flow.cookie == COOKIE
             && (is_service_priority(flow.priority)
                 || (is_for_resolver(flow) && !is_earlier_release))
@@ -156,13 +155,15 @@ fn wrong_source(group: &BridgeGroup, flow: &Flow, observed: &Observed) -> Findin
 /// ports. Also reports if any of these, or the uplink, is missing from the bridge.
 pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Finding> {
     let no_flood = |ofport| {
-        let mut ports = observed.ports.iter();
-        ports
+        observed
+            .ports
+            .iter()
             .find(|port| port.ofport == ofport)
             .map(|port| port.no_flood)
     };
-    let routers = group.routers();
-    let routers = routers.map(|router| (Some(&router.name), &router.patch_port, router.ofport));
+    let routers = group
+        .routers()
+        .map(|router| (Some(&router.name), &router.patch_port, router.ofport));
     let ingress = group
         .ingress_ports()
         .map(|port| (None, &port.name, port.ofport));
@@ -203,8 +204,12 @@ pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option
     let mac = wanted.mac;
     let vlan = wanted.vlan;
     let port = Arc::clone(&wanted.port);
-    let mut entries = observed.fdb.iter().filter(|entry| entry.is_static);
-    let Some(entry) = entries.find(|entry| (entry.vlan, entry.mac) == (vlan, mac)) else {
+    let Some(entry) = observed
+        .fdb
+        .iter()
+        .filter(|entry| entry.is_static)
+        .find(|entry| (entry.vlan, entry.mac) == (vlan, mac))
+    else {
         return Some(Finding::FdbMissing { mac, vlan, port });
     };
     let gone = || "a port that is gone".into();
@@ -251,9 +256,10 @@ pub(super) fn shadowed(
     let flows = || observed.flows.iter().map(|installed| &installed.flow);
     let mut findings = Vec::new();
     for wanted in plan.flows.iter().filter(|flow| is_steering(flow)) {
-        let mut installed =
-            flows().filter(|flow| is_steering(flow) && flow.matches == wanted.matches);
-        let Some(flow) = installed.next() else {
+        let Some(flow) = flows()
+            .filter(|flow| is_steering(flow) && flow.matches == wanted.matches)
+            .next()
+        else {
             continue;
         };
         let region = Region {

@@ -198,16 +198,18 @@ impl DatapathPorts {
     /// Replaces the port numbers in datapath actions with names.
     fn name(&self, actions: &str) -> String {
         let mut depth = 0_usize;
-        let parts = actions.split(|c: char| {
-            match c {
-                '(' => depth += 1,
-                ')' => depth = depth.saturating_sub(1),
-                _ => {}
-            }
-            depth == 0 && c == ','
-        });
-        let named = parts.map(|part| self.0.get(part).map_or(part, String::as_str));
-        named.collect::<Vec<_>>().join(",")
+        actions
+            .split(|c: char| {
+                match c {
+                    '(' => depth += 1,
+                    ')' => depth = depth.saturating_sub(1),
+                    _ => {}
+                }
+                depth == 0 && c == ','
+            })
+            .map(|part| self.0.get(part).map_or(part, String::as_str))
+            .collect::<Vec<_>>()
+            .join(",")
     }
 }
 
@@ -277,7 +279,8 @@ fn parse_lookup(text: &str) -> Option<Step> {
 }
 
 fn in_port(matched: &str) -> Option<String> {
-    let mut fields = matched.split(',');
-    let port = fields.find_map(|field| field.strip_prefix("in_port="))?;
+    let port = matched
+        .split(',')
+        .find_map(|field| field.strip_prefix("in_port="))?;
     Some(port.trim_matches('"').to_owned())
 }

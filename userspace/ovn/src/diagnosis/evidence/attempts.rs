@@ -86,8 +86,9 @@ impl Answers {
         address: IpAddr,
         macs: impl IntoIterator<Item = Mac> + 'a,
     ) -> impl Iterator<Item = &'a Answer> {
-        let macs = macs.into_iter();
-        let forwarded = macs.filter_map(move |mac| self.forwarded.get(&(mac, address.is_ipv4())));
+        let forwarded = macs
+            .into_iter()
+            .filter_map(move |mac| self.forwarded.get(&(mac, address.is_ipv4())));
         self.direct.get(&address).into_iter().chain(forwarded)
     }
 }
@@ -172,10 +173,11 @@ impl Destinations {
         now: Millis,
     ) -> Vec<Attempts> {
         let forwarded = self.answers(gateway).forwarded;
-        let alive = self
+        let mut evidence: Vec<_> = self
             .answered()
-            .filter(|entry| entry.answered_by == Some(entry.all.mac));
-        let mut evidence: Vec<_> = alive.map(|entry| entry.all).collect();
+            .filter(|entry| entry.answered_by == Some(entry.all.mac))
+            .map(|entry| entry.all)
+            .collect();
         for entry in self.entries.iter().filter(|entry| entry.all.count > 0) {
             let address = entry.all.address;
             let role = gateway.role(address);

@@ -63,10 +63,13 @@ impl Dispute {
         }
         let has_replied =
             |claim: &Claim| claim.last_answer.max(claim.announced) >= Some(request.after);
-        let present = claims.iter().filter(|claim| {
-            has_replied(claim) || claim.last >= request.after && self.macs.contains(&claim.mac)
-        });
-        let present: BTreeSet<_> = present.map(|claim| claim.mac).collect();
+        let present: BTreeSet<_> = claims
+            .iter()
+            .filter(|claim| {
+                has_replied(claim) || claim.last >= request.after && self.macs.contains(&claim.mac)
+            })
+            .map(|claim| claim.mac)
+            .collect();
         // At most one host may remain active, or none at all if the request went unanswered.
         self.is_repaired |= present.len() <= usize::from(claims.iter().any(has_replied));
         true

@@ -164,18 +164,18 @@ impl Forwarding {
     /// and is still absent from two more listings. One is not enough, because the frame may have
     /// arrived just after it was taken.
     pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
-        let missing = self
-            .missing
+        self.missing
             .iter()
-            .filter(|(_, (_, [_, had_sent]))| *had_sent);
-        missing.map(|(key, _)| *key)
+            .filter(|(_, (_, [_, had_sent]))| *had_sent)
+            .map(|(key, _)| *key)
     }
 
     /// Returns each flapping MAC and the ports it moves between.
     pub fn moving(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
-        let moving = self.moving.iter();
-        let moving = moving.filter(|(_, moves)| moves.reads >= MIN_READS);
-        moving.map(|(key, moves)| (*key, &moves.ports))
+        self.moving
+            .iter()
+            .filter(|(_, moves)| moves.reads >= MIN_READS)
+            .map(|(key, moves)| (*key, &moves.ports))
     }
 }
 
@@ -206,8 +206,10 @@ mod tests {
                 &NeighborTable::default(),
                 Millis(second * 1_000),
             );
-            let moving = table.moving().map(|(key, ports)| (key, ports.len()));
-            moving.collect::<Vec<_>>()
+            table
+                .moving()
+                .map(|(key, ports)| (key, ports.len()))
+                .collect::<Vec<_>>()
         };
         assert_eq!(moving(&mut table, "eth1", 0), []);
         // A virtual machine migrates, or a bond fails over.

@@ -70,10 +70,9 @@ impl HostTraffic {
                 && host.macs.contains_key(&sender.mac)
                 && ![Some(group.bridge_mac), group.other_mac].contains(&Some(sender.mac))
         };
-        let uplink_reading = reading
+        let sent = reading
             .iter()
-            .filter(|(name, _)| group.counted_interfaces().any(|own| own == name));
-        let sent = uplink_reading
+            .filter(|(name, _)| group.counted_interfaces().any(|own| own == name))
             .flat_map(|(_, senders)| senders)
             .filter(is_from_host);
         // A switch may reflect these frames, so they are removed below regardless of direction.

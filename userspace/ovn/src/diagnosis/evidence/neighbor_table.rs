@@ -159,8 +159,9 @@ impl NeighborTable {
         if self.neighbours.len() <= MAX_NEIGHBOURS {
             return;
         }
-        let places = self.neighbours.iter();
-        let mut places: Vec<_> = places
+        let mut places: Vec<_> = self
+            .neighbours
+            .iter()
             .map(|(at, neighbour)| (neighbour.lifetime(), neighbour.last(), *at))
             .collect();
         places.sort_unstable();
@@ -192,11 +193,9 @@ impl NeighborTable {
     /// Returns the source MAC and last-seen time for ARP and NDP received in the last 10 s,
     /// excluding proxied claims. A MAC appears once per address and port.
     pub fn heard(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
-        let claims = self
-            .neighbours
+        self.neighbours
             .values()
-            .flat_map(|neighbour| &neighbour.claims);
-        claims
+            .flat_map(|neighbour| &neighbour.claims)
             .filter(move |claim| !claim.is_proxied && claim.port.is_some() && claim.is_recent(now))
             .map(|claim| ((claim.place.vlan, claim.mac), claim.last))
     }
@@ -205,11 +204,11 @@ impl NeighborTable {
     /// means announcements only, because OVN-Kubernetes forwards unicast NDP without using
     /// `NORMAL`.
     pub(crate) fn switched(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
-        let claims = self
+        let outside = self
             .neighbours
             .values()
-            .flat_map(|neighbour| &neighbour.claims);
-        let outside = claims.filter(|claim| !claim.is_proxied && claim.port.is_some());
+            .flat_map(|neighbour| &neighbour.claims)
+            .filter(|claim| !claim.is_proxied && claim.port.is_some());
         outside.filter_map(move |claim| {
             let last = if claim.place.address.is_ipv4() {
                 claim.last
@@ -233,8 +232,10 @@ impl NeighborTable {
         self.neighbours
             .iter()
             .filter_map(move |(place, neighbour)| {
-                let claims = neighbour.claims.iter().filter(|claim| !claim.is_proxied);
-                let mut recent = claims
+                let mut recent = neighbour
+                    .claims
+                    .iter()
+                    .filter(|claim| !claim.is_proxied)
                     .filter(|claim| now.since(claim.last) < SIMULTANEOUS_MS)
                     .filter_map(|claim| Some((claim.mac, claim.port.as_ref()?, claim.last)));
                 let (mac, port, last) = recent.next()?;

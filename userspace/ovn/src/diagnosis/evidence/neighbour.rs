@@ -197,8 +197,14 @@ impl Neighbour {
 
     /// The MACs whose last reply is at most `RECENT_MS` older than the last duplicate reply.
     fn duplicates(&self) -> BTreeSet<Mac> {
-        let last = self.claims.iter().map(|claim| claim.last_answer).max();
-        let last = last.flatten().min(self.duplicate_at).unwrap_or_default();
+        let last = self
+            .claims
+            .iter()
+            .map(|claim| claim.last_answer)
+            .max()
+            .flatten()
+            .min(self.duplicate_at)
+            .unwrap_or_default();
         self.macs(|claim| {
             claim
                 .last_answer
@@ -219,9 +225,11 @@ impl Neighbour {
 
     /// When a host last sent a reply or an announcement for the address.
     pub(crate) fn last_reply(&self) -> Option<Millis> {
-        let replies = self.claims.iter();
-        let replies = replies.map(|claim| claim.last_answer.max(claim.announced));
-        replies.max().flatten()
+        self.claims
+            .iter()
+            .map(|claim| claim.last_answer.max(claim.announced))
+            .max()
+            .flatten()
     }
 
     /// Returns the MACs that jointly serve the address, if there are several. These are either
@@ -246,8 +254,9 @@ impl Neighbour {
     /// Returns the latest claim that routers can learn from. Frames with a multicast Ethernet
     /// source are ignored, since Open vSwitch and OVN drop them.
     pub(crate) fn holder(&self) -> Option<&Claim> {
-        let mut claims = self.claims.iter();
-        claims.find(|claim| claim.is_proxied || !claim.mac.is_multicast())
+        self.claims
+            .iter()
+            .find(|claim| claim.is_proxied || !claim.mac.is_multicast())
     }
 
     /// Returns the MACs that may still be valid: the [`holder`](Self::holder), any MACs that share
@@ -267,8 +276,11 @@ impl Neighbour {
     }
 
     fn macs(&self, is_wanted: impl Fn(&Claim) -> bool) -> BTreeSet<Mac> {
-        let claims = self.claims.iter().filter(|claim| is_wanted(claim));
-        claims.map(|claim| claim.mac).collect()
+        self.claims
+            .iter()
+            .filter(|claim| is_wanted(claim))
+            .map(|claim| claim.mac)
+            .collect()
     }
 
     /// Returns the MACs that take turns replying.
@@ -313,8 +325,10 @@ impl Neighbour {
             let is_same = |at: Millis| {
                 at > new.first && at.since(answer).max(answer.since(at)) < SAME_REQUEST_MS
             };
-            let mut others = self.claims.iter().filter(|other| other.mac != new.mac);
-            others.any(|other| other.first <= new.first && other.last_answer.is_some_and(is_same))
+            self.claims
+                .iter()
+                .filter(|other| other.mac != new.mac)
+                .any(|other| other.first <= new.first && other.last_answer.is_some_and(is_same))
         })
     }
 
@@ -407,8 +421,12 @@ impl Neighbour {
             .count
             .max(reply_changes.count)
             .max(usize::from(is_duplicate));
-        let overlaps = both.iter().filter(|changes| changes.is_overlap);
-        let overlaps = overlaps.map(|changes| changes.count).max().unwrap_or(0);
+        let overlaps = both
+            .iter()
+            .filter(|changes| changes.is_overlap)
+            .map(|changes| changes.count)
+            .max()
+            .unwrap_or(0);
         self.mac_changes.extend(repeat_n(now, mac_changes));
         self.mac_changes.retain(|at| now.since(*at) <= DISPUTE_MS);
         self.overlaps.extend(repeat_n(now, overlaps));
@@ -490,9 +508,10 @@ impl Neighbour {
             return;
         }
         let new_series = || {
-            let claims = self.claims.iter();
-            let claims =
-                claims.filter(|claim| previous.is_none_or(|previous| previous == claim.mac));
+            let claims = self
+                .claims
+                .iter()
+                .filter(|claim| previous.is_none_or(|previous| previous == claim.mac));
             Sharing {
                 since: claims
                     .filter_map(|claim| claim.last_answer)

@@ -68,8 +68,10 @@ impl NodeObjects {
             node.mac == group.bridge_mac && addresses.any(|ip| group.node_addresses.contains(ip))
         };
         let has_own_name = |node: &NodeObject| Some(&node.name) == own;
-        let position = others.iter().position(has_address);
-        let position = position.or_else(|| others.iter().position(has_own_name));
+        let position = others
+            .iter()
+            .position(has_address)
+            .or_else(|| others.iter().position(has_own_name));
         let own = position.map(|position| others.remove(position));
         others.retain(|node| node.addresses.iter().any(|ip| group.on_link.contains(*ip)));
         Self { own, others }
@@ -125,11 +127,15 @@ pub(crate) fn disagreements(
 
     // Skip address families in which the host or Node object has no addresses.
     let differing_addresses = |addresses: &[IpAddr]| {
-        let missing = group.node_addresses.iter();
-        let missing = missing.filter(|own| !addresses.contains(own));
-        let families: BTreeSet<_> = missing.map(IpAddr::is_ipv4).collect();
-        let others = addresses.iter();
-        let others = others.filter(|ip| families.contains(&ip.is_ipv4()));
+        let families: BTreeSet<_> = group
+            .node_addresses
+            .iter()
+            .filter(|own| !addresses.contains(own))
+            .map(IpAddr::is_ipv4)
+            .collect();
+        let others = addresses
+            .iter()
+            .filter(|ip| families.contains(&ip.is_ipv4()));
         Some(names(others)).filter(|others| !others.is_empty())
     };
     let host: Vec<_> = gateway

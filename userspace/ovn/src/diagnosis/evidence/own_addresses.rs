@@ -53,8 +53,11 @@ impl OwnAddresses {
     ) {
         self.macs
             .retain(|_, seen| now.since(*seen) <= 2 * RECENT_MS);
-        let routers = group.routers().filter_map(|router| router.external_mac);
-        let macs = routers.chain(group.other_mac).chain([group.bridge_mac]);
+        let macs = group
+            .routers()
+            .filter_map(|router| router.external_mac)
+            .chain(group.other_mac)
+            .chain([group.bridge_mac]);
         self.macs.extend(macs.map(|mac| (mac, now)));
 
         self.objects = nodes
@@ -122,8 +125,11 @@ impl OwnAddresses {
 
     /// Finds a claim made by a foreign MAC in the last 10 s. `mac` is the routers' MAC.
     fn rival<'a>(&self, neighbour: &'a Neighbour, mac: Mac, now: Millis) -> Option<&'a Claim> {
-        let mut recent = neighbour.claims.iter().filter(|claim| claim.is_recent(now));
-        recent.find(|claim| claim.mac != mac && !self.is_own_mac(claim.mac))
+        neighbour
+            .claims
+            .iter()
+            .filter(|claim| claim.is_recent(now))
+            .find(|claim| claim.mac != mac && !self.is_own_mac(claim.mac))
     }
 
     /// Whether the address had already been contested for `FAILOVER_MS` when another host claimed

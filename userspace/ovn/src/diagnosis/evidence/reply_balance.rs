@@ -102,8 +102,9 @@ impl OpenRequests {
 
     /// The addresses whose last replies were [`Replies::Early`].
     pub(crate) fn undecided(&self) -> impl Iterator<Item = VlanAddress> {
-        let balances = self.balances.iter().flatten();
-        balances
+        self.balances
+            .iter()
+            .flatten()
             .filter(|(_, balance)| balance.early > 0)
             .map(|(place, _)| *place)
     }
@@ -111,8 +112,10 @@ impl OpenRequests {
     /// Matches the new replies in `claims` with the open requests for the address, and classifies
     /// them.
     pub(crate) fn settle(&mut self, place: VlanAddress, claims: &[Claim], now: Millis) -> Replies {
-        let repliers = claims.iter().filter(|claim| claim.port.is_some());
-        let repliers = repliers.filter_map(|claim| Some((claim, claim.last_answer?)));
+        let repliers = claims
+            .iter()
+            .filter(|claim| claim.port.is_some())
+            .filter_map(|claim| Some((claim, claim.last_answer?)));
         let Some(balances) = &mut self.balances else {
             let macs: BTreeSet<_> = repliers.map(|(claim, _)| claim.mac).collect();
             let is_forwarder = |one: &Mac| macs.iter().all(|other| are_forwarders(*one, *other));
@@ -206,8 +209,10 @@ impl ProbeReplies {
     #[must_use]
     pub fn surplus(&self) -> isize {
         let replies_from = |mac: &Mac| {
-            let copies = self.replies.range((*mac, 0)..=(*mac, usize::MAX));
-            copies.map(|(_, count)| *count).max()
+            self.replies
+                .range((*mac, 0)..=(*mac, usize::MAX))
+                .map(|(_, count)| *count)
+                .max()
         };
         let replies: usize = self.repliers().iter().filter_map(replies_from).sum();
         replies.cast_signed() - self.requests.cast_signed()

@@ -231,8 +231,8 @@ impl RequestTable {
 
     /// The addresses that are still awaiting a reply.
     pub(crate) fn unanswered_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let targets = self.targets.iter();
-        targets
+        self.targets
+            .iter()
             .filter(|(_, target)| target.unanswered.is_some())
             .map(|(address, _)| *address)
     }

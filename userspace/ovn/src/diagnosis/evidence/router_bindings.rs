@@ -169,8 +169,8 @@ impl<'a> Bindings<'a> {
     #[must_use]
     pub fn macs_by_port(self, group: &BridgeGroup, address: IpAddr) -> BTreeMap<OfPort, Mac> {
         let macs: BTreeMap<_, _> = self.index().macs(address).into_iter().collect();
-        let routers = group.routers();
-        routers
+        group
+            .routers()
             .filter_map(|router| Some((router.ofport, *macs.get(&router.external_port)?)))
             .collect()
     }

@@ -57,8 +57,10 @@ impl UplinkCounts {
             .as_ref()
             .is_some_and(|path| path.bond.is_some());
         let is_reflected = |(is_outgoing, place, mac, is_proxied): Key, last: Millis| {
-            let sent = copies.get(&(true, place, mac, is_proxied));
-            let mut sent = sent.into_iter().flatten();
+            let mut sent = copies
+                .get(&(true, place, mac, is_proxied))
+                .into_iter()
+                .flatten();
             is_bond
                 && !is_outgoing
                 && (mac == group.bridge_mac
@@ -125,13 +127,13 @@ impl UplinkCounts {
                 *last = counts.last.max(*last);
             }
         }
-        let sums = sums.into_iter();
-        sums.map(|(target, (requests, last))| RequestCounts {
-            target,
-            requests,
-            last,
-        })
-        .collect()
+        sums.into_iter()
+            .map(|(target, (requests, last))| RequestCounts {
+                target,
+                requests,
+                last,
+            })
+            .collect()
     }
 }
 

@@ -149,10 +149,9 @@ impl Inspection<'_> {
         dispute: Option<&Dispute>,
         disputes_by_mac: &BTreeMap<Mac, usize>,
     ) -> Finding {
-        let disputes = macs
+        let proxies: Vec<_> = macs
             .iter()
-            .filter_map(|mac| Some((*disputes_by_mac.get(mac)?, *mac)));
-        let proxies: Vec<_> = disputes
+            .filter_map(|mac| Some((*disputes_by_mac.get(mac)?, *mac)))
             .filter(|(count, _)| *count >= PROXY_ADDRESSES)
             .collect();
         let proxy = match proxies.as_slice() {

@@ -61,11 +61,17 @@ impl BindingGrowth {
     #[must_use]
     pub fn of(group: &BridgeGroup, rows: &Rows) -> Self {
         // OVN defaults to true, and treats any value other than `false` as true.
-        let always_learning = rows.routers.values().filter(|router| {
-            let option = router.options.get(ALWAYS_LEARN);
-            option.is_none_or(|value| !value.eq_ignore_ascii_case("false"))
-        });
-        let always_learning: BTreeSet<_> = always_learning.map(|router| &router.name).collect();
+        let always_learning: BTreeSet<_> = rows
+            .routers
+            .values()
+            .filter(|router| {
+                router
+                    .options
+                    .get(ALWAYS_LEARN)
+                    .is_none_or(|value| !value.eq_ignore_ascii_case("false"))
+            })
+            .map(|router| &router.name)
+            .collect();
         let mut routers = BTreeMap::<_, BTreeSet<_>>::new();
         for router in group.routers() {
             // The threshold can vary by prefix, so use the node's own addresses as a proxy for its
@@ -90,8 +96,8 @@ impl BindingGrowth {
     /// Returns a finding for each misconfigured option, regardless of row count.
     #[must_use]
     pub fn warnings(&self, group: &BridgeGroup, counts: &RowCounts) -> Vec<Finding> {
-        let options = self.routers.iter();
-        options
+        self.routers
+            .iter()
             .map(|(option, routers)| option.finding(group, routers, counts))
             .collect()
     }
@@ -119,10 +125,10 @@ impl WrongOption {
         router_names: &BTreeSet<Arc<str>>,
         counts: &RowCounts,
     ) -> Finding {
-        let routers = group
+        let routers: Vec<_> = group
             .routers()
-            .filter(|router| router_names.contains(&router.name));
-        let routers: Vec<_> = routers.collect();
+            .filter(|router| router_names.contains(&router.name))
+            .collect();
         let rows: usize = routers.iter().map(|router| counts.of(router)).sum();
         let (option, state, growth, value) = match self {
             Self::AlwaysLearns => (
@@ -183,9 +189,10 @@ mod tests {
     /// Runs the check on a node with 20 UDN routers, each with `option` set to `value` and
     /// `rows_each` rows.
     fn findings_with(option: &str, value: Option<&str>, rows_each: usize) -> Vec<Finding> {
-        let udns =
-            (0..20).map(|number| Network::user_defined(&format!("net{number}"), 10 + number));
-        let networks: Vec<_> = udns.chain([Network::default_network()]).collect();
+        let networks: Vec<_> = (0..20)
+            .map(|number| Network::user_defined(&format!("net{number}"), 10 + number))
+            .chain([Network::default_network()])
+            .collect();
         let mut rows = Node::new(&networks).rows();
         let routers = rows.routers.values_mut();
         for router in routers.filter(|router| router.name.contains("net")) {

@@ -39,13 +39,13 @@ impl Inspection<'_> {
             found.retain(|finding| finding.cause() != Cause::Scan);
         }
 
-        let unanswered = found
+        let Some(address) = found
             .iter()
-            .filter(|finding| finding.cause() == Cause::NoAnswer);
-        let candidates = unanswered
+            .filter(|finding| finding.cause() == Cause::NoAnswer)
             .filter_map(address_of)
-            .filter(|ip| self.is_next_hop(*ip) || self.other_vlan(*ip).is_some());
-        let Some(address) = candidates.min_by_key(|ip| (!self.is_next_hop(*ip), *ip)) else {
+            .filter(|ip| self.is_next_hop(*ip) || self.other_vlan(*ip).is_some())
+            .min_by_key(|ip| (!self.is_next_hop(*ip), *ip))
+        else {
             return;
         };
 
@@ -96,11 +96,12 @@ impl Inspection<'_> {
     /// When the uplink last received ARP, NDP or an answer from a host in the routers' subnets.
     fn last_neighbour_activity(&self) -> Option<Millis> {
         let uplink = self.evidence.group.uplink_name();
-        let neighbours = self.evidence.book.neighbours();
-        let neighbours =
-            neighbours.filter(|(at, _)| self.gateway.accepts(at.vlan, at.address).is_ok());
-        let claims = neighbours.flat_map(|(_, neighbour)| &neighbour.claims);
-        let frames = claims
+        let frames = self
+            .evidence
+            .book
+            .neighbours()
+            .filter(|(at, _)| self.gateway.accepts(at.vlan, at.address).is_ok())
+            .flat_map(|(_, neighbour)| &neighbour.claims)
             .filter(|claim| claim.port.as_ref() == Some(uplink))
             .map(|claim| claim.last);
         let answered = self.attempts.iter().filter(|attempts| {

@@ -29,9 +29,9 @@ impl Inspection<'_> {
         let (entries, max) = forwarding.size();
         let is_full = forwarding.last().is_nearly_full();
         if is_full {
-            let busiest = forwarding.busiest_port();
-            let busiest =
-                busiest.map(|(port, count)| format!("; the port with most is {port}: {count}"));
+            let busiest = forwarding
+                .busiest_port()
+                .map(|(port, count)| format!("; the port with most is {port}: {count}"));
             let condition = if entries < max {
                 "once it is full, "
             } else {

@@ -155,8 +155,12 @@ impl Inspection<'_> {
     pub(super) fn add_shared<'s>(&'s self, address: IpAddr, rows: &mut Vec<(&'s Arc<str>, Mac)>) {
         if let Some(mac) = self.shared_mac(address) {
             let with_row: BTreeSet<_> = rows.iter().map(|(port, _)| *port).collect();
-            let followers = self.evidence.group.followers.iter();
-            let shared = followers.map(|follower| (&follower.external_port, mac));
+            let shared = self
+                .evidence
+                .group
+                .followers
+                .iter()
+                .map(|follower| (&follower.external_port, mac));
             rows.extend(shared.filter(|(port, _)| !with_row.contains(port)));
         }
     }
@@ -180,9 +184,10 @@ impl Inspection<'_> {
         ports: impl IntoIterator<Item = &'p Arc<str>>,
     ) -> Vec<String> {
         let ports: BTreeSet<_> = ports.into_iter().collect();
-        let routers = self.evidence.group.routers();
-        let routers = routers.filter(|router| ports.contains(&router.external_port));
-        routers
+        self.evidence
+            .group
+            .routers()
+            .filter(|router| ports.contains(&router.external_port))
             .map(|router| network_name(router.network.as_deref()))
             .collect()
     }

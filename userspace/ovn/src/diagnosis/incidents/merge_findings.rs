@@ -17,8 +17,11 @@ pub(super) fn merge_by_cause(
     found.sort_by_key(Finding::cause);
     // A next hop affects all pods that send through it, so its findings are never merged.
     let (mut hops, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|finding| {
-        let address = finding.diagnosis.subject.address();
-        address.is_some_and(&is_next_hop)
+        finding
+            .diagnosis
+            .subject
+            .address()
+            .is_some_and(&is_next_hop)
     });
     for figures in hops
         .iter_mut()

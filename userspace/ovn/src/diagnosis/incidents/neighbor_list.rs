@@ -127,10 +127,10 @@ impl Inspection<'_> {
         let places = known.chain(requesters.keys().copied()).map(on_gateway_vlan);
         let seen = table.neighbours().map(|(place, _)| *place);
         // Skip the unspecified address, which hosts use during duplicate address detection.
-        let places = seen
+        let places: BTreeSet<VlanAddress> = seen
             .chain(places)
-            .filter(|place| !place.address.is_unspecified());
-        let places: BTreeSet<VlanAddress> = places.collect();
+            .filter(|place| !place.address.is_unspecified())
+            .collect();
 
         let listed = places.into_iter().map(|place| {
             let VlanAddress { vlan, address } = place;
@@ -142,8 +142,8 @@ impl Inspection<'_> {
             };
             let source = rows
                 .iter()
-                .find(|(port, _)| **port == group.source.external_port);
-            let source = source.map(|(_, mac)| *mac);
+                .find(|(port, _)| **port == group.source.external_port)
+                .map(|(_, mac)| *mac);
             let mac = neighbour
                 .and_then(|known| known.mac())
                 .or(source)

@@ -47,11 +47,9 @@ impl Inspection<'_> {
     pub fn unanswered_addresses(&self) -> Vec<IpAddr> {
         let mirror = self.evidence.mirror.iter();
         let awaited = mirror.flat_map(|mirror| mirror.unanswered(self.now));
-        let requested = self
-            .requests
+        self.requests
             .into_iter()
-            .flat_map(RequestTable::unanswered_addresses);
-        requested
+            .flat_map(RequestTable::unanswered_addresses)
             .chain(awaited.map(|(address, ..)| address))
             .collect()
     }
@@ -297,9 +295,10 @@ impl Inspection<'_> {
     /// placeholder `NETWORK`.
     fn example_network(&self, waiting: &Waiting) -> String {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-./".contains(c);
-        let mut networks = self.network_names(&waiting.ports).into_iter();
-        let plain = networks.find(|name| name.chars().all(is_plain) && !name.starts_with('-'));
-        plain.unwrap_or_else(|| "NETWORK".to_owned())
+        self.network_names(&waiting.ports)
+            .into_iter()
+            .find(|name| name.chars().all(is_plain) && !name.starts_with('-'))
+            .unwrap_or_else(|| "NETWORK".to_owned())
     }
 
     /// Describes how many requests were sent for an address, and by which networks.
@@ -362,8 +361,10 @@ impl Inspection<'_> {
         if is_link_local(address) {
             return None;
         }
-        let vlans = self.evidence.book.vlans_of(address, self.now.at);
-        let vlan = vlans
+        let vlan = self
+            .evidence
+            .book
+            .vlans_of(address, self.now.at)
             .into_iter()
             .find(|vlan| *vlan != self.gateway.vlan())?;
         Some(match vlan {

@@ -105,16 +105,20 @@ impl Carrier {
     /// An upper bound for how often the whole uplink lost its carrier between the last reading and
     /// `links`.
     fn new_losses(&self, links: &BTreeMap<Arc<str>, LinkState>) -> u64 {
-        let changes = links.iter().filter_map(|(name, link)| {
-            let before = self.links.get(name).unwrap_or(link);
-            let losses = link.losses.saturating_sub(before.losses);
-            if losses > 0 || before.has_carrier || link.has_carrier {
-                Some(losses)
-            } else {
-                None
-            }
-        });
-        changes.min().unwrap_or(0).into()
+        links
+            .iter()
+            .filter_map(|(name, link)| {
+                let before = self.links.get(name).unwrap_or(link);
+                let losses = link.losses.saturating_sub(before.losses);
+                if losses > 0 || before.has_carrier || link.has_carrier {
+                    Some(losses)
+                } else {
+                    None
+                }
+            })
+            .min()
+            .unwrap_or(0)
+            .into()
     }
 
     /// Removes findings caused by carrier loss, and adds `no-carrier` if the loss is sustained or

@@ -135,9 +135,11 @@ impl Inspection<'_> {
         // Skip the grace period once the host has used its new MAC, since external hosts will have
         // learnt it.
         let has_sent = |mac: Mac| {
-            let own = group.node_addresses.iter();
-            let own = own.filter_map(|address| self.neighbour(*address));
-            own.flat_map(|neighbour| &neighbour.claims)
+            group
+                .node_addresses
+                .iter()
+                .filter_map(|address| self.neighbour(*address))
+                .flat_map(|neighbour| &neighbour.claims)
                 .any(|claim| claim.mac == mac && claim.is_recent(self.now.at))
         };
         if !self.has_lasted(since, AGREEMENT_TIMEOUT_MS) && !group.other_mac.is_some_and(has_sent) {

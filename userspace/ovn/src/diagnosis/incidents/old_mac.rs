@@ -53,17 +53,18 @@ impl Inspection<'_> {
         .filter_map(|(known, name)| Some((known?, name)))
         .filter(|(known, _)| is_old(*known))
         .collect();
-        let routers = bindings.map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)));
-        let mut routers = routers.unwrap_or_default();
+        let mut routers = bindings
+            .map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)))
+            .unwrap_or_default();
 
         // The source also learns from ports that eBPF does not monitor, so a newer row with a MAC
         // we have never seen overrides the claim. A newer timestamp is not enough, because OVN
         // refreshes any row in use, even an incorrect one.
         let source = &self.evidence.group.source.external_port;
         let was_observed = |known: Mac| neighbour.claims.iter().any(|claim| claim.mac == known);
-        let learnt_ms = bindings.and_then(|rows| rows.source_learnt(address));
-        let is_row_newer =
-            learnt_ms.is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000);
+        let is_row_newer = bindings
+            .and_then(|rows| rows.source_learnt(address))
+            .is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000);
         let was_row_mac_observed = routers
             .iter()
             .any(|(port, known)| *port == source && was_observed(*known));
@@ -101,10 +102,15 @@ impl Inspection<'_> {
             (true, None) => return None,
         };
 
-        let old = routers.iter().map(|(_, mac)| *mac);
-        let old: BTreeSet<Mac> = old.chain(other_stale.iter().map(|(mac, _)| *mac)).collect();
-        let stale = routers.iter().map(|(port, _)| self.evidence.network(port));
-        let stale = stale.chain(other_stale.iter().map(|(_, name)| (*name).into()));
+        let old: BTreeSet<Mac> = routers
+            .iter()
+            .map(|(_, mac)| *mac)
+            .chain(other_stale.iter().map(|(mac, _)| *mac))
+            .collect();
+        let stale = routers
+            .iter()
+            .map(|(port, _)| self.evidence.network(port))
+            .chain(other_stale.iter().map(|(_, name)| (*name).into()));
         let diagnosis = Diagnosis {
             what: format!(
                 "{} is at {mac}. Still with {}: {}",
@@ -133,12 +139,15 @@ impl Inspection<'_> {
                 && self.gateway.role(destination) == Role::Remote
         };
         let is_next_hop = self.is_next_hop(address);
-        let answered = self.attempts.iter().filter(|attempts| {
-            attempts.count == 0
-                && attempts.last > since
-                && (attempts.address == address || is_next_hop && is_routed(attempts.address))
-        });
-        answered.map(|attempts| attempts.mac).collect()
+        self.attempts
+            .iter()
+            .filter(|attempts| {
+                attempts.count == 0
+                    && attempts.last > since
+                    && (attempts.address == address || is_next_hop && is_routed(attempts.address))
+            })
+            .map(|attempts| attempts.mac)
+            .collect()
     }
 
     pub(super) fn stale_rows_effect(&self, address: IpAddr, is_host_stale: bool) -> String {

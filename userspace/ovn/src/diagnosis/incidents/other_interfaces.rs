@@ -45,8 +45,8 @@ impl Inspection<'_> {
                     && macs.all(|mac| self.local_port(*mac).is_none())
                     && address.is_some_and(|ip| responder.neighbours.contains(&ip))
             };
-            let diverted = found.extract_if(.., is_diverted);
-            let hosts: Vec<_> = diverted
+            let hosts: Vec<_> = found
+                .extract_if(.., is_diverted)
                 .filter_map(|finding| finding.diagnosis.subject.address())
                 .collect();
             let is_reported = |finding: &Finding| {

@@ -103,24 +103,24 @@ impl MeterHistory {
     #[must_use]
     pub fn has_caused(&self, finding: &Finding) -> bool {
         let subject = &finding.diagnosis.subject;
-        let listed = finding
+        let addresses = finding
             .figures
             .iter()
-            .flat_map(|figures| &figures.addresses);
-        let addresses = listed.copied().chain(subject.address());
-        let mut meters = self
-            .meters
+            .flat_map(|figures| &figures.addresses)
+            .copied()
+            .chain(subject.address());
+        self.meters
             .keys()
-            .filter(|meter| !meter.contains("resolve"));
-        meters.any(|meter| match finding.cause() {
-            Cause::RateLimit => **subject == **meter,
-            _ => {
-                finding.has_stale_routers()
-                    && addresses
-                        .clone()
-                        .any(|address| limits_family_of(meter, address))
-            }
-        })
+            .filter(|meter| !meter.contains("resolve"))
+            .any(|meter| match finding.cause() {
+                Cause::RateLimit => **subject == **meter,
+                _ => {
+                    finding.has_stale_routers()
+                        && addresses
+                            .clone()
+                            .any(|address| limits_family_of(meter, address))
+                }
+            })
     }
 
     /// Returns a finding for each meter with harmful drops since the last call. `busiest` is the
@@ -210,12 +210,13 @@ impl Inspection<'_> {
                 in_use.count().saturating_sub(bindings.routers_not_read())
             }
         };
-        let waiting = self
+        let waiting: BTreeSet<_> = self
             .evidence
             .mirror
             .iter()
-            .flat_map(|mirror| mirror.unanswered(self.now));
-        let waiting: BTreeSet<_> = waiting.map(|(address, ..)| address).collect();
+            .flat_map(|mirror| mirror.unanswered(self.now))
+            .map(|(address, ..)| address)
+            .collect();
 
         let unlearnt = self.evidence.book.neighbours().filter(|(at, neighbour)| {
             let address = at.address;
@@ -232,10 +233,10 @@ impl Inspection<'_> {
             let has_replied = neighbour.claims.iter().any(|claim| {
                 claim.last_answer >= Some(since) && self.has_lasted(claim.first, LEARN_MS)
             });
-            let moved_at = neighbour
+            let has_moved = neighbour
                 .changed
-                .or_else(|| Some(neighbour.holder()?.first));
-            let has_moved = moved_at.is_some_and(|at| self.has_lasted(at, CORRECT_MS));
+                .or_else(|| Some(neighbour.holder()?.first))
+                .is_some_and(|at| self.has_lasted(at, CORRECT_MS));
             has_replied && (macs.len() < receivers || waiting.contains(&address))
                 || has_moved && macs.iter().any(|(_, mac)| !current.contains(mac))
         });
@@ -257,19 +258,19 @@ pub(in crate::diagnosis) fn limits_family_of(meter: &str, address: IpAddr) -> bo
 /// `others`.
 fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
     let is_same_family = |finding: &&Finding| {
-        let listed = finding
+        finding
             .figures
             .iter()
-            .flat_map(|figures| &figures.addresses);
-        let mut addresses = listed.copied().chain(finding.diagnosis.subject.address());
-        addresses.any(|address| limits_family_of(meter, address))
+            .flat_map(|figures| &figures.addresses)
+            .copied()
+            .chain(finding.diagnosis.subject.address())
+            .any(|address| limits_family_of(meter, address))
     };
     let causes = others
         .iter()
         .filter(is_same_family)
-        .map(|finding| finding.diagnosis.cause);
-    let causes =
-        causes.filter(|cause| matches!(cause, Cause::Scan | Cause::NoAnswer | Cause::AnswerLost));
+        .map(|finding| finding.diagnosis.cause)
+        .filter(|cause| matches!(cause, Cause::Scan | Cause::NoAnswer | Cause::AnswerLost));
     causes.max().map_or_else(
         || {
             "pods have sent many packets at once to neighbours without a MAC binding; senders \
@@ -311,8 +312,9 @@ const fn remedy(mode: AgentMode) -> &'static str {
 }
 
 fn has_word(meter: &str, word: &str) -> bool {
-    let mut words = meter.split(|c: char| !c.is_ascii_alphanumeric());
-    words.any(|other| other == word)
+    meter
+        .split(|c: char| !c.is_ascii_alphanumeric())
+        .any(|other| other == word)
 }
 
 impl Drops {

@@ -35,17 +35,17 @@ impl Inspection<'_> {
                         && first_age >= REPLY_TIMEOUT_MS
                         && last_age < BUFFER_TIMEOUT_MS - 1_000
                 };
-                let targets = requests
+                requests
                     .targets()
-                    .filter(|(_, target)| target.unanswered.is_some_and(is_silent));
-                targets.map(|(address, _)| address).collect()
+                    .filter(|(_, target)| target.unanswered.is_some_and(is_silent))
+                    .map(|(address, _)| address)
+                    .collect()
             }
-            None => {
-                let overdue = waiting
-                    .iter()
-                    .filter(|(_, waiting)| waiting.ms >= REPLY_TIMEOUT_MS);
-                overdue.map(|(address, _)| *address).collect()
-            }
+            None => waiting
+                .iter()
+                .filter(|(_, waiting)| waiting.ms >= REPLY_TIMEOUT_MS)
+                .map(|(address, _)| *address)
+                .collect(),
         };
 
         let mut by_sender = BTreeMap::<Option<&Arc<str>>, Vec<IpAddr>>::new();

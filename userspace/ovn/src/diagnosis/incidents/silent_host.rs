@@ -156,8 +156,11 @@ impl Inspection<'_> {
                 && rows.iter().any(|(_, mac)| *mac == attempts.mac)
         };
         // Several next hop addresses may belong to the same router.
-        let hops = self.gateway.next_hops().filter(has_mac);
-        let hop = hops.min_by_key(|hop| !self.is_unresolved(*hop))?;
+        let hop = self
+            .gateway
+            .next_hops()
+            .filter(has_mac)
+            .min_by_key(|hop| !self.is_unresolved(*hop))?;
         let is_silent = if is_mac_silent(attempts) {
             attempts.has_answered || self.is_unresolved(hop)
         } else {
@@ -212,8 +215,10 @@ impl Inspection<'_> {
     pub(super) fn local_port(&self, mac: Mac) -> Option<&Arc<str>> {
         let group = self.evidence.group;
         let port = self.evidence.forwarding.port((self.gateway.vlan(), mac))?;
-        let localnets = group.secondary.iter().map(|port| &port.name);
-        localnets
+        group
+            .secondary
+            .iter()
+            .map(|port| &port.name)
             .chain(&group.other_ports)
             .find(|name| *name == port)
     }

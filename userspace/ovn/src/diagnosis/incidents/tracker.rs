@@ -127,8 +127,11 @@ impl Incidents {
         for (_, mut incident) in self.open.extract_if(.., is_over) {
             incident.is_over = true;
             changes.push(incident.clone());
-            let over = self.over.iter().enumerate();
-            let mut same_cause = over.filter(|(_, other)| other.cause() == incident.cause());
+            let mut same_cause = self
+                .over
+                .iter()
+                .enumerate()
+                .filter(|(_, other)| other.cause() == incident.cause());
             if let Some((oldest, _)) = same_cause.next()
                 && same_cause.count() + 1 >= MAX_ENDED
             {

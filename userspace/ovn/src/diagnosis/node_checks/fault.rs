@@ -158,8 +158,8 @@ impl From<Incident> for Fault {
 }
 
 pub(super) fn networks_of<'a>(routers: impl IntoIterator<Item = &'a GatewayRouter>) -> Vec<String> {
-    let routers = routers.into_iter();
     routers
+        .into_iter()
         .map(|router| network_name(router.network.as_deref()))
         .collect()
 }

@@ -175,8 +175,10 @@ mod tests {
         let subject = subject();
         let mut replies = FollowerReplies::default();
         for expected in [0..8, 8..16, 16..20, 0..8] {
-            let traced = replies.start(&subject).into_iter();
-            let traced = traced.map(|reply| reply.router.parse::<u8>().unwrap());
+            let traced = replies
+                .start(&subject)
+                .into_iter()
+                .map(|reply| reply.router.parse::<u8>().unwrap());
             assert_eq!(traced.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
         }
     }
@@ -208,8 +210,10 @@ mod tests {
             "bridge(\"{bridge}\")\n----------------\n 0. arp,in_port=1, priority \
              {STEERING_PRIORITY}\n    output:{port}\n\nDatapath actions: drop\n"
         ));
-        let mut probes = subject.probes(&[], &[].into()).into_iter();
-        let probe = probes.find(|(probe, ..)| probe.kind == TrafficKind::UnicastArp);
+        let probe = subject
+            .probes(&[], &[].into())
+            .into_iter()
+            .find(|(probe, ..)| probe.kind == TrafficKind::UnicastArp);
         let mut traces = Traces::default();
         traces.insert(subject, probe.unwrap().0, &steered, &[]);
         let dropped = Translation::parse("Datapath actions: drop\n");

@@ -68,9 +68,10 @@ impl Entry {
             return None;
         }
         let waiting: BTreeSet<_> = fault.networks.iter().collect();
-        let mut parts = self.parts.iter();
-        let has_progressed =
-            parts.any(|(part, since)| *since < self.last_checked && !waiting.contains(part));
+        let has_progressed = self
+            .parts
+            .iter()
+            .any(|(part, since)| *since < self.last_checked && !waiting.contains(part));
         if has_progressed {
             Some(now)
         } else {
@@ -204,11 +205,9 @@ impl FaultHistory {
     /// Returns faults that are attributed to ovnkube-node starting up and are still within their
     /// grace period.
     pub fn of_startup(&self) -> impl Iterator<Item = &Fault> {
-        let current = self
-            .0
+        self.0
             .values()
-            .filter(|entry| !entry.is_confirmed && entry.repaired_at.is_none());
-        current
+            .filter(|entry| !entry.is_confirmed && entry.repaired_at.is_none())
             .map(|entry| &entry.fault)
             .filter(|fault| fault.nature == Nature::Startup)
     }

@@ -127,9 +127,9 @@ impl Meters {
             (meter, address.is_ipv6())
         });
         // `NotRead` sorts first because its capacity is unknown.
-        let tightest =
-            meters.min_by_key(|(meter, _)| (*meter == Meter::Unlimited, meter.capacity()));
-        let (meter, is_meter_for_ipv6) = tightest.unwrap_or_default();
+        let (meter, is_meter_for_ipv6) = meters
+            .min_by_key(|(meter, _)| (*meter == Meter::Unlimited, meter.capacity()))
+            .unwrap_or_default();
         Setup {
             meter,
             is_meter_for_ipv6,
@@ -140,18 +140,18 @@ impl Meters {
 
     /// Returns the most restrictive meter for `protocol` across the routers' policies.
     fn tightest(&self, routers: &[&Vec<Uuid>], protocol: &str) -> Meter {
-        let policies = routers.iter().copied().flatten();
-        let bands: Option<Vec<_>> = policies
+        let bands: Option<Vec<_>> = routers
+            .iter()
+            .copied()
+            .flatten()
             .map(|policy| self.bands_of(*policy, protocol))
             .collect();
         match bands {
-            Some(bands) if !routers.is_empty() => {
-                let tightest = bands
-                    .into_iter()
-                    .flatten()
-                    .min_by_key(|band| band.capacity());
-                tightest.unwrap_or(Meter::Unlimited)
-            }
+            Some(bands) if !routers.is_empty() => bands
+                .into_iter()
+                .flatten()
+                .min_by_key(|band| band.capacity())
+                .unwrap_or(Meter::Unlimited),
             _ => Meter::NotRead,
         }
     }

@@ -29,13 +29,16 @@ pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
             ..Neighbour::answer(group, neighbour_of(*node), PROBE_MAC)
         })
     });
-    let frames = requests.flat_map(|request| {
-        [
-            request.to_frame(),
-            request.to_unicast_frame(group.bridge_mac),
-        ]
-    });
-    frames.flatten().map(|frame| Fields::of(&frame)).collect()
+    requests
+        .flat_map(|request| {
+            [
+                request.to_frame(),
+                request.to_unicast_frame(group.bridge_mac),
+            ]
+        })
+        .flatten()
+        .map(|frame| Fields::of(&frame))
+        .collect()
 }
 
 /// A copy of the request that was output to a patch port.
@@ -72,8 +75,9 @@ pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> 
         }
     }
 
-    let router_copies = copies.iter().filter(|copy| copy.is_for_router);
-    let lookups_per_router = router_copies
+    let lookups_per_router = copies
+        .iter()
+        .filter(|copy| copy.is_for_router)
         .map(|copy| copy.lookups)
         .max()
         .unwrap_or_default();

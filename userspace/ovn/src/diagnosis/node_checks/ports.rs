@@ -37,10 +37,13 @@ const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
 #[must_use]
 pub fn follower_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
     let mut chunks = group.followers.chunks(FOLLOWERS_PER_ROUND);
-    let followers = round
+    round
         .checked_rem(chunks.len())
-        .and_then(|index| chunks.nth(index));
-    followers.into_iter().flatten().map(from_router).collect()
+        .and_then(|index| chunks.nth(index))
+        .into_iter()
+        .flatten()
+        .map(from_router)
+        .collect()
 }
 
 fn from_router(router: &GatewayRouter) -> Match {
@@ -84,9 +87,10 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         .clone()
         .filter_map(|flow| Some((flow.matches.in_port?, kind(flow))))
         .collect();
-    let source_egress =
-        egress.filter(|flow| flow.cookie == MANAGER_COOKIE && flow.matches.in_port == source);
-    let expected: BTreeSet<_> = source_egress.map(kind).collect();
+    let expected: BTreeSet<_> = egress
+        .filter(|flow| flow.cookie == MANAGER_COOKIE && flow.matches.in_port == source)
+        .map(kind)
+        .collect();
 
     let source_flows: Vec<_> = flows
         .filter(|flow| flow.matches.in_port == source)
@@ -199,13 +203,13 @@ fn stale_uplink(subject: &Subject, source_flows: &[&Flow]) -> Option<Fault> {
     let flows = source_flows
         .iter()
         .filter(|flow| flow.cookie == MANAGER_COOKIE);
-    let outputs = flows
+    let mut outputs: BTreeSet<OfPort> = flows
         .flat_map(|flow| &flow.actions)
         .filter_map(|action| match action {
             Action::Output(Port::Number(port)) => Some(*port),
             _ => None,
-        });
-    let mut outputs: BTreeSet<OfPort> = outputs.collect();
+        })
+        .collect();
     if outputs.contains(&group.uplink.ofport) {
         return None;
     }

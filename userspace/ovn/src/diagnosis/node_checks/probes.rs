@@ -78,9 +78,12 @@ impl Subject {
         lost: &BTreeSet<Probe>,
     ) -> Vec<(Probe, OfPort, Fields)> {
         let group = &self.group;
-        let flows = installed.iter().map(|installed| &installed.flow);
-        let foreign = flows.filter(|flow| !flow.cookie.is_own() && flow.cookie != MANAGER_COOKIE);
-        let mut suspects: BTreeSet<_> = foreign.filter_map(|flow| flow.matches.in_port).collect();
+        let mut suspects: BTreeSet<_> = installed
+            .iter()
+            .map(|installed| &installed.flow)
+            .filter(|flow| !flow.cookie.is_own() && flow.cookie != MANAGER_COOKIE)
+            .filter_map(|flow| flow.matches.in_port)
+            .collect();
         suspects.extend(lost.iter().filter_map(|probe| probe.router.map(Port::from)));
         let ports = || group.routers().map(|router| router.ofport);
         let suspects = ports()
@@ -88,9 +91,12 @@ impl Subject {
             .filter(|port| suspects.contains(&Port::from(*port)));
         let senders: Vec<_> = ports().take(2).chain(suspects.take(MAX_SUSPECTS)).collect();
 
-        let vlans = self.localnets.values().map(|(_, vlan)| *vlan);
-        let localnet_vlans: BTreeSet<_> =
-            vlans.filter(|vlan| *vlan != group.gateway_vlan).collect();
+        let localnet_vlans: BTreeSet<_> = self
+            .localnets
+            .values()
+            .map(|(_, vlan)| *vlan)
+            .filter(|vlan| *vlan != group.gateway_vlan)
+            .collect();
         let mut result = Vec::new();
         let mut vlan_group = group.clone();
         for vlan in [group.gateway_vlan].into_iter().chain(localnet_vlans) {
@@ -118,16 +124,17 @@ impl Subject {
                 false,
             ),
         ] {
-            let node_address = group
+            let Some(Ok(frame)) = group
                 .node_addresses
                 .iter()
-                .find(|ip| ip.is_ipv4() == is_ipv4);
-            let request = node_address.map(|&ip| Neighbour {
-                message,
-                to: neighbour_of(ip),
-                ..Neighbour::answer(group, ip, group.bridge_mac)
-            });
-            let Some(Ok(frame)) = request.map(Neighbour::to_frame) else {
+                .find(|ip| ip.is_ipv4() == is_ipv4)
+                .map(|&ip| Neighbour {
+                    message,
+                    to: neighbour_of(ip),
+                    ..Neighbour::answer(group, ip, group.bridge_mac)
+                })
+                .map(Neighbour::to_frame)
+            else {
                 continue;
             };
             for &port in &senders {
@@ -152,11 +159,10 @@ fn localnets(group: &BridgeGroup, rows: &Rows) -> BTreeMap<Arc<str>, (String, Op
     if secondary.is_empty() {
         return found;
     }
-    let patches = rows
+    let patches: BTreeMap<_, _> = rows
         .ports
         .values()
-        .filter(|port| secondary.contains(&port.name));
-    let patches: BTreeMap<_, _> = patches
+        .filter(|port| secondary.contains(&port.name))
         .filter_map(|port| Some((port.external_ids.get(LOCALNET_PORT_KEY)?, &port.name)))
         .collect();
 

@@ -260,8 +260,11 @@ fn startup_drop_flow_has_five_minute_grace_period() {
             "bridge(\"breth0\")\n----------------\n 0. arp,in_port=2,arp_op=1, priority 499, \
              cookie {cookie}\n    drop\n\nDatapath actions: drop\n"
         );
-        let mut probes = subject.probes(&[], &[].into()).into_iter();
-        let (request, ..) = probes.find(|(probe, ..)| probe.router.is_some()).unwrap();
+        let (request, ..) = subject
+            .probes(&[], &[].into())
+            .into_iter()
+            .find(|(probe, ..)| probe.router.is_some())
+            .unwrap();
         let mut traces = Traces::default();
         let mut faults = Vec::new();
         traces.insert(&subject, request, &Translation::parse(&trace), &[]);

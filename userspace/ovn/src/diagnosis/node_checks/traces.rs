@@ -140,10 +140,15 @@ impl Traces {
         deliveries: &[Delivery],
     ) {
         let group = &subject.group;
-        let visits = translation.visits.iter().filter(|visit| visit.depth == 0);
-        let steps: Vec<_> = visits.flat_map(|visit| &visit.steps).collect();
-        let actions = steps.iter().flat_map(|step| &step.actions);
-        let outputs: BTreeSet<_> = actions
+        let steps: Vec<_> = translation
+            .visits
+            .iter()
+            .filter(|visit| visit.depth == 0)
+            .flat_map(|visit| &visit.steps)
+            .collect();
+        let outputs: BTreeSet<_> = steps
+            .iter()
+            .flat_map(|step| &step.actions)
             .filter_map(|action| action.strip_prefix("output:"))
             .collect();
 
@@ -152,10 +157,11 @@ impl Traces {
         let must_learn = !probe.kind.is_multicast()
             && !translation.over_limit
             && translation.datapath_actions.len() == 1;
-        let complete = deliveries
+        let reached: BTreeSet<_> = deliveries
             .iter()
-            .filter(|delivery| !delivery.cut_off && (delivery.learns || !must_learn));
-        let reached: BTreeSet<_> = complete.map(|delivery| &delivery.port).collect();
+            .filter(|delivery| !delivery.cut_off && (delivery.learns || !must_learn))
+            .map(|delivery| &delivery.port)
+            .collect();
         let output = steps.iter().find(|step| has_output(step));
         let missed: Vec<_> = group
             .routers()
@@ -265,8 +271,9 @@ impl Traces {
         } else {
             usize::MAX
         };
-        let routers = group.routers().take(receiver_count);
-        routers
+        group
+            .routers()
+            .take(receiver_count)
             .filter(|router| traced.missed.contains(&router.ofport))
             .collect()
     }
@@ -275,10 +282,13 @@ impl Traces {
     /// no-flood flags.
     #[must_use]
     pub fn lost(&self, group: &BridgeGroup) -> BTreeSet<Probe> {
-        let lost = self.traced.iter().filter(|(probe, traced)| {
-            !traced.is_over_limit && !self.affected_routers(group, **probe, traced).is_empty()
-        });
-        lost.map(|(probe, _)| *probe).collect()
+        self.traced
+            .iter()
+            .filter(|(probe, traced)| {
+                !traced.is_over_limit && !self.affected_routers(group, **probe, traced).is_empty()
+            })
+            .map(|(probe, _)| *probe)
+            .collect()
     }
 
     /// Returns `true` if any probe or follower reply was lost. These are retraced on every check.
@@ -297,15 +307,14 @@ impl Traces {
     /// returns their external ports.
     #[must_use]
     pub fn beyond_limit(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
-        let over = self
+        let mut affected = self
             .uplink_traces()
-            .filter(|(_, traced)| traced.is_over_limit && !traced.is_localnet_flood());
-        let mut affected = over.map(|(probe, traced)| self.affected_routers(group, *probe, traced));
-        let routers = affected
+            .filter(|(_, traced)| traced.is_over_limit && !traced.is_localnet_flood())
+            .map(|(probe, traced)| self.affected_routers(group, *probe, traced));
+        affected
             .find(|routers| !routers.is_empty())
             .into_iter()
-            .flatten();
-        routers
+            .flatten()
             .map(|router| Arc::clone(&router.external_port))
             .collect()
     }
@@ -393,12 +402,14 @@ impl Traces {
                 // Steered replies only reach the source, so merge in the separate follower traces.
                 let mut is_partial = false;
                 if traced.is_lost_behind_patch && probe.router.is_none() {
-                    let followers = group.followers.iter();
-                    let others = followers.filter(|router| {
-                        self.followers.is_lost(router, probe.kind)
-                            && affected.iter().all(|other| other.name != router.name)
-                    });
-                    let others: Vec<_> = others.collect();
+                    let others: Vec<_> = group
+                        .followers
+                        .iter()
+                        .filter(|router| {
+                            self.followers.is_lost(router, probe.kind)
+                                && affected.iter().all(|other| other.name != router.name)
+                        })
+                        .collect();
                     affected.extend(others);
                     is_partial = affected.len() < group.routers().count()
                         && (self.is_steered() || self.followers.has_losses())
@@ -533,16 +544,16 @@ fn localnet_flood(
 }
 
 fn localnets_on(subject: &Subject, vlan: Option<u16>) -> Vec<String> {
-    let localnets = subject
+    subject
         .localnets
         .values()
-        .filter(|(_, localnet_vlan)| *localnet_vlan == vlan);
-    localnets.map(|(network, _)| network.clone()).collect()
+        .filter(|(_, localnet_vlan)| *localnet_vlan == vlan)
+        .map(|(network, _)| network.clone())
+        .collect()
 }
 
 fn has_output(step: &Step) -> bool {
-    let mut actions = step.actions.iter();
-    actions.any(|action| {
+    step.actions.iter().any(|action| {
         action.starts_with("output:") || ["NORMAL", "FLOOD", "ALL"].contains(&&**action)
     })
 }

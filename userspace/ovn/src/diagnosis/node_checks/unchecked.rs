@@ -126,8 +126,9 @@ impl Unchecked {
     /// fault was last seen.
     #[must_use]
     pub fn keeps_open(&self, incident: &Incident) -> bool {
-        let mut outages = self.0.iter();
-        outages.any(|(key, outage)| incident.seen < outage.since && depends_on(incident, key))
+        self.0
+            .iter()
+            .any(|(key, outage)| incident.seen < outage.since && depends_on(incident, key))
     }
 
     /// Returns `true` if `incident` must stay open because the agent or ovs-vswitchd recently

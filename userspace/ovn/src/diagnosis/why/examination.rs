@@ -64,18 +64,19 @@ impl Evidence<'_> {
         let OnWire::Probed(frames) = &self.wire else {
             return false;
         };
-        let mut replies = frames
+        frames
             .iter()
-            .filter(|frame| self.gateway.is_resolved_by(frame));
-        replies.any(|reply| reply.source == mac)
+            .filter(|frame| self.gateway.is_resolved_by(frame))
+            .any(|reply| reply.source == mac)
     }
 
     fn binding(&self) -> Check {
         let ip = self.neighbor;
         let router = &self.router;
         let Some((mac, row)) = self.bound_mac() else {
-            let source = self.before[1].map(|mac| format!("; the source has {mac}"));
-            let source = source.unwrap_or_default();
+            let source = self.before[1]
+                .map(|mac| format!("; the source has {mac}"))
+                .unwrap_or_default();
             return Part::Binding.ok(format!(
                 "{router} had no MAC for {ip}, and resolves it when a pod sends{source}"
             ));
@@ -366,17 +367,17 @@ impl Evidence<'_> {
     /// Describes any rows or FDB entry that the probe reply created or changed.
     fn changes(&self) -> Option<Check> {
         let routers = [&self.router, &self.group.source.name];
-        let rows = routers
+        let changes = routers
             .into_iter()
-            .zip(self.before.into_iter().zip(self.after));
-        let changes = rows.filter_map(|(router, (old, after))| {
-            if old == after || after != self.mac() {
-                return None;
-            }
-            let new = after?;
-            let router = Arc::clone(router);
-            Some(RowChange { router, old, new })
-        });
+            .zip(self.before.into_iter().zip(self.after))
+            .filter_map(|(router, (old, after))| {
+                if old == after || after != self.mac() {
+                    return None;
+                }
+                let new = after?;
+                let router = Arc::clone(router);
+                Some(RowChange { router, old, new })
+            });
         let changes: Vec<_> = changes.chain(self.changed_rows.iter().cloned()).collect();
         changes_note(&changes, self.changed_entry())
     }

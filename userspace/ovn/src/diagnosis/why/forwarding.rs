@@ -19,8 +19,10 @@ impl Evidence<'_> {
         if let Some(check) = self.stale_entry(mac) {
             return check;
         }
-        let ingress = self.group.ingress_ports().map(|port| &port.name);
-        let mut external_ports = ingress
+        let mut external_ports = self
+            .group
+            .ingress_ports()
+            .map(|port| &port.name)
             .chain(&self.group.other_ports)
             .chain([self.group.uplink_name()]);
         match &self.port {
@@ -93,8 +95,11 @@ impl Evidence<'_> {
         // Up to v1.3, ovnkube-node floods every NA, so even a healthy bridge never learns a virtual
         // router's MAC that way.
         let is_expected = self.is_managers_flow && !reply.is_over_limit;
-        let flow = self.reply_flow.as_ref().map(|flow| format!(" ({flow})"));
-        let flow = flow.unwrap_or_default();
+        let flow = self
+            .reply_flow
+            .as_ref()
+            .map(|flow| format!(" ({flow})"))
+            .unwrap_or_default();
         let cause = format!(
             "the flow that takes its replies lacks NORMAL{flow}, so the bridge does not learn it"
         );

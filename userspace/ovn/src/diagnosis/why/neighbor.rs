@@ -168,12 +168,11 @@ impl OnWire {
     #[must_use]
     pub fn mac(&self, gateway: &Gateway) -> Option<Mac> {
         match self {
-            Self::Probed(frames) => {
-                let resolving = frames.iter().filter(|frame| gateway.is_resolved_by(frame));
-                resolving
-                    .min_by_key(|frame| frame.form != Form::Reply)
-                    .map(|frame| frame.mac)
-            }
+            Self::Probed(frames) => frames
+                .iter()
+                .filter(|frame| gateway.is_resolved_by(frame))
+                .min_by_key(|frame| frame.form != Form::Reply)
+                .map(|frame| frame.mac),
             Self::LinkDown => None,
             Self::NotProbed { mac, .. } => *mac,
         }
@@ -207,10 +206,11 @@ impl OnWire {
         let mut claims = frames
             .iter()
             .filter(|frame| !matches!(frame.form, Form::Request(_) | Form::Solicitation));
-        let accepted = claims
+        let macs: BTreeSet<_> = claims
             .clone()
-            .filter(|frame| gateway.learns_from(frame).is_ok());
-        let macs: BTreeSet<_> = accepted.map(|frame| frame.mac).collect();
+            .filter(|frame| gateway.learns_from(frame).is_ok())
+            .map(|frame| frame.mac)
+            .collect();
         if macs.len() > 1 {
             return Part::Wire.wrong(
                 format!("{} hosts answer for {ip}: {}", macs.len(), joined(&macs)),

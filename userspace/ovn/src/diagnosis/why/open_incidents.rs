@@ -51,11 +51,12 @@ impl CheckedPath<'_> {
     /// merely related.
     #[must_use]
     pub fn incidents(&self, open: &[Incident]) -> Vec<Check> {
-        let on_bridge = open.iter().filter(|incident| {
-            let bridge = incident.issue.bridge.as_ref();
-            bridge.is_none_or(|bridge| *bridge == self.group.bridge)
-        });
-        let mut checks: Vec<_> = on_bridge
+        let mut checks: Vec<_> = open
+            .iter()
+            .filter(|incident| {
+                let bridge = incident.issue.bridge.as_ref();
+                bridge.is_none_or(|bridge| *bridge == self.group.bridge)
+            })
             .filter_map(|incident| self.check(incident))
             .collect();
         checks.sort_by_key(|check| Reverse(check.outcome));
@@ -169,11 +170,10 @@ impl CheckedPath<'_> {
 
     /// The source address of the pod's packets on the wire.
     fn source(&self) -> Option<IpAddr> {
-        let snat = self
-            .route
+        self.route
             .source
-            .filter(|source| self.gateway.role(*source) != Role::Masquerade);
-        snat.or_else(|| self.group.own_address(self.address))
+            .filter(|source| self.gateway.role(*source) != Role::Masquerade)
+            .or_else(|| self.group.own_address(self.address))
     }
 }
 

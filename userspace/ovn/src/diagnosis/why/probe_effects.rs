@@ -38,12 +38,13 @@ impl RouterMacs {
     /// Returns the rows that have changed since `before` and now hold a MAC in `replied`.
     #[must_use]
     pub fn changes_since(&self, before: &Self, replied: &[Mac]) -> Vec<RowChange> {
-        let changes = self.0.iter().map(|(router, new)| RowChange {
-            router: Arc::clone(router),
-            old: before.0.get(router).copied(),
-            new: *new,
-        });
-        changes
+        self.0
+            .iter()
+            .map(|(router, new)| RowChange {
+                router: Arc::clone(router),
+                old: before.0.get(router).copied(),
+                new: *new,
+            })
             .filter(|change| change.old != Some(change.new) && replied.contains(&change.new))
             .collect()
     }
@@ -60,14 +61,17 @@ pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check>
             with_same_change.push(router);
         }
     }
-    let changes = routers.into_iter().map(|((old, new), routers)| {
-        let routers = names(routers);
-        match old {
-            None => format!("created the binding of {routers}"),
-            Some(old) => format!("changed the binding of {routers} from {old} to {new}"),
-        }
-    });
-    let changes: Vec<_> = changes.chain(others).collect();
+    let changes: Vec<_> = routers
+        .into_iter()
+        .map(|((old, new), routers)| {
+            let routers = names(routers);
+            match old {
+                None => format!("created the binding of {routers}"),
+                Some(old) => format!("changed the binding of {routers} from {old} to {new}"),
+            }
+        })
+        .chain(others)
+        .collect();
     if changes.is_empty() {
         return None;
     }

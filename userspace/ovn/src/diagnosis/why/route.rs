@@ -176,8 +176,10 @@ pub fn check_route(
 /// Builds a command that shows how the host would route a pod's packet. Each UDN has its own
 /// routing table, selected by ingress port.
 fn route_lookup(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> String {
-    let source = pod.iter().find(|ip| ip.is_ipv4() == address.is_ipv4());
-    let source = source.map_or_else(|| "POD_IP".to_owned(), ToString::to_string);
+    let source = pod
+        .iter()
+        .find(|ip| ip.is_ipv4() == address.is_ipv4())
+        .map_or_else(|| "POD_IP".to_owned(), ToString::to_string);
     let lookup = format!("ip route get {address} from {source} iif");
     if router.network.is_none() {
         return format!("`{lookup} ovn-k8s-mp0`");

@@ -138,11 +138,12 @@ impl Neighbours {
                     _ if entry.failed_since.is_some() => recovered,
                     _ => ResultKind::Healthy(entry.path),
                 };
-                let forwarders = node
-                    .macs_in_use(ip)
+                node.macs_in_use(ip)
                     .into_iter()
-                    .filter(|mac| are_forwarders(*mac, old));
-                forwarders.chain([old]).map(|mac| (mac, kind)).collect()
+                    .filter(|mac| are_forwarders(*mac, old))
+                    .chain([old])
+                    .map(|mac| (mac, kind))
+                    .collect()
             }
             Some(owner) => {
                 let last_successor = match last_result(old) {

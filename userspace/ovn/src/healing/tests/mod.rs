@@ -220,11 +220,13 @@ impl World {
     }
 
     fn repairs(&self) -> Vec<Repair> {
-        let repairs = self.outcomes.iter().filter_map(|outcome| match outcome {
-            Outcome::Repaired(repair) => Some(*repair),
-            _ => None,
-        });
-        repairs.collect()
+        self.outcomes
+            .iter()
+            .filter_map(|outcome| match outcome {
+                Outcome::Repaired(repair) => Some(*repair),
+                _ => None,
+            })
+            .collect()
     }
 
     /// Runs for almost a minute, with the host answering a single packet after every `silent_ms` of

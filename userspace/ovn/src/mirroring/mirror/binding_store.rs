@@ -266,8 +266,10 @@ impl Table {
 
     /// Returns `ip` exactly as written in the given row.
     fn raw_ip(&self, row: Uuid, ip: IpAddr) -> Arc<str> {
-        let text = self.raw_ips.get(&row).cloned();
-        text.unwrap_or_else(|| ip.to_string().into())
+        self.raw_ips
+            .get(&row)
+            .cloned()
+            .unwrap_or_else(|| ip.to_string().into())
     }
 
     /// Removes the row with this UUID, if the table has it.

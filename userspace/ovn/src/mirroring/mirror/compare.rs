@@ -83,9 +83,11 @@ pub fn compare_rows<'a>(
             }
             // If the address appears in several formats, prefer a row with a wrong MAC, then the
             // oldest.
-            let rows = by_port.get(&(&*follower.port, ip));
-            let rows = rows.into_iter().flatten().copied();
-            let row = rows
+            let row = by_port
+                .get(&(&*follower.port, ip))
+                .into_iter()
+                .flatten()
+                .copied()
                 .min_by_key(|row| (row.mac == Some(source_binding.mac), row.timestamp, row.uuid));
 
             let age = follower.age_ms(ip);
@@ -177,16 +179,18 @@ fn source_bindings(
         }
     }
     newest_rows.retain(|ip, (_, mac)| members.refuse(*ip, *mac).is_none());
-    let source_bindings = newest_rows.into_iter().map(|(ip, (row, mac))| {
-        let source_binding = SourceBinding {
-            row: row.uuid,
-            mac,
-            timestamp: row.timestamp,
-            text: Arc::clone(&row.ip_text),
-        };
-        (ip, source_binding)
-    });
-    source_bindings.collect()
+    newest_rows
+        .into_iter()
+        .map(|(ip, (row, mac))| {
+            let source_binding = SourceBinding {
+                row: row.uuid,
+                mac,
+                timestamp: row.timestamp,
+                text: Arc::clone(&row.ip_text),
+            };
+            (ip, source_binding)
+        })
+        .collect()
 }
 
 fn state(need: Need, row: Option<&BindingRow>, mac: Mac) -> RowState {

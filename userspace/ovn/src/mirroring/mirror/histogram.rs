@@ -50,11 +50,14 @@ impl Histogram {
         }
         let rank = count.saturating_mul(percent).div_ceil(100).max(1);
         let mut seen = 0;
-        let bucket_index = self.counts.iter().position(|samples| {
-            seen = samples.saturating_add(seen);
-            seen >= rank
-        });
-        let bound = bucket_index.and_then(|bucket| BUCKETS.get(bucket));
+        let bound = self
+            .counts
+            .iter()
+            .position(|samples| {
+                seen = samples.saturating_add(seen);
+                seen >= rank
+            })
+            .and_then(|bucket| BUCKETS.get(bucket));
         Some(bound.map_or(self.max, |bound| self.max.min(*bound)))
     }
 }

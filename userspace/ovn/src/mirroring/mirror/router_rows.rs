@@ -31,15 +31,17 @@ impl<'a> RouterRows<'a> {
         table: &'a Table,
         routers: impl IntoIterator<Item = (&'a Arc<str>, Option<Uuid>)>,
     ) -> Self {
-        let routers = routers.into_iter().enumerate();
-        let routers = routers.filter_map(|(position, (port, datapath))| {
-            let router = Router {
-                position,
-                port,
-                datapath,
-            };
-            Some((table.slot_of(port)?, router))
-        });
+        let routers = routers
+            .into_iter()
+            .enumerate()
+            .filter_map(|(position, (port, datapath))| {
+                let router = Router {
+                    position,
+                    port,
+                    datapath,
+                };
+                Some((table.slot_of(port)?, router))
+            });
         Self {
             table,
             routers: routers.collect(),
@@ -50,16 +52,15 @@ impl<'a> RouterRows<'a> {
     fn bindings(&self, ip: IpAddr) -> impl Iterator<Item = (&Router<'a>, Mac, i64)> {
         // A port's rows are adjacent.
         let mut last = None;
-        let slots = self
-            .table
+        self.table
             .rows_for(ip)
             .map(|(slot, _)| slot)
-            .filter(move |slot| last.replace(*slot) != Some(*slot));
-        slots.filter_map(move |slot| {
-            let router = self.routers.get(&slot)?;
-            let (row, mac) = self.table.binding(Key { ip, slot }, router.datapath)?;
-            Some((router, mac, row.timestamp))
-        })
+            .filter(move |slot| last.replace(*slot) != Some(*slot))
+            .filter_map(move |slot| {
+                let router = self.routers.get(&slot)?;
+                let (row, mac) = self.table.binding(Key { ip, slot }, router.datapath)?;
+                Some((router, mac, row.timestamp))
+            })
     }
 
     /// The addresses for which at least one of the routers has a binding, sorted.

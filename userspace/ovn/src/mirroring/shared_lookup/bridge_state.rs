@@ -282,12 +282,11 @@ impl Lookup {
     pub fn check(&self, random: u32) -> Option<Check> {
         let Routers { source, followers } = self.routers.values().next()?;
         let PortKeys { datapath, port } = followers.keys().next()?;
-        let known = self
+        let lookup = self
             .bindings
             .get(source)
             .into_iter()
-            .flat_map(|source| &source.dynamic);
-        let lookup = known
+            .flat_map(|source| &source.dynamic)
             .map(|ip| lookup_fields(*source, *ip, self.ipv6_register))
             .find(|lookup| self.installed.iter().all(|flow| flow.fields != *lookup));
 
@@ -329,10 +328,10 @@ impl Check {
     /// Fails if a lookup did not take the expected path.
     pub fn judge(&self, trace: &str) -> Result<(), LookupError> {
         let table = format!("{}. ", self.binding_table);
-        let first = trace
+        let is_reached = trace
             .lines()
-            .find(|line| line.trim_start().starts_with(&table));
-        let is_reached = first.is_some_and(|line| line.contains(&COOKIE.to_string()));
+            .find(|line| line.trim_start().starts_with(&table))
+            .is_some_and(|line| line.contains(&COOKIE.to_string()));
         if is_reached && (!self.has_neighbour || trace.contains("->eth_dst")) {
             Ok(())
         } else {

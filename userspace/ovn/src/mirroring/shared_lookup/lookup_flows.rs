@@ -137,12 +137,14 @@ pub const fn is_meter(meter: u32) -> bool {
 /// The IDs of the meters that these flows use.
 #[must_use]
 pub fn meters(flows: &BTreeSet<PipelineFlow>) -> BTreeSet<u32> {
-    let actions = flows.iter().flat_map(|flow| &flow.actions);
-    let meters = actions.filter_map(|action| match action {
-        PacketIn { meter } => Some(*meter),
-        _ => None,
-    });
-    meters.collect()
+    flows
+        .iter()
+        .flat_map(|flow| &flow.actions)
+        .filter_map(|action| match action {
+            PacketIn { meter } => Some(*meter),
+            _ => None,
+        })
+        .collect()
 }
 
 /// Whether the lookup's flows with this table and priority are exceptions.

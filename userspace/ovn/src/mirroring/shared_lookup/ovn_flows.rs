@@ -53,15 +53,17 @@ pub fn port_table(flows: &[PipelineFlow]) -> Option<(u8, PortKeys)> {
 #[must_use]
 pub fn binding_table(flows: &[PipelineFlow]) -> Option<u8> {
     // The second resubmit is the `next` that follows the lookup.
-    let mut runs = flows.iter().flat_map(|flow| flow.actions.windows(3));
-    runs.find_map(|run| match run {
-        [
-            PipelineAction::Set(Field::EthDst, 0),
-            PipelineAction::Resubmit(table),
-            PipelineAction::Resubmit(_),
-        ] => Some(*table),
-        _ => None,
-    })
+    flows
+        .iter()
+        .flat_map(|flow| flow.actions.windows(3))
+        .find_map(|run| match run {
+            [
+                PipelineAction::Set(Field::EthDst, 0),
+                PipelineAction::Resubmit(table),
+                PipelineAction::Resubmit(_),
+            ] => Some(*table),
+            _ => None,
+        })
 }
 
 /// Returns the next hop matched by an OVN flow, and the first register that holds it.

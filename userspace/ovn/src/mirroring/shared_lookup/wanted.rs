@@ -60,8 +60,11 @@ impl Group {
 
 /// Builds a group for each bridge, skipping routers that do not have a `Port_Binding` row yet.
 pub fn groups<'a>(bridges: impl Iterator<Item = &'a BridgeGroup>, rows: &Rows) -> Groups {
-    let ports = rows.port_bindings.iter();
-    let uuids: HashMap<_, _> = ports.map(|(uuid, row)| (&row.logical_port, uuid)).collect();
+    let uuids: HashMap<_, _> = rows
+        .port_bindings
+        .iter()
+        .map(|(uuid, row)| (&row.logical_port, uuid))
+        .collect();
     // OVN's cookie is the first 32 bits of the row's UUID.
     let cookie = |router: &GatewayRouter| {
         let uuid = uuids.get(&router.external_port)?;
@@ -70,16 +73,17 @@ pub fn groups<'a>(bridges: impl Iterator<Item = &'a BridgeGroup>, rows: &Rows) -
     };
     let follower =
         |router: &GatewayRouter| Some((Arc::clone(&router.external_port), cookie(router)?));
-    let groups = bridges.filter_map(|bridge| {
-        let group = Group {
-            source: cookie(&bridge.source)?,
-            followers: bridge.followers.iter().filter_map(follower).collect(),
-            exceptions: Exceptions::new(),
-            muted: BTreeSet::new(),
-        };
-        Some((Arc::clone(&bridge.bridge), group))
-    });
-    groups.collect()
+    bridges
+        .filter_map(|bridge| {
+            let group = Group {
+                source: cookie(&bridge.source)?,
+                followers: bridge.followers.iter().filter_map(follower).collect(),
+                exceptions: Exceptions::new(),
+                muted: BTreeSet::new(),
+            };
+            Some((Arc::clone(&bridge.bridge), group))
+        })
+        .collect()
 }
 
 /// Whether a bridge's followers use the shared lookup.

@@ -183,8 +183,9 @@ impl Confirmations {
     /// Counts the addresses whose rows are withheld even though their Node object has a MAC.
     #[must_use]
     pub fn unconfirmed(&self) -> usize {
-        let addresses = self.bridges.values().flat_map(BTreeMap::values);
-        addresses
+        self.bridges
+            .values()
+            .flat_map(BTreeMap::values)
             .filter(|(mac, _)| mac.is_some())
             .filter(|(_, state)| {
                 matches!(state, State::Unknown | State::Contradicted | State::Proxied)

@@ -120,8 +120,11 @@ pub(super) fn decide<'a>(
             Vec::new()
         };
     };
-    let duplicates = ours.clone().filter(|row| row.uuid != first.uuid);
-    let mut writes: Vec<_> = duplicates.map(|row| delete(row, Reason::Double)).collect();
+    let mut writes: Vec<_> = ours
+        .clone()
+        .filter(|row| row.uuid != first.uuid)
+        .map(|row| delete(row, Reason::Double))
+        .collect();
     if correct_row.is_none() {
         let reason = if first.mac == Some(mac) {
             Reason::Unmarked

@@ -131,14 +131,15 @@ impl World {
     /// The ports, as the driver would find them.
     fn targets(&self) -> Vec<Target> {
         let remembered = self.harness.machine.remembered();
-        let ports = self.treatments.iter().zip(PORTS).zip(self.generation);
-        let targets = ports.map(|((treatment, port), generation)| {
-            let mut target = target(port, *treatment);
-            target.port_row = target
-                .port_row
-                .map(|Uuid(row)| uuid(row.as_u128() + generation));
-            target
-        });
+        let targets = self.treatments.iter().zip(PORTS).zip(self.generation).map(
+            |((treatment, port), generation)| {
+                let mut target = target(port, *treatment);
+                target.port_row = target
+                    .port_row
+                    .map(|Uuid(row)| uuid(row.as_u128() + generation));
+                target
+            },
+        );
         let known = |target: &Target| {
             target.treatment != Treatment::Gone || remembered.contains(&target.port)
         };

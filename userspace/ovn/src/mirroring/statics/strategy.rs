@@ -78,8 +78,9 @@ fn version_text(version: Option<&str>) -> String {
 /// (`NB_Global.options:northd_internal_version`).
 #[must_use]
 pub fn northd_version(rows: &Rows) -> Option<&Arc<str>> {
-    let mut roots = rows.nb_global.values();
-    roots.find_map(|root| root.options.get("northd_internal_version"))
+    rows.nb_global
+        .values()
+        .find_map(|root| root.options.get("northd_internal_version"))
 }
 
 /// Chooses between static bindings and on-demand resolution, and returns the reason.
@@ -128,8 +129,9 @@ pub fn strategy(
 fn is_linear(version: &str) -> bool {
     let mut parts = version.trim().split(['.', '-']);
     let mut number = || parts.next()?.parse::<u32>().ok();
-    let year_and_month = number().zip(number());
-    year_and_month.is_some_and(|version| version >= (25, 3))
+    number()
+        .zip(number())
+        .is_some_and(|version| version >= (25, 3))
 }
 
 #[cfg(test)]

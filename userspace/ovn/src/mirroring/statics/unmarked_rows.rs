@@ -45,8 +45,10 @@ pub fn claim_earlier(
     }
 
     let is_on_link = |local: &LocalRouter, ip| {
-        let mut networks = local.networks.iter();
-        networks.any(|network| !network.is_host() && network.contains(ip))
+        local
+            .networks
+            .iter()
+            .any(|network| !network.is_host() && network.contains(ip))
     };
     // The bridge is `None` for a port that is gone.
     let binding = |row: &StaticRow| -> Option<(Option<&str>, IpAddr, Mac)> {

@@ -129,8 +129,10 @@ pub fn wanted(
         Some(_) => {}
     }
 
-    let own_node = own_name.and_then(|name| inventory.nodes.get(name));
-    let annotated_subnets = own_node.into_iter().flat_map(|node| &node.masquerade);
+    let annotated_subnets = own_name
+        .and_then(|name| inventory.nodes.get(name))
+        .into_iter()
+        .flat_map(|node| &node.masquerade);
     let masquerade = own.masquerade.with(annotated_subnets.copied());
     let mut planner = Planner {
         inventory,
@@ -196,13 +198,16 @@ fn next_hops(inventory: &Inventory, own_names: &BTreeSet<&Arc<str>>) -> BTreeSet
     let nodes = own_names
         .iter()
         .filter_map(|name| inventory.nodes.get(*name));
-    let uplinks = inventory
+    let by_uplink = inventory
         .uplinks
         .values()
-        .filter(|state| own_names.contains(&state.node));
-    let by_uplink = uplinks.flat_map(|state| &state.next_hops);
-    let next_hops = nodes.flat_map(|node| &node.next_hops).chain(by_uplink);
-    next_hops.copied().collect()
+        .filter(|state| own_names.contains(&state.node))
+        .flat_map(|state| &state.next_hops);
+    nodes
+        .flat_map(|node| &node.next_hops)
+        .chain(by_uplink)
+        .copied()
+        .collect()
 }
 
 /// The subnets and this node's addresses on a bridge's external network. The subnets come from the
@@ -276,15 +281,17 @@ struct Claimant<'a> {
 impl<'a> Planner<'a> {
     /// The nodes on the default network.
     fn nodes(&self) -> Vec<Claimant<'a>> {
-        let nodes = self.inventory.nodes.iter();
-        let nodes = nodes.map(|(name, node)| Claimant {
-            node: name,
-            name: Arc::clone(name),
-            ips: node.internal_ips.iter().copied().collect(),
-            mac: node.gateway.as_ref().map(|gateway| gateway.mac),
-            problems: &node.problems,
-        });
-        nodes.collect()
+        self.inventory
+            .nodes
+            .iter()
+            .map(|(name, node)| Claimant {
+                node: name,
+                name: Arc::clone(name),
+                ips: node.internal_ips.iter().copied().collect(),
+                mac: node.gateway.as_ref().map(|gateway| gateway.mac),
+                problems: &node.problems,
+            })
+            .collect()
     }
 
     /// The nodes on a bridge's uplink, from their UplinkState objects.
@@ -406,10 +413,9 @@ impl<'a> Planner<'a> {
 /// strategy.
 #[must_use]
 pub fn rows_wanted(targets: &[Target], wanted: &WantedBindings) -> usize {
-    let followers = targets
+    targets
         .iter()
-        .filter(|target| matches!(target.treatment, Treatment::Follower | Treatment::Held));
-    followers
+        .filter(|target| matches!(target.treatment, Treatment::Follower | Treatment::Held))
         .filter_map(|target| wanted.bridges.get(target.bridge.as_ref()?))
         .map(BridgeBindings::rows)
         .sum()

@@ -292,8 +292,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         let is_expired = |_: &BatchId, sent: &mut Sent<K, W, R>| {
             sent.unseen_until.is_some_and(|until| until <= now)
         };
-        let expired = self.sent.extract_if(.., is_expired);
-        let keys: Vec<K> = expired
+        let keys: Vec<K> = self
+            .sent
+            .extract_if(.., is_expired)
             .flat_map(|(_, sent)| sent.unseen.into_keys())
             .collect();
         for key in &keys {

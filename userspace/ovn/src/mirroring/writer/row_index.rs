@@ -108,10 +108,10 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
     pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<(P, IpAddr)> {
         let (id, index) = self.locate(uuid)?;
         let entry = (hash(uuid), id);
-        let found = self
-            .by_uuid
-            .find_entry(spread(entry.0), |other| *other == entry);
-        found.ok()?.remove();
+        self.by_uuid
+            .find_entry(spread(entry.0), |other| *other == entry)
+            .ok()?
+            .remove();
         let address = self.addresses.get_mut(&id)?;
         let (port, _) = address.rows.remove(index);
         let ip = address.ip;
@@ -133,11 +133,13 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
     /// Returns a row's address ID and its index within that address's rows.
     fn locate(&self, uuid: Uuid) -> Option<(AddressId, usize)> {
         let hash = hash(uuid);
-        let entries = self.by_uuid.iter_hash(spread(hash));
-        entries.filter(|entry| entry.0 == hash).find_map(|(_, id)| {
-            let mut rows = self.addresses.get(id)?.rows.iter();
-            Some((*id, rows.position(|(_, row)| row.uuid() == uuid)?))
-        })
+        self.by_uuid
+            .iter_hash(spread(hash))
+            .filter(|entry| entry.0 == hash)
+            .find_map(|(_, id)| {
+                let mut rows = self.addresses.get(id)?.rows.iter();
+                Some((*id, rows.position(|(_, row)| row.uuid() == uuid)?))
+            })
     }
 }
 

@@ -46,8 +46,10 @@ impl Gateway {
     }
 
     fn is_own_link_local(&self, ip: IpAddr) -> bool {
-        let mut macs = self.host_mac.into_iter().chain([self.mac]);
-        macs.any(|mac| ip == link_local(mac))
+        self.host_mac
+            .into_iter()
+            .chain([self.mac])
+            .any(|mac| ip == link_local(mac))
     }
 
     /// Returns `true` if `ip` is in this node's masquerade subnet or a default one. On-link

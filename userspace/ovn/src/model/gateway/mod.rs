@@ -75,8 +75,11 @@ impl Gateway {
     /// load balancer VIPs.
     #[must_use]
     pub fn with_nat_addresses(mut self, rows: &Rows) -> Self {
-        let announced = rows.nat_addresses.values().flatten();
-        let own = announced.filter(|(mac, _)| *mac == self.mac);
+        let own = rows
+            .nat_addresses
+            .values()
+            .flatten()
+            .filter(|(mac, _)| *mac == self.mac);
         self.nat_addresses.extend(own.map(|(_, ip)| *ip));
         self
     }

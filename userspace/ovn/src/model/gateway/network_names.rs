@@ -29,8 +29,11 @@ pub fn network_name(network: Option<&str>) -> String {
 /// name.
 #[must_use]
 pub fn network_of_router(topology: &Topology, router: &str) -> Option<String> {
-    let mut routers = topology.groups.iter().flat_map(|group| group.routers());
-    let router = routers.find(|known| *known.name == *router || *known.external_port == *router)?;
+    let router = topology
+        .groups
+        .iter()
+        .flat_map(|group| group.routers())
+        .find(|known| *known.name == *router || *known.external_port == *router)?;
     Some(network_name(router.network.as_deref()))
 }
 

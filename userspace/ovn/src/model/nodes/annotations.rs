@@ -89,8 +89,8 @@ impl UplinkState {
         let mut addresses = first_entries(addresses, what, &mut problems, prefix);
         addresses.sort();
         addresses.dedup();
-        let bridge = object.pointer("/status/ovsBridge/name");
-        let bridge = bridge
+        let bridge = object
+            .pointer("/status/ovsBridge/name")
             .and_then(Value::as_str)
             .filter(|name| !name.is_empty());
         let state = Self {
@@ -120,13 +120,12 @@ fn internal_ips(
     gateway: Option<&Gateway>,
     problems: &mut Vec<Problem>,
 ) -> BTreeSet<IpAddr> {
-    let entries = entries(object.pointer("/status/addresses"), ADDRESSES, problems).iter();
-    let entries =
-        entries.filter(|entry| entry.get("type").and_then(Value::as_str) == Some("InternalIP"));
+    let entries = entries(object.pointer("/status/addresses"), ADDRESSES, problems)
+        .iter()
+        .filter(|entry| entry.get("type").and_then(Value::as_str) == Some("InternalIP"));
     let mut invalid = Vec::new();
-    let status_ips =
-        entries.map(|entry| address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES));
-    let status_ips: Vec<_> = status_ips
+    let status_ips: Vec<_> = entries
+        .map(|entry| address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES))
         .filter_map(|parsed| ok_or_report(parsed, &mut invalid))
         .collect();
     if status_ips.is_empty() && invalid.is_empty() {
@@ -158,11 +157,14 @@ fn internal_ips(
 
 /// Returns the EgressIPs currently hosted on a node. Some clouds list these as node addresses.
 fn egress_ips(object: &Value) -> BTreeSet<IpAddr> {
-    let lists = EGRESS_IPS.iter().filter_map(|key| {
-        let text = annotation(object, key)?.as_str()?;
-        serde_json::from_str::<Vec<IpAddr>>(text).ok()
-    });
-    lists.flatten().collect()
+    EGRESS_IPS
+        .iter()
+        .filter_map(|key| {
+            let text = annotation(object, key)?.as_str()?;
+            serde_json::from_str::<Vec<IpAddr>>(text).ok()
+        })
+        .flatten()
+        .collect()
 }
 
 /// Parses the DPU host address, such as `{"ipv4":"10.1.1.10/24"}`. Returns `None` if the annotation
@@ -186,18 +188,23 @@ fn dpu_host(annotation: Option<&Value>) -> Result<Option<Prefix>, Problem> {
 /// may be missing.
 fn masquerade(annotation: Option<&Value>, problems: &mut Vec<Problem>) -> Vec<Prefix> {
     let value = ok_or_report(json(annotation, MASQUERADE), problems).flatten();
-    let subnets = ["ipv4", "ipv6"].map(|family| value.as_ref()?.get(family));
-    let subnets = subnets.into_iter().flatten().filter(|subnet| *subnet != "");
-    let subnets = subnets.filter_map(|subnet| ok_or_report(prefix(subnet, MASQUERADE), problems));
-    subnets.collect()
+    ["ipv4", "ipv6"]
+        .map(|family| value.as_ref()?.get(family))
+        .into_iter()
+        .flatten()
+        .filter(|subnet| *subnet != "")
+        .filter_map(|subnet| ok_or_report(prefix(subnet, MASQUERADE), problems))
+        .collect()
 }
 
 /// Collects next hops from `k8s.ovn.org/l3-gateway-config` for up to `MAX_ENTRIES` networks.
 fn next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTreeSet<IpAddr> {
     const NEXT_HOPS: &str = "next-hops of k8s.ovn.org/l3-gateway-config";
-    let by_network = config.and_then(Value::as_object).into_iter().flatten();
-    let networks = by_network.map(|(_, network)| network);
-    let networks = networks
+    let networks = config
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten()
+        .map(|(_, network)| network)
         .filter(|network| network.is_object())
         .take(MAX_ENTRIES);
     let mut next_hops = BTreeSet::new();

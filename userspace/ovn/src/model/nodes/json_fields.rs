@@ -99,11 +99,11 @@ pub(super) fn first_entries<T>(
         let problem = format!("{what} has {count} entries: only the first {MAX_ENTRIES} count");
         problems.push(Problem::Other(problem));
     }
-    let read = entries
+    entries
         .iter()
         .take(MAX_ENTRIES)
-        .map(|entry| read(entry, what));
-    read.filter_map(|entry| ok_or_report(entry, problems))
+        .map(|entry| read(entry, what))
+        .filter_map(|entry| ok_or_report(entry, problems))
         .collect()
 }
 
@@ -120,8 +120,9 @@ pub(super) fn ok_or_report<T>(read: Result<T, Problem>, problems: &mut Vec<Probl
 
 /// Parses a node's MAC, which must be a nonzero unicast address.
 pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Problem> {
-    let text = text(value, what)?.filter(|text| !text.is_empty());
-    let text = text.ok_or(Problem::Missing(what))?;
+    let text = text(value, what)?
+        .filter(|text| !text.is_empty())
+        .ok_or(Problem::Missing(what))?;
     let mac: Mac = text
         .trim()
         .parse()

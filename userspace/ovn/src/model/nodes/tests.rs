@@ -84,8 +84,11 @@ fn dpu_host_address_must_be_ipv4() {
     let parse = |text: Value| {
         let annotations = json!({"k8s.ovn.org/primary-dpu-host-addr": text});
         let node = node(annotations, json!([]));
-        let problems = node.problems.iter().map(ToString::to_string);
-        let relevant = problems.filter(|problem| problem.contains("primary-dpu-host-addr"));
+        let relevant = node
+            .problems
+            .iter()
+            .map(ToString::to_string)
+            .filter(|problem| problem.contains("primary-dpu-host-addr"));
         (
             node.dpu_host.map(|host| host.to_string()),
             relevant.collect::<Vec<_>>(),
@@ -153,8 +156,9 @@ fn with_addresses(networks: &[String], status_ips: &[String]) -> Node {
         "k8s.ovn.org/l3-gateway-config": config.to_string(),
         "k8s.ovn.org/node-chassis-id": "08bebfc4-10b9-4bbf-beeb-9c5fef4d9960",
     });
-    let status_ips = status_ips.iter();
-    let status_ips = status_ips.map(|ip| json!({"type": "InternalIP", "address": ip}));
+    let status_ips = status_ips
+        .iter()
+        .map(|ip| json!({"type": "InternalIP", "address": ip}));
     node(annotations, status_ips.collect())
 }
 
@@ -193,9 +197,9 @@ fn non_gateway_address_is_rejected_and_reported() {
 #[test]
 fn address_lists_are_capped_at_eight() {
     let many = |prefix: &str| -> Vec<String> {
-        let all = (0..10_000)
-            .map(|number| format!("172.18.{}.{}{prefix}", 1 + number / 250, 1 + number % 250));
-        all.collect()
+        (0..10_000)
+            .map(|number| format!("172.18.{}.{}{prefix}", 1 + number / 250, 1 + number % 250))
+            .collect()
     };
     let with_extra_ips = with_addresses(&many("/16"), &many(""));
     assert_eq!(with_extra_ips.internal_ips.len(), 8);

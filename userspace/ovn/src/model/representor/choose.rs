@@ -146,9 +146,12 @@ impl Representors {
             });
         }
 
-        let switch_ports = ports.iter().filter_map(|port| self.port(port));
-        let uplinks = switch_ports.filter(|port| !port.name.is_representor());
-        let uplinks: Vec<_> = uplinks.map(|port| &port.switch).collect();
+        let uplinks: Vec<_> = ports
+            .iter()
+            .filter_map(|port| self.port(port))
+            .filter(|port| !port.name.is_representor())
+            .map(|port| &port.switch)
+            .collect();
         let candidates = ports.iter().filter_map(|interface| {
             let SwitchPort { switch, name } = self.port(interface)?;
             let is_foreign = !uplinks.is_empty() && !uplinks.contains(&switch);

@@ -153,8 +153,9 @@ impl Routes {
 
     /// The BFD session between a router port and a next hop.
     pub(crate) fn session(&self, port: &str, hop: IpAddr) -> Option<&Session> {
-        let mut sessions = self.sessions.values();
-        sessions.find(|session| *session.port == *port && session.peer == hop)
+        self.sessions
+            .values()
+            .find(|session| *session.port == *port && session.peer == hop)
     }
 
     /// Iterates over the node addresses found in OVN-Kubernetes address sets and tunnel endpoints.

@@ -76,8 +76,10 @@ impl NextHops {
             .routers()
             .map(|router| (&router.name, &router.external_port))
             .collect();
-        let routers = routes.routers.values();
-        let routers = routers.filter_map(|router| Some((router, *ports.get(&router.name)?)));
+        let routers = routes
+            .routers
+            .values()
+            .filter_map(|router| Some((router, *ports.get(&router.name)?)));
         nodes.extend(
             routers
                 .clone()
@@ -193,8 +195,7 @@ impl Routes {
     /// This also works for link-local next hops.
     fn infer_node_hops<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = IpAddr> {
         let is_pod_subnet = |prefix: Prefix| {
-            let mut subnets = self.snat_of(router).map(|rule| rule.inside);
-            subnets.any(|subnet| {
+            self.snat_of(router).map(|rule| rule.inside).any(|subnet| {
                 (1..prefix.length).contains(&subnet.length) && subnet.contains(prefix.address)
             })
         };
@@ -204,12 +205,14 @@ impl Routes {
                 by_hop.entry((hop, route.is_ipv4)).or_default().push(route);
             }
         }
-        let hops = by_hop.into_iter().filter(move |(_, routes)| {
-            let [only] = routes.as_slice() else {
-                return false;
-            };
-            !only.is_by_source && only.prefix.is_some_and(is_pod_subnet)
-        });
-        hops.map(|((hop, _), _)| hop)
+        by_hop
+            .into_iter()
+            .filter(move |(_, routes)| {
+                let [only] = routes.as_slice() else {
+                    return false;
+                };
+                !only.is_by_source && only.prefix.is_some_and(is_pod_subnet)
+            })
+            .map(|((hop, _), _)| hop)
     }
 }

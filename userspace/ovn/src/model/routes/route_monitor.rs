@@ -165,10 +165,11 @@ impl Routing {
     /// ovsdb-server can't use an index otherwise.
     fn route_clauses(&self) -> Vec<Clause> {
         let routers = self.routes.routers.values();
-        let ports = routers
+        let ports: BTreeSet<&str> = routers
             .clone()
-            .flat_map(|router| self.routes.ports_of(router));
-        let ports: BTreeSet<&str> = ports.map(|port| &*port.name).collect();
+            .flat_map(|router| self.routes.ports_of(router))
+            .map(|port| &*port.name)
+            .collect();
         let is_covered = |uuid: &Uuid| {
             let port = self
                 .routes
@@ -198,11 +199,10 @@ impl Routing {
     #[must_use]
     pub fn next_hops_on(&self, group: &BridgeGroup) -> BTreeSet<IpAddr> {
         let on_link = &group.on_link;
-        let hops = self
-            .next_hops()
+        self.next_hops()
             .map(|(hop, _)| hop)
-            .chain(on_link.next_hops());
-        hops.filter(|hop| on_link.contains(*hop) && !on_link.is_masquerade(*hop))
+            .chain(on_link.next_hops())
+            .filter(|hop| on_link.contains(*hop) && !on_link.is_masquerade(*hop))
             .collect()
     }
 
@@ -211,13 +211,13 @@ impl Routing {
     #[must_use]
     pub fn snat_addresses(&self, group: &BridgeGroup) -> BTreeSet<IpAddr> {
         let names: BTreeSet<_> = group.routers().map(|router| &router.name).collect();
-        let routers = self
-            .routes
+        self.routes
             .routers
             .values()
-            .filter(|router| names.contains(&router.name));
-        let rules = routers.flat_map(|router| self.routes.snat_of(router));
-        rules.map(|rule| rule.outside).collect()
+            .filter(|router| names.contains(&router.name))
+            .flat_map(|router| self.routes.snat_of(router))
+            .map(|rule| rule.outside)
+            .collect()
     }
 
     pub(crate) fn is_next_hop(&self, ip: IpAddr) -> bool {
@@ -232,8 +232,9 @@ impl Routing {
     pub(crate) fn has_untraceable_route(&self, group: &BridgeGroup, is_ipv4: bool) -> bool {
         let is_external =
             |port: &Arc<str>| group.routers().any(|router| router.external_port == *port);
-        let mut routes = self.untraceable.iter();
-        routes.any(|(family, port)| *family == is_ipv4 && port.as_ref().is_none_or(is_external))
+        self.untraceable
+            .iter()
+            .any(|(family, port)| *family == is_ipv4 && port.as_ref().is_none_or(is_external))
     }
 }
 

@@ -181,8 +181,10 @@ impl fmt::Display for Policy {
 }
 
 fn text(row: &Row, column: &str) -> Arc<str> {
-    let text = row.optional_string(column);
-    text.ok().flatten().unwrap_or_default()
+    row.optional_string(column)
+        .ok()
+        .flatten()
+        .unwrap_or_default()
 }
 
 fn references(row: &Row, column: &str) -> Vec<Uuid> {

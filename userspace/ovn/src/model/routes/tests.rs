@@ -83,17 +83,19 @@ impl Zone {
     /// Adds a row and references it from the router's `column`.
     fn add_to_router(&mut self, column: &str, table: &str, columns: &[(&str, Datum)]) {
         let row_id = self.add(table, columns);
-        let mut rows = self
+        let router = self
             .rows
             .iter_mut()
-            .filter_map(|change| change.new.as_mut());
-        let router = rows.find(|row| row.string("name").as_deref() == Ok("GR_node-1"));
-        let router = router.unwrap();
+            .filter_map(|change| change.new.as_mut())
+            .find(|row| row.string("name").as_deref() == Ok("GR_node-1"))
+            .unwrap();
         let all = [router.uuids(column).unwrap_or_default(), vec![row_id]].concat();
-        let others = router.iter().filter(|(name, _)| *name != column);
-        let others = others.map(|(name, value)| (Arc::from(name), value.clone()));
-        let (names, values): (Vec<_>, _) =
-            others.chain([(column.into(), references(&all))]).unzip();
+        let (names, values): (Vec<_>, _) = router
+            .iter()
+            .filter(|(name, _)| *name != column)
+            .map(|(name, value)| (Arc::from(name), value.clone()))
+            .chain([(column.into(), references(&all))])
+            .unzip();
         *router = Row::new(names.into(), values).unwrap();
     }
 
@@ -137,11 +139,11 @@ impl Zone {
 
     /// Adds a policy that reroutes all packets to `hops`, with the given BFD `states`.
     pub(crate) fn reroute(&mut self, hops: &[&str], states: &[&str]) {
-        let sessions = hops
+        let sessions: Vec<_> = hops
             .iter()
             .zip(states)
-            .map(|(hop, status)| self.session(hop, status));
-        let sessions: Vec<_> = sessions.collect();
+            .map(|(hop, status)| self.session(hop, status))
+            .collect();
         let columns = [
             ("priority", number(10)),
             ("match", text("ip")),

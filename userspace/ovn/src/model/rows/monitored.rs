@@ -172,9 +172,9 @@ pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
     };
     let type_is = |kind: &str| Clause::equal("type", text(kind));
     let has_port = || Clause::new("output_port", Function::NotEqual, Datum::Set(Vec::new()));
-    let tables = Table::ALL.into_iter();
-    let tables =
-        tables.filter(|table| table.database() == database && *table != Table::DatapathBinding);
+    let tables = Table::ALL
+        .into_iter()
+        .filter(|table| table.database() == database && *table != Table::DatapathBinding);
     let requests = tables.map(|table| {
         let columns = table.columns().iter().copied();
         let (optional, required): (Vec<_>, Vec<_>) =

@@ -89,8 +89,9 @@ fn tag_overrides_tag_request_and_zero_means_untagged() {
 #[test]
 fn monitor_requests_are_scoped_to_one_database() {
     let tables = |database| {
-        let monitored = monitored(database, "node-1").tables.into_iter();
-        monitored
+        monitored(database, "node-1")
+            .tables
+            .into_iter()
             .map(|request| request.table.to_string())
             .collect::<Vec<_>>()
     };

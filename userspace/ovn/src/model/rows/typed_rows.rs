@@ -272,12 +272,15 @@ pub(super) fn port_binding(row: &Row) -> Result<PortBinding, RowError> {
 /// a condition, which we ignore.
 pub(super) fn nat_addresses(row: &Row) -> Vec<(Mac, std::net::IpAddr)> {
     let entries = row.strings("nat_addresses").unwrap_or_default();
-    let entries = entries.iter().filter_map(|entry| {
-        let mut words = entry.split_whitespace();
-        let mac: Mac = words.next()?.parse().ok()?;
-        Some(words.filter_map(move |word| Some((mac, word.parse().ok()?))))
-    });
-    entries.flatten().collect()
+    entries
+        .iter()
+        .filter_map(|entry| {
+            let mut words = entry.split_whitespace();
+            let mac: Mac = words.next()?.parse().ok()?;
+            Some(words.filter_map(move |word| Some((mac, word.parse().ok()?))))
+        })
+        .flatten()
+        .collect()
 }
 
 pub(super) fn datapath_binding(row: &Row) -> Result<DatapathBinding, RowError> {

@@ -97,8 +97,9 @@ impl BridgeGroup {
     /// order. Excludes the host port and `other_ports`.
     pub fn ingress_ports(&self) -> impl Iterator<Item = &IngressPort> {
         let members = self.uplink_path.iter().flat_map(|path| &path.other_members);
-        let uplink = std::iter::once(&self.uplink).chain(members);
-        uplink.chain(&self.secondary)
+        std::iter::once(&self.uplink)
+            .chain(members)
+            .chain(&self.secondary)
     }
 }
 

@@ -105,21 +105,25 @@ impl<'a> BridgeView<'a> {
 
     /// Returns the local port's MAC from `mac_in_use`, falling back to `other_config:hwaddr`.
     pub(super) fn mac(&self) -> Option<Mac> {
-        let local_interfaces = self.ports.get(&*self.bridge.name).into_iter().flatten();
-        let mut local_interfaces =
-            local_interfaces.filter(|interface| interface.name == self.bridge.name);
-        let in_use = local_interfaces.find_map(|interface| interface.mac_in_use);
-        in_use.or_else(|| Mac::from_column(self.bridge.other_config.get("hwaddr")?).ok())
+        self.ports
+            .get(&*self.bridge.name)
+            .into_iter()
+            .flatten()
+            .filter(|interface| interface.name == self.bridge.name)
+            .find_map(|interface| interface.mac_in_use)
+            .or_else(|| Mac::from_column(self.bridge.other_config.get("hwaddr")?).ok())
     }
 
     /// Returns all ports except patch and internal ports. This includes the uplink and, on a DPU,
     /// the host representors.
     pub(super) fn outside_ports(&self) -> Vec<&'a str> {
         let is_internal = |interface: &&Interface| matches!(&*interface.kind, "patch" | "internal");
-        let ports = self.ports.iter();
-        let outside = ports.filter(|(_, interfaces)| !interfaces.iter().any(is_internal));
-        let names = outside.map(|(name, _)| *name);
-        names.filter(|name| **name != *self.bridge.name).collect()
+        self.ports
+            .iter()
+            .filter(|(_, interfaces)| !interfaces.iter().any(is_internal))
+            .map(|(name, _)| *name)
+            .filter(|name| **name != *self.bridge.name)
+            .collect()
     }
 
     /// Returns non-uplink ports for hosts outside OVN, such as VMs and containers. Excludes bonds,
@@ -131,13 +135,16 @@ impl<'a> BridgeView<'a> {
                 .get(name)
                 .is_some_and(|interfaces| interfaces.len() == 1)
         };
-        let others = outside.filter(|name| {
-            *name != uplink
-                && self.is_system(name)
-                && is_single(name)
-                && self.rows.get(name).is_some_and(|port| !port.is_tagged)
-        });
-        others.take(MAX_OTHER_PORTS).map(Arc::from).collect()
+        outside
+            .filter(|name| {
+                *name != uplink
+                    && self.is_system(name)
+                    && is_single(name)
+                    && self.rows.get(name).is_some_and(|port| !port.is_tagged)
+            })
+            .take(MAX_OTHER_PORTS)
+            .map(Arc::from)
+            .collect()
     }
 
     /// Determines which port is the uplink.
@@ -207,10 +214,10 @@ impl<'a> BridgeView<'a> {
 
     /// The ports that have an interface of type `dpdk`.
     pub(super) fn dpdk_ports(&self) -> impl Iterator<Item = &'a str> {
-        let ports = self.ports.iter();
-        let ports =
-            ports.filter(|(_, members)| members.iter().any(|member| &*member.kind == "dpdk"));
-        ports.map(|(name, _)| *name)
+        self.ports
+            .iter()
+            .filter(|(_, members)| members.iter().any(|member| &*member.kind == "dpdk"))
+            .map(|(name, _)| *name)
     }
 
     /// Iterates over patch ports that aren't associated with an OVN localnet port.

@@ -73,8 +73,10 @@ fn mappings(rows: &Rows) -> impl Iterator<Item = &str> {
                 .or_else(|| ids.get("ovn-bridge-mappings"))
         })
     });
-    let pairs = text.into_iter().flat_map(|text| text.split(','));
-    pairs.map(str::trim).filter(|pair| !pair.is_empty())
+    text.into_iter()
+        .flat_map(|text| text.split(','))
+        .map(str::trim)
+        .filter(|pair| !pair.is_empty())
 }
 
 /// A candidate for a `BridgeGroup`: a gateway router plus details about its external port.
@@ -197,9 +199,12 @@ impl<'a> Builder<'a> {
             }
         }
         let mapped: BTreeSet<&str> = self.mappings.values().map(|name| &**name).collect();
-        let bridges = self.rows.bridges.values();
-        let bridges = bridges.filter(|bridge| mapped.contains(&*bridge.name));
-        let views = bridges.map(|bridge| (&*bridge.name, BridgeView::new(self.rows, bridge)));
+        let views = self
+            .rows
+            .bridges
+            .values()
+            .filter(|bridge| mapped.contains(&*bridge.name))
+            .map(|bridge| (&*bridge.name, BridgeView::new(self.rows, bridge)));
         self.bridges = views.collect();
     }
 
@@ -355,8 +360,9 @@ impl<'a> Builder<'a> {
         prefix: &str,
     ) -> Result<(Uuid, &'a LogicalRouterPort), SkipReason> {
         let name = format!("{prefix}{EXTERNAL_PORT_PREFIX}{}", router.name);
-        let ports = router.ports.iter();
-        ports
+        router
+            .ports
+            .iter()
             .filter_map(|uuid| Some((*uuid, self.rows.router_ports.get(uuid)?)))
             .find(|(_, port)| *port.name == *name)
             .ok_or_else(|| SkipReason::Other(format!("it has no external port {name}")))
@@ -372,8 +378,10 @@ impl<'a> Builder<'a> {
                 format!("no switch port of type router leads to its external port {external}");
             return Err(SkipReason::NoFollower(reason));
         };
-        let ports = switch.ports.iter();
-        let ports = ports.filter_map(|uuid| self.rows.switch_ports.get(uuid));
+        let ports = switch
+            .ports
+            .iter()
+            .filter_map(|uuid| self.rows.switch_ports.get(uuid));
         let localnets: Vec<_> = ports.filter(|port| &*port.kind == "localnet").collect();
         let name = &switch.name;
         match localnets.as_slice() {

@@ -162,8 +162,10 @@ impl Builder<'_> {
             }
         }
 
-        let routers = std::iter::once(&source.router).chain(&followers);
-        let ports = routers.map(|router| &*router.external_port).collect();
+        let ports = std::iter::once(&source.router)
+            .chain(&followers)
+            .map(|router| &*router.external_port)
+            .collect();
         let on_link = OnLink::of_routes(source.networks.iter().copied(), self.routes(&ports));
         let has_ipv6 = source.networks.iter().any(|net| net.address.is_ipv6());
         Ok(BridgeGroup {
@@ -189,11 +191,14 @@ impl Builder<'_> {
 
     /// Returns the routes whose output port is in `ports`.
     fn routes(&self, ports: &BTreeSet<&str>) -> impl Iterator<Item = Route> {
-        let rows = self.rows.routes.values().filter(|route| {
-            let port = route.output_port.as_deref();
-            port.is_some_and(|port| ports.contains(port))
-        });
-        rows.filter_map(Route::of)
+        self.rows
+            .routes
+            .values()
+            .filter(|route| {
+                let port = route.output_port.as_deref();
+                port.is_some_and(|port| ports.contains(port))
+            })
+            .filter_map(Route::of)
     }
 
     /// Records patch ports on mapped bridges as skipped if they don't belong to a gateway router.
@@ -248,8 +253,10 @@ impl Member {
 fn node_addresses(source: &Member) -> Vec<IpAddr> {
     let networks = &source.networks;
     let has_network = |prefix: &Prefix| {
-        let mut others = networks.iter().filter(|other| !other.is_host());
-        others.any(|other| other.address.is_ipv4() == prefix.address.is_ipv4())
+        networks
+            .iter()
+            .filter(|other| !other.is_host())
+            .any(|other| other.address.is_ipv4() == prefix.address.is_ipv4())
     };
     let is_link_local = |ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local());
     let is_masquerade = |network: &Prefix| {
@@ -257,6 +264,9 @@ fn node_addresses(source: &Member) -> Vec<IpAddr> {
             && network.is_host()
             && (has_network(network) || is_link_local(network.address))
     };
-    let node = networks.iter().filter(|network| !is_masquerade(network));
-    node.map(|network| network.address).collect()
+    networks
+        .iter()
+        .filter(|network| !is_masquerade(network))
+        .map(|network| network.address)
+        .collect()
 }

@@ -34,8 +34,10 @@ pub struct ExternalPort {
 #[must_use]
 pub fn external_ports(rows: &Rows) -> Vec<ExternalPort> {
     let builder = Builder::new(rows, None);
-    let routers = rows.routers.iter();
-    let routers = routers.filter(|(_, router)| router.name.starts_with(GATEWAY_ROUTER_PREFIX));
+    let routers = rows
+        .routers
+        .iter()
+        .filter(|(_, router)| router.name.starts_with(GATEWAY_ROUTER_PREFIX));
     let ports = routers.flat_map(|(row, router)| {
         ["", EGRESS_GATEWAY_PREFIX].map(|prefix| {
             let (_, port) = builder.prefixed_port(router, prefix).ok()?;

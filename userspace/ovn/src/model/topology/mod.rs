@@ -69,8 +69,8 @@ impl Topology {
     /// Returns the current sources, to be passed to the next [`build()`].
     #[must_use]
     pub fn incumbents(&self) -> Incumbents {
-        let sources = self.groups.iter();
-        sources
+        self.groups
+            .iter()
             .map(|group| (Arc::clone(&group.bridge), Arc::clone(&group.source.name)))
             .collect()
     }

@@ -41,9 +41,10 @@ enum Relevant {
 
 fn relevant_part(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
     let non_integration_ports = || {
-        let bridges = rows.bridges.values();
-        let bridges = bridges.filter(|bridge| !is_integration_bridge(rows, bridge));
-        bridges.flat_map(|bridge| &bridge.ports)
+        rows.bridges
+            .values()
+            .filter(|bridge| !is_integration_bridge(rows, bridge))
+            .flat_map(|bridge| &bridge.ports)
     };
     // Patch ports matter on every bridge, since any of them could be the uplink's peer.
     let is_patch = |uuid: &Uuid| {
@@ -94,8 +95,10 @@ fn relevant_part(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
 }
 
 fn is_integration_bridge(rows: &Rows, bridge: &Bridge) -> bool {
-    let mut roots = rows.open_vswitch.values();
-    let configured_name = roots.find_map(|row| row.external_ids.get("ovn-bridge"));
-    let name = configured_name.map_or(DEFAULT_INTEGRATION_BRIDGE, |name| name);
+    let name = rows
+        .open_vswitch
+        .values()
+        .find_map(|row| row.external_ids.get("ovn-bridge"))
+        .map_or(DEFAULT_INTEGRATION_BRIDGE, |name| name);
     *bridge.name == *name && !is_mapped(rows, name)
 }

@@ -79,19 +79,18 @@ fn peer_of<'a>(
 ) -> Option<(&'a Bridge, &'a Port)> {
     let is_peer = |interface: &Interface| Some(&interface.name) == patch.peer.as_ref();
     let has_peer = |port: &&Port| {
-        let interfaces = port.interfaces.iter();
-        interfaces
+        port.interfaces
+            .iter()
             .filter_map(|uuid| rows.interfaces.get(uuid))
             .any(is_peer)
     };
-    let mut others = rows
-        .bridges
+    rows.bridges
         .values()
-        .filter(|bridge| bridge.name != view.bridge.name);
-    others.find_map(|bridge| {
-        let mut ports = bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid));
-        Some((bridge, ports.find(has_peer)?))
-    })
+        .filter(|bridge| bridge.name != view.bridge.name)
+        .find_map(|bridge| {
+            let mut ports = bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid));
+            Some((bridge, ports.find(has_peer)?))
+        })
 }
 
 /// Returns `true` if a DPDK port is reachable from `first` by following patch ports, without
@@ -198,12 +197,11 @@ impl BridgeGroup {
     /// member.
     #[must_use]
     pub fn uplink_name(&self) -> &Arc<str> {
-        let local_path = self
-            .uplink_path
+        self.uplink_path
             .as_ref()
-            .filter(|path| path.bridge.is_none());
-        let bond = local_path.and_then(|path| path.bond.as_ref());
-        bond.unwrap_or(&self.uplink.name)
+            .filter(|path| path.bridge.is_none())
+            .and_then(|path| path.bond.as_ref())
+            .unwrap_or(&self.uplink.name)
     }
 
     /// Returns the peer bridge if the uplink is a patch port.
@@ -219,8 +217,10 @@ impl BridgeGroup {
             None => Some(&self.uplink.name),
             Some(_) => None,
         };
-        let underlying = self.uplink_path.iter().flat_map(|path| &path.interfaces);
-        let underlying = underlying
+        let underlying = self
+            .uplink_path
+            .iter()
+            .flat_map(|path| &path.interfaces)
             .filter(|interface| interface.exists)
             .map(|interface| &interface.name);
         plain_uplink.into_iter().chain(underlying)
@@ -325,8 +325,11 @@ impl BridgeGroup {
             None if interfaces.is_empty() => String::new(),
             None => format!(", interface {interfaces}"),
         };
-        let vlan = self.wire_vlan().filter(|id| Some(*id) != self.gateway_vlan);
-        let vlan = vlan.map(|id| format!(", VLAN {id}")).unwrap_or_default();
+        let vlan = self
+            .wire_vlan()
+            .filter(|id| Some(*id) != self.gateway_vlan)
+            .map(|id| format!(", VLAN {id}"))
+            .unwrap_or_default();
         format!("{name} to bridge {bridge}{vlan}{underlying}")
     }
 }

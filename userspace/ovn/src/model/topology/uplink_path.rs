@@ -77,11 +77,10 @@ impl UplinkPath {
 
     /// The names of the interfaces that are missing or have no carrier.
     pub fn failed(&self) -> impl Iterator<Item = &Arc<str>> {
-        let failed = self
-            .interfaces
+        self.interfaces
             .iter()
-            .filter(|interface| !interface.has_carrier);
-        failed.map(|interface| &interface.name)
+            .filter(|interface| !interface.has_carrier)
+            .map(|interface| &interface.name)
     }
 
     /// Translates an outgoing frame's `tag` (0 if untagged) to its on-wire tag. Returns `None` if

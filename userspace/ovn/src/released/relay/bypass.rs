@@ -58,10 +58,11 @@ impl SourceCorrections {
             return Vec::new();
         }
         let gateway = Gateway::of(group);
-        let accepted = announcements
+        let last: BTreeMap<_, _> = announcements
             .iter()
-            .filter(|frame| frame.is_accepted(group, &gateway));
-        let last: BTreeMap<_, _> = accepted.map(|frame| (frame.sender().0, frame)).collect();
+            .filter(|frame| frame.is_accepted(group, &gateway))
+            .map(|frame| (frame.sender().0, frame))
+            .collect();
 
         let mut offers = Vec::new();
         for frame in last.into_values() {
@@ -106,15 +107,16 @@ impl SourceCorrections {
         let expired = self
             .0
             .extract_if(.., |_, correction| now.since(correction.at) >= IN_FLIGHT_MS);
-        let offers = expired.filter_map(|((bridge, ip), last)| {
-            let (group, mirror) = routers(&bridge)?;
-            let is_needed = last.is_contested && source_disagrees(mirror, ip, last.mac);
-            if !is_needed {
-                return None;
-            }
-            Some((bridge, offer(group, ip, last.mac)?))
-        });
-        offers.collect()
+        expired
+            .filter_map(|((bridge, ip), last)| {
+                let (group, mirror) = routers(&bridge)?;
+                let is_needed = last.is_contested && source_disagrees(mirror, ip, last.mac);
+                if !is_needed {
+                    return None;
+                }
+                Some((bridge, offer(group, ip, last.mac)?))
+            })
+            .collect()
     }
 }
 

@@ -63,11 +63,12 @@ pub fn corrections(
         if stale_ports.is_empty() {
             return None;
         }
-        let routers = group
+        let ports = group
             .followers
             .iter()
-            .filter(|router| stale_ports.contains(&router.external_port));
-        let ports = routers.map(|router| router.ofport).collect();
+            .filter(|router| stale_ports.contains(&router.external_port))
+            .map(|router| router.ofport)
+            .collect();
         Some(Offer::Forward(ports, frame))
     })
 }

@@ -72,8 +72,11 @@ impl Relay {
         if now.since(self.last_purge) >= BUFFER_TIMEOUT_MS {
             self.purge(now);
         }
-        let mut recent = self.recent.iter_mut().rev();
-        let early = recent.find(|reply| reply.ip == ip && now.since(reply.at) < REORDER_MS);
+        let early = self
+            .recent
+            .iter_mut()
+            .rev()
+            .find(|reply| reply.ip == ip && now.since(reply.at) < REORDER_MS);
         let early = match early {
             Some(reply) if !reply.sent_to.contains(&port) => {
                 reply.sent_to.push(port);

@@ -123,14 +123,17 @@ impl Report {
         mut scanners: Option<&mut Scanners>,
         now: Now,
     ) -> Vec<(IpAddr, Mac)> {
-        let requests = group.followers.iter().flat_map(|router| {
-            self.requests
-                .get(&router.ofport)
-                .into_iter()
-                .flatten()
-                .map(move |(ip, is_probe)| (router, *ip, *is_probe))
-        });
-        let requests: Vec<_> = requests.collect();
+        let requests: Vec<_> = group
+            .followers
+            .iter()
+            .flat_map(|router| {
+                self.requests
+                    .get(&router.ofport)
+                    .into_iter()
+                    .flatten()
+                    .map(move |(ip, is_probe)| (router, *ip, *is_probe))
+            })
+            .collect();
         for (router, ip, _) in &requests {
             mirror.expect_replies(&router.external_port, *ip, now);
         }

@@ -98,11 +98,13 @@ impl Rig {
 }
 
 fn ports(replies: Vec<PacketOut>) -> Vec<u16> {
-    let ports = replies.into_iter().map(|reply| match reply {
-        Reply(port, _) => port.get(),
-        Request(..) => panic!("{reply:?}"),
-    });
-    ports.collect()
+    replies
+        .into_iter()
+        .map(|reply| match reply {
+            Reply(port, _) => port.get(),
+            Request(..) => panic!("{reply:?}"),
+        })
+        .collect()
 }
 
 #[test]

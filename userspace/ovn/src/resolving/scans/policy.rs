@@ -163,8 +163,8 @@ fn limit(
 /// `chassis`.
 #[must_use]
 pub fn limited(rows: &Snapshot, chassis: &str) -> Routers {
-    let policies = rows.rows(POLICY);
-    let ours: BTreeSet<Uuid> = policies
+    let ours: BTreeSet<Uuid> = rows
+        .rows(POLICY)
         .filter(|(_, row)| external_id(row, CHASSIS_KEY).is_some_and(|owner| *owner == *chassis))
         .map(|(uuid, _)| uuid)
         .collect();

@@ -22,8 +22,10 @@ pub fn manager_flows(installed: &[InstalledFlow]) -> Option<String> {
         (cookie, 1) => format!("1 flow with cookie {cookie}"),
         (cookie, count) => format!("{count} flows with cookie {cookie}"),
     };
-    let others = by_cookie.iter().rev();
-    let others = others.map(|(cookie, count)| format!(", {count} with {cookie}"));
+    let others = by_cookie
+        .iter()
+        .rev()
+        .map(|(cookie, count)| format!(", {count} with {cookie}"));
     Some(std::iter::once(first).chain(others).collect())
 }
 
@@ -43,8 +45,10 @@ pub fn awaits_manager(installed: &[InstalledFlow]) -> bool {
 /// assume that its owner steers the bridge and mirrors the bindings.
 #[must_use]
 pub fn is_steered_by_others(installed: &[InstalledFlow]) -> bool {
-    let mut flows = installed.iter().map(|entry| &entry.flow);
-    flows.any(|flow| is_steering(flow) && flow.cookie != COOKIE)
+    installed
+        .iter()
+        .map(|entry| &entry.flow)
+        .any(|flow| is_steering(flow) && flow.cookie != COOKIE)
 }
 
 /// Formats the foreign flows that have the same table, priority and match as a planned flow,

@@ -295,8 +295,11 @@ impl Redirects {
         let others = routing
             .next_hops()
             .filter(|(hop, _)| gateway.role(*hop).is_neighbor());
-        let gateway_hops = gateway.next_hops().map(|hop| (hop, hop.is_ipv4()));
-        let hops: BTreeSet<_> = gateway_hops.chain(others).collect();
+        let hops: BTreeSet<_> = gateway
+            .next_hops()
+            .map(|hop| (hop, hop.is_ipv4()))
+            .chain(others)
+            .collect();
         let is_any_hop_redirected = hops.iter().any(|(hop, _)| self.active.contains_key(hop));
 
         let mut hop_states = Vec::new();
@@ -317,14 +320,14 @@ impl Redirects {
 
         for (ip, ActiveRedirect { redirect, .. }) in &mut self.active {
             let is_unambiguous = |old: &&Mac| {
-                let mut family = hop_states
+                hop_states
                     .iter()
-                    .filter(|(is_ipv4, ..)| *is_ipv4 == ip.is_ipv4());
-                family.all(|(_, macs, other, is_mac_unknown)| match other {
-                    Some(other) if other.from.contains(old) => other.to == redirect.to,
-                    Some(other) => other.to != **old,
-                    None => !is_mac_unknown && !macs.contains(old),
-                })
+                    .filter(|(is_ipv4, ..)| *is_ipv4 == ip.is_ipv4())
+                    .all(|(_, macs, other, is_mac_unknown)| match other {
+                        Some(other) if other.from.contains(old) => other.to == redirect.to,
+                        Some(other) => other.to != **old,
+                        None => !is_mac_unknown && !macs.contains(old),
+                    })
             };
             let is_routed = hops.contains(&(*ip, ip.is_ipv4()))
                 && !routing.has_untraceable_route(group, ip.is_ipv4());

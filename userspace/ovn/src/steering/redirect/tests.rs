@@ -336,12 +336,13 @@ fn flapping_address_is_not_redirected_until_stable() {
 #[test]
 fn host_redirects_are_bounded_and_cannot_starve_next_hops() {
     let mut node = Node::with(&[(GATEWAY, A)]);
-    let hosts = (0..2_000).map(|number| Ipv4Addr::from_bits(0xac12_1000 + number));
-    let frames = hosts.map(|host| {
-        node.rows.insert(host.into(), [Some(C); 2]);
-        Announcement::parse(&frame(&host.to_string(), B)).unwrap()
-    });
-    let frames: Vec<_> = frames.collect();
+    let frames: Vec<_> = (0..2_000)
+        .map(|number| Ipv4Addr::from_bits(0xac12_1000 + number))
+        .map(|host| {
+            node.rows.insert(host.into(), [Some(C); 2]);
+            Announcement::parse(&frame(&host.to_string(), B)).unwrap()
+        })
+        .collect();
     node.update(&frames);
     assert_eq!(node.redirects.active().len(), MAX_HOST_REDIRECTS);
     assert_eq!(node.redirects.movers(), MAX_MOVERS);

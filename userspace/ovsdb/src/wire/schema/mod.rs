@@ -63,11 +63,13 @@ pub(crate) fn monitor_requests<'a>(
         columns: &'a [Arc<str>],
         r#where: &'a MonitorCondition,
     }
-    let requests = layouts.zip(conditions).map(|(layout, r#where)| {
-        let columns = &*layout.columns;
-        (&*layout.table, [Request { columns, r#where }])
-    });
-    requests.collect::<BTreeMap<_, _>>()
+    layouts
+        .zip(conditions)
+        .map(|(layout, r#where)| {
+            let columns = &*layout.columns;
+            (&*layout.table, [Request { columns, r#where }])
+        })
+        .collect::<BTreeMap<_, _>>()
 }
 
 /// The schema is invalid or is missing a monitored table or column.

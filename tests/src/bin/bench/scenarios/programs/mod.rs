@@ -93,8 +93,10 @@ fn compile(source: &str) -> anyhow::Result<Vec<u8>> {
     std::fs::write(&source_file, source)?;
     let mut clang = Command::new("clang-16");
     clang.args("-target bpf -mcpu=v3 -O2 -g -nostdinc -c -o".split(' '));
-    let output = clang.args([&object_file, &source_file]).output();
-    let output = output.context("cannot run clang-16, which `cargo xtask bench` fetches")?;
+    let output = clang
+        .args([&object_file, &source_file])
+        .output()
+        .context("cannot run clang-16, which `cargo xtask bench` fetches")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     anyhow::ensure!(output.status.success(), "clang-16 failed: {stderr}");
     Ok(std::fs::read(object_file)?)
@@ -125,8 +127,9 @@ where
                     repeat: RUNS_PER_ROUND,
                     ..TestRunOptions::default()
                 };
-                let run = program.test_run(options);
-                run.context("BPF_PROG_TEST_RUN failed")?;
+                program
+                    .test_run(options)
+                    .context("BPF_PROG_TEST_RUN failed")?;
                 *best = thread_cpu_time()?.saturating_sub(start).min(*best);
             }
         }

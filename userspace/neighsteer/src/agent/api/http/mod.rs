@@ -354,10 +354,14 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
 /// Returns `true` if `wanted` matches the neighbour's IP, the MAC in the source's binding, or any
 /// MAC that has claimed the IP.
 fn has_address_or_mac(neighbor: &Value, wanted: &str) -> bool {
-    let claims = neighbor.get("claims").and_then(Value::as_array);
-    let macs = claims.into_iter().flatten().map(|claim| claim.get("mac"));
-    let mut values = macs.chain([neighbor.get("address"), neighbor.get("source")]);
-    values.any(|value| value.and_then(Value::as_str) == Some(wanted))
+    neighbor
+        .get("claims")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .map(|claim| claim.get("mac"))
+        .chain([neighbor.get("address"), neighbor.get("source")])
+        .any(|value| value.and_then(Value::as_str) == Some(wanted))
 }
 
 /// Whether the `Host` header is absent, an IP address or `localhost`. This prevents DNS rebinding:

@@ -54,8 +54,9 @@ impl Why {
     pub(super) async fn answer(&self, query: Option<&str>) -> anyhow::Result<Value> {
         let usage = "try /why?from=NETWORK&address=IP";
         let from = parameter(query, "from").context(usage)?;
-        let address = parameter(query, "address").and_then(|text| text.parse::<IpAddr>().ok());
-        let address = address.context(usage)?;
+        let address = parameter(query, "address")
+            .and_then(|text| text.parse::<IpAddr>().ok())
+            .context(usage)?;
         let permit = Arc::clone(&self.semaphore).acquire_owned().await?;
         let request = WhyRequest {
             connection: self.connection.clone(),

@@ -153,8 +153,10 @@ impl Task {
     async fn serve(&mut self, connections: &mut Connections) -> Result<(), SwitchError> {
         let mut renew_at = Instant::now();
         loop {
-            let resend_at = self.resolver.next_deadline();
-            let resend_at = resend_at.map(|at| self.clock.instant(at).into());
+            let resend_at = self
+                .resolver
+                .next_deadline()
+                .map(|at| self.clock.instant(at).into());
             let packet_outs = tokio::select! {
                 input = connections.next() => self.handle(input?),
                 changes = self.mac_changes.next() => {
@@ -338,8 +340,11 @@ async fn read_meters(
         sleep(METER_INTERVAL).await;
         // Ignore errors, since the main task already reports unreachable bridges.
         if let Ok(meters) = switch.meters(&bridge).await {
-            let ours = meters.iter().filter(|meter| METERS.contains(&meter.number));
-            let dropped = ours.map(|meter| meter.dropped).sum();
+            let dropped = meters
+                .iter()
+                .filter(|meter| METERS.contains(&meter.number))
+                .map(|meter| meter.dropped)
+                .sum();
             status.send_modify(|status| status.metered_packet_ins = dropped);
         }
     }

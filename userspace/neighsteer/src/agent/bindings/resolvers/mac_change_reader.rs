@@ -62,8 +62,12 @@ impl Reader {
 
     /// Reads up to `MAX_BATCH` reports without blocking.
     pub(super) fn take(&mut self) -> Vec<MacChange> {
-        let ring = self.ring.as_mut().map(AsyncFd::get_mut);
-        let changes = ring.map(read).unwrap_or_default();
+        let changes = self
+            .ring
+            .as_mut()
+            .map(AsyncFd::get_mut)
+            .map(read)
+            .unwrap_or_default();
         self.discard_old(changes)
     }
 

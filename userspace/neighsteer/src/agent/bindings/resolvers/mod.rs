@@ -71,8 +71,9 @@ impl Resolvers {
     pub(crate) fn serve<'a>(&mut self, groups: impl Iterator<Item = &'a BridgeGroup>) {
         let mut previous = std::mem::take(&mut self.bridges);
         for group in groups {
-            let bridge = previous.remove(&group.bridge);
-            let bridge = bridge.unwrap_or_else(|| self.spawn(group));
+            let bridge = previous
+                .remove(&group.bridge)
+                .unwrap_or_else(|| self.spawn(group));
             bridge.setup.send_if_modified(|setup| {
                 let is_new = *setup.group != *group;
                 if is_new {
@@ -168,8 +169,10 @@ impl Resolvers {
 
     /// Returns the resolver status for each bridge.
     pub(crate) fn status(&self) -> BTreeMap<Arc<str>, Status> {
-        let bridges = self.bridges.iter();
-        let statuses = bridges.map(|(name, bridge)| (Arc::clone(name), *bridge.status.borrow()));
+        let statuses = self
+            .bridges
+            .iter()
+            .map(|(name, bridge)| (Arc::clone(name), *bridge.status.borrow()));
         statuses.collect()
     }
 

@@ -132,7 +132,10 @@ pub(super) async fn installed_meters(
     switch: &Switch,
     bridge: &str,
 ) -> Result<BTreeSet<u32>, SwitchError> {
-    let rates = switch.meter_rates(bridge).await?.into_iter();
-    let ours = rates.filter(|(meter, rate)| is_meter(*meter) && *rate == METER_RATE);
+    let ours = switch
+        .meter_rates(bridge)
+        .await?
+        .into_iter()
+        .filter(|(meter, rate)| is_meter(*meter) && *rate == METER_RATE);
     Ok(ours.map(|(meter, _)| meter).collect())
 }

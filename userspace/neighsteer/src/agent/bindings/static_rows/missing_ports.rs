@@ -24,8 +24,9 @@ pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>
         .table(TableRequest::new(Table::LogicalRouterPort.name(), ["name"]));
     let snapshot = oneshot::read(connection, request).await?;
     let column_values = |table, column| {
-        let rows = snapshot.rows(table);
-        rows.filter_map(move |(_, row)| row.string(column).ok())
+        snapshot
+            .rows(table)
+            .filter_map(move |(_, row)| row.string(column).ok())
     };
     let ports: BTreeSet<Arc<str>> =
         column_values(Table::LogicalRouterPort.name(), "name").collect();

@@ -373,8 +373,10 @@ impl StaticRows {
             Ok(results) => {
                 let missed = batch.missed(&results);
                 self.machine.committed(batch.id, &missed, now);
-                let writes = batch.operations.iter().map(|operation| operation.write);
-                let deletes = writes
+                let deletes = batch
+                    .operations
+                    .iter()
+                    .map(|operation| operation.write)
                     .filter(|write| matches!(write, RowWrite::Delete { .. }))
                     .count();
                 let inserts = rows - deletes;

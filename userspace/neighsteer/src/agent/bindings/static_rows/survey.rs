@@ -80,8 +80,11 @@ pub(crate) async fn gates_of(
 
 /// Returns the bridges whose [`Gate`] is inconclusive.
 pub(crate) fn unknown(gates: &BTreeMap<Arc<str>, Gate>) -> BTreeSet<Arc<str>> {
-    let unknown = gates.iter().filter(|(_, gate)| !gate.is_known());
-    unknown.map(|(bridge, _)| Arc::clone(bridge)).collect()
+    gates
+        .iter()
+        .filter(|(_, gate)| !gate.is_known())
+        .map(|(bridge, _)| Arc::clone(bridge))
+        .collect()
 }
 
 /// Static bindings on external ports that either belong to a local gateway router or no longer
@@ -138,10 +141,12 @@ impl Survey {
         let is_off = |bridge: &str| matches!(gates.get(bridge), Some(Gate::Off));
         claim_earlier(&mut rows, recorded, local_routers, &masquerade, is_off);
 
-        let gone = rows.iter().map(|row| &row.port);
-        let gone = gone.filter(|port| !ports.local.contains(*port));
-        let local_routers = local_routers.iter();
+        let gone = rows
+            .iter()
+            .map(|row| &row.port)
+            .filter(|port| !ports.local.contains(*port));
         let bridges = local_routers
+            .iter()
             .filter_map(|local| Some((Arc::clone(&local.port), local.bridge.clone()?)));
         Ok(Self {
             gone: gone.cloned().collect(),
@@ -154,8 +159,11 @@ impl Survey {
 
     /// Returns the ports where we own rows.
     pub(crate) fn ports(&self) -> BTreeSet<Arc<str>> {
-        let ours = self.rows.iter().filter(|row| row.owner != Owner::Foreign);
-        ours.map(|row| Arc::clone(&row.port)).collect()
+        self.rows
+            .iter()
+            .filter(|row| row.owner != Owner::Foreign)
+            .map(|row| Arc::clone(&row.port))
+            .collect()
     }
 
     /// Returns `true` if every bridge's gate is known, meaning that another survey wouldn't
@@ -191,9 +199,10 @@ pub(crate) async fn marked_ports(
 ) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
     let snapshot = oneshot::read(connection, request(&["logical_port"])).await?;
     let ports = Ports::of(&snapshot, model.local_routers());
-    let rows = snapshot.rows(TABLE);
-    let marked = rows.filter(|(uuid, _)| marked_mac(*uuid).is_some());
-    let marked = marked.filter_map(|(_, row)| row.string("logical_port").ok());
+    let marked = snapshot
+        .rows(TABLE)
+        .filter(|(uuid, _)| marked_mac(*uuid).is_some())
+        .filter_map(|(_, row)| row.string("logical_port").ok());
     Ok(marked
         .filter(|port| ports.is_local_or_deleted(port))
         .collect())

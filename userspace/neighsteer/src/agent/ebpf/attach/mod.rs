@@ -160,14 +160,17 @@ impl Attachments {
 
         let representors = groups
             .clone()
-            .filter_map(|group| group.counted_representor());
-        let representors = representors.map(|name| (Arc::clone(name), Behind::Host));
-        let others = groups.clone().flat_map(|group| &group.other_ports);
-        let others = others.map(|name| (Arc::clone(name), Behind::Hosts));
+            .filter_map(|group| group.counted_representor())
+            .map(|name| (Arc::clone(name), Behind::Host));
+        let others = groups
+            .clone()
+            .flat_map(|group| &group.other_ports)
+            .map(|name| (Arc::clone(name), Behind::Hosts));
         let uplinks = groups.flat_map(|group| {
             let behind = Behind::Network(group.wire_policy());
-            let interfaces = group.counted_interfaces();
-            interfaces.map(move |name| (Arc::clone(name), behind))
+            group
+                .counted_interfaces()
+                .map(move |name| (Arc::clone(name), behind))
         });
         self.want_only(representors.chain(others).chain(uplinks));
     }
@@ -252,9 +255,10 @@ impl Attachments {
     /// Returns the members of the bond containing `interface`, or an empty slice if it is not
     /// bonded.
     fn bond_of(&self, interface: &str) -> &[String] {
-        let mut bonds = self.bonds.iter();
-        let bond = bonds.find(|members| members.iter().any(|member| member == interface));
-        bond.map_or(&[], Vec::as_slice)
+        self.bonds
+            .iter()
+            .find(|members| members.iter().any(|member| member == interface))
+            .map_or(&[], Vec::as_slice)
     }
 
     /// Starts the next job, unless one is running. Renames come first, so that an attempt finds the
@@ -438,11 +442,11 @@ impl Attachments {
 
         let absent = expected
             .iter()
-            .filter(|name| !self.attempts.contains_key(&***name));
-        let absent = absent.map(|interface| DatapathStatus {
-            error: Some("the interface does not exist".to_owned()),
-            ..status(interface, Direction::Ingress)
-        });
+            .filter(|name| !self.attempts.contains_key(&***name))
+            .map(|interface| DatapathStatus {
+                error: Some("the interface does not exist".to_owned()),
+                ..status(interface, Direction::Ingress)
+            });
         known.chain(absent).collect()
     }
 }

@@ -82,8 +82,10 @@ impl Difference {
 
     /// Whether the steering lease is to be deleted.
     pub(super) fn ends_lease(&self) -> bool {
-        let mut deleted = self.fallback.delete.iter();
-        deleted.any(|flow| flow.cookie == LEASE_COOKIE)
+        self.fallback
+            .delete
+            .iter()
+            .any(|flow| flow.cookie == LEASE_COOKIE)
     }
 
     /// Merges the regular and fallback flow changes. Any addition also re-adds the steering lease,

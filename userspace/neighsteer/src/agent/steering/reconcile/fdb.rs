@@ -133,8 +133,11 @@ impl Bridge<'_> {
         let port = match installed.port {
             Some(Port::Local) => self.name,
             Some(Port::Number(ofport)) => {
-                let mut ports = self.desired.ports.iter();
-                ports.find(|(_, number)| **number == ofport)?.0
+                self.desired
+                    .ports
+                    .iter()
+                    .find(|(_, number)| **number == ofport)?
+                    .0
             }
             None => return None,
         };

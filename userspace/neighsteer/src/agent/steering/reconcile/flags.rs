@@ -59,8 +59,11 @@ impl Bridge<'_> {
         flags: &BTreeMap<OfPort, bool>,
         value: bool,
     ) -> anyhow::Result<()> {
-        let flags = flags.iter().filter(|(_, no_flood)| **no_flood == value);
-        let flags: BTreeMap<OfPort, bool> = flags.map(|(port, flag)| (*port, *flag)).collect();
+        let flags: BTreeMap<OfPort, bool> = flags
+            .iter()
+            .filter(|(_, no_flood)| **no_flood == value)
+            .map(|(port, flag)| (*port, *flag))
+            .collect();
         if !flags.is_empty() {
             self.switch.set_no_flood(self.name, &flags).await?;
         }

@@ -152,8 +152,12 @@ impl BridgeTask {
         if damage.compare || !self.may_write() {
             self.due_at(Instant::now());
         }
-        let lost = damage.lost.keys().filter_map(|key| self.wanted.get(key));
-        let lost: Vec<Flow> = lost.cloned().collect();
+        let lost: Vec<Flow> = damage
+            .lost
+            .keys()
+            .filter_map(|key| self.wanted.get(key))
+            .cloned()
+            .collect();
         if !lost.is_empty() && self.may_write() && self.write(&lost).await {
             tracing::debug!(bridge = %self.bridge, flows = lost.len(), "restored flows that another program had removed");
             let planned = lost.iter().filter(|flow| flow.cookie == COOKIE);

@@ -28,8 +28,10 @@ pub(super) fn bundles<'a>(
     let flows = flows.iter().filter(|flow| !is_lease(flow)).cloned();
     let (services, others): (Vec<Flow>, Vec<Flow>) =
         flows.partition(|flow| is_service_priority(flow.priority));
-    let parts = std::iter::once(others.as_slice()).chain(services.chunks(BUNDLE_FLOWS));
-    parts.map(|part| [part, &lease].concat()).collect()
+    std::iter::once(others.as_slice())
+        .chain(services.chunks(BUNDLE_FLOWS))
+        .map(|part| [part, &lease].concat())
+        .collect()
 }
 
 /// Returns the delay until the next periodic comparison, given how many flows the last one read.

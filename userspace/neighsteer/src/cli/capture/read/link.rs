@@ -115,10 +115,10 @@ impl Link {
             Self::Sll => (14, 5, 16),
             Self::Sll2 => (0, 11, 20),
         };
-        let parts = captured
+        let (protocol, payload) = captured
             .get(protocol..protocol + 2)
-            .zip(captured.get(header..));
-        let (protocol, payload) = parts.ok_or("ends inside its link-layer header")?;
+            .zip(captured.get(header..))
+            .ok_or("ends inside its link-layer header")?;
         let source = if captured.get(address_length) == Some(&6) {
             mac(address_length + 1)
         } else {

@@ -104,8 +104,9 @@ impl<'a> Records<'a> {
         time: Option<Timestamp>,
     ) -> Result<Option<CapturedFrame>, CaptureError> {
         self.check_length(captured.len(), MAX_FRAME)?;
-        let frame = Link::of(link_type).and_then(|link| link.frame(captured, length as usize));
-        let frame = frame.map_err(|problem| CaptureError::Frame(self.describe(&problem)))?;
+        let frame = Link::of(link_type)
+            .and_then(|link| link.frame(captured, length as usize))
+            .map_err(|problem| CaptureError::Frame(self.describe(&problem)))?;
         Ok(Some(CapturedFrame { time, ..frame }))
     }
 }

@@ -70,8 +70,9 @@ impl Handover {
     pub(super) fn new(config: &Config) -> Self {
         let directory = &config.state_directory;
         // Ignore errors here; a full or read-only directory is reported during startup.
-        let requests = lock::open(directory, &directory.join(REQUEST_FILE)).ok();
-        let requests = requests.map(|file| inherited_request(&file).unwrap_or(file));
+        let requests = lock::open(directory, &directory.join(REQUEST_FILE))
+            .ok()
+            .map(|file| inherited_request(&file).unwrap_or(file));
         let config = config.clone();
         Self { config, requests }
     }
@@ -233,8 +234,9 @@ mod tests {
     #[test]
     fn readiness_delay_outlasts_check_and_watchdog_timeouts() {
         let manifest = include_str!("../../../../../../deploy/manifests/steer.yaml");
-        let mut lines = manifest.lines();
-        let seconds = lines.find_map(|line| line.trim().strip_prefix("initialDelaySeconds: "));
+        let seconds = manifest
+            .lines()
+            .find_map(|line| line.trim().strip_prefix("initialDelaySeconds: "));
         let readiness_delay = Duration::from_secs(seconds.unwrap().parse().unwrap());
         let longest = CHECK_TIMEOUT.max(crate::agent::process::watchdog::LONGEST_HANG);
         assert!(readiness_delay >= longest + Duration::from_secs(5));

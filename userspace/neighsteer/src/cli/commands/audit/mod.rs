@@ -382,8 +382,10 @@ pub(crate) fn chosen<'a>(
     };
     if groups.is_empty() {
         let which = bridge.map_or_else(|| "a bridge".to_owned(), |name| format!("bridge {name}"));
-        let reasons = topology.skipped.iter().take(3);
-        let reasons: String = reasons
+        let reasons: String = topology
+            .skipped
+            .iter()
+            .take(3)
             .map(|skipped| format!("; left out: {skipped}"))
             .collect();
         anyhow::bail!(

@@ -103,11 +103,13 @@ fn fan_out_counts_routers_once_covers_host_arp_and_ignores_ipv4() {
         for group in &node.topology().groups {
             let plan = plan(group, Gates::new(true, true).unwrap(), Install::Complete);
             let findings = audit::audit(group, &plan, &node.observed(&plan), Vec::new()).findings;
-            let fan_outs = findings.iter().filter_map(|finding| match finding {
-                Found::FanOut(fan_out) => Some(fan_out),
-                _ => None,
-            });
-            let fan_outs: Vec<&FanOut> = fan_outs.collect();
+            let fan_outs: Vec<&FanOut> = findings
+                .iter()
+                .filter_map(|finding| match finding {
+                    Found::FanOut(fan_out) => Some(fan_out),
+                    _ => None,
+                })
+                .collect();
             for fan_out in &fan_outs {
                 assert!(fan_out.routers <= group.routers().count(), "{fan_out}");
                 assert_ne!(fan_out.flow.priority, 50, "{fan_out}");

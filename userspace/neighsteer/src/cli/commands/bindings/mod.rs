@@ -155,12 +155,16 @@ async fn shared_rows(
 
 /// Returns `(port, neighbour address, state)` for every follower row that differs from the source.
 fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState)> {
-    let followers = reports.iter().flat_map(|report| &report.followers);
-    let rows = followers.flat_map(|follower| {
-        let rows = follower.differences.iter();
-        rows.map(|row| (follower.port.clone(), row.ip, row.state))
-    });
-    rows.collect()
+    reports
+        .iter()
+        .flat_map(|report| &report.followers)
+        .flat_map(|follower| {
+            follower
+                .differences
+                .iter()
+                .map(|row| (follower.port.clone(), row.ip, row.state))
+        })
+        .collect()
 }
 
 /// Whether mirroring is off, meaning that the agent is only observing and no bridge has steering
@@ -192,8 +196,10 @@ async fn read(
     );
     // Read the other bridges too. We need their source rows to spot bindings that a router learned
     // there.
-    let all = model.topology().groups.iter();
-    let members: BTreeMap<&str, GroupMembers> = all
+    let members: BTreeMap<&str, GroupMembers> = model
+        .topology()
+        .groups
+        .iter()
         .map(|group| (&*group.bridge, agent.members(group, node_addresses)))
         .collect();
     let rows = source.binding_rows(&model, members.values()).await?;
@@ -201,8 +207,9 @@ async fn read(
     let now = source.now();
     let reports = groups.into_iter().filter_map(|group| {
         let bridge = &*group.bridge;
-        let others = members.iter().filter(|(other, _)| **other != bridge);
-        let others: Vec<_> = others
+        let others: Vec<_> = members
+            .iter()
+            .filter(|(other, _)| **other != bridge)
             .filter_map(|(other, members)| Some((*other, members.source.as_ref()?)))
             .collect();
         let is_default = group.source.network.is_none();

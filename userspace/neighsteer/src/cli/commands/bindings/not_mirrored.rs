@@ -48,8 +48,11 @@ impl NotMirrored {
 
     /// Builds the value from the agent's answers to `Nodes` and `Status`.
     pub(super) fn of(nodes: BTreeMap<Arc<str>, NodeIps>, status: AgentStatus) -> Self {
-        let lookups = status.shared_lookup.into_iter().flatten();
-        let active = lookups.filter(|(_, lookup)| lookup.state == State::Active);
+        let active = status
+            .shared_lookup
+            .into_iter()
+            .flatten()
+            .filter(|(_, lookup)| lookup.state == State::Active);
         Self {
             nodes,
             mirrors: status.mirror,

@@ -29,8 +29,7 @@ impl<'a> OtherSources<'a> {
     pub fn of(sources: &[(&'a str, &Member)], rows: &[&BindingRow]) -> Self {
         let mut result = Self::default();
         for row in rows {
-            let mut sources = sources.iter();
-            let source = sources.find(|(_, source)| row.belongs_to(source));
+            let source = sources.iter().find(|(_, source)| row.belongs_to(source));
             if let Some(((bridge, _), mac)) = source.zip(row.mac) {
                 let bindings = result.bindings.entry(row.ip).or_default();
                 bindings.push((bridge, mac, row.timestamp));
@@ -71,11 +70,13 @@ impl<'a> OtherSources<'a> {
     /// Returns the bridge with the newest source row that has the same address and MAC as `row`.
     /// Candidates are filtered by `accepts_delay`, which is passed how much newer `row` is, in ms.
     fn newest(&self, row: &BindingRow, accepts_delay: impl Fn(i64) -> bool) -> Option<&'a str> {
-        let bindings = self.bindings.get(&row.ip)?.iter();
-        let candidates = bindings.filter(|(_, mac, timestamp)| {
-            row.mac == Some(*mac) && accepts_delay(row.timestamp.saturating_sub(*timestamp))
-        });
-        let newest = candidates.max_by_key(|(_, _, timestamp)| timestamp);
-        newest.map(|(bridge, ..)| *bridge)
+        self.bindings
+            .get(&row.ip)?
+            .iter()
+            .filter(|(_, mac, timestamp)| {
+                row.mac == Some(*mac) && accepts_delay(row.timestamp.saturating_sub(*timestamp))
+            })
+            .max_by_key(|(_, _, timestamp)| timestamp)
+            .map(|(bridge, ..)| *bridge)
     }
 }

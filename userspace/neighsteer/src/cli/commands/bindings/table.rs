@@ -57,8 +57,10 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
         writeln!(output)?;
         let rows = report.bindings.iter().map(|binding| {
             let [right, shared, stale, missing, wrong] = counts(binding.followers);
-            let mac = binding.mac.map(|mac| mac.to_string());
-            let mac = mac.unwrap_or_else(|| "unreadable".to_owned());
+            let mac = binding
+                .mac
+                .map(|mac| mac.to_string())
+                .unwrap_or_else(|| "unreadable".to_owned());
             let ip = binding.ip.to_string();
             let age = age(binding.age_ms);
             let note = note(binding);
@@ -133,8 +135,9 @@ fn describe_differences(follower: &FollowerBindings) -> String {
     ];
     let mut kinds: Vec<(String, Vec<String>)> = Vec::new();
     for (state, name) in states {
-        let differences = follower.differences.iter();
-        let differences = differences
+        let differences = follower
+            .differences
+            .iter()
             .filter(|row| row.state == state)
             .map(describe_row);
         kinds.push((name.to_owned(), differences.collect()));
@@ -146,13 +149,15 @@ fn describe_differences(follower: &FollowerBindings) -> String {
     }
     let by_bridge = by_bridge.into_iter();
     kinds.extend(by_bridge.map(|(bridge, ips)| (format!("learned on {bridge}"), ips)));
-    let descriptions = kinds.iter().filter(|(_, rows)| !rows.is_empty());
-    let descriptions = descriptions.map(|(kind, rows)| match rows.split_at_checked(MAX_LISTED) {
-        Some((first, more @ [_, ..])) => {
-            format!("{kind}: {} and {} more", first.join(", "), more.len())
-        }
-        _ => format!("{kind}: {}", rows.join(", ")),
-    });
+    let descriptions = kinds
+        .iter()
+        .filter(|(_, rows)| !rows.is_empty())
+        .map(|(kind, rows)| match rows.split_at_checked(MAX_LISTED) {
+            Some((first, more @ [_, ..])) => {
+                format!("{kind}: {} and {} more", first.join(", "), more.len())
+            }
+            _ => format!("{kind}: {}", rows.join(", ")),
+        });
     descriptions.collect::<Vec<_>>().join("; ")
 }
 

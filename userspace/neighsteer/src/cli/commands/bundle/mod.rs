@@ -87,8 +87,10 @@ pub(crate) async fn run(
     if is_piped {
         // Bypass `output`, which would escape the binary data for display on a terminal.
         let mut stdout = io::stdout().lock();
-        let result = stdout.write_all(&archive).and_then(|()| stdout.flush());
-        result.context("cannot write the bundle to standard output")?;
+        stdout
+            .write_all(&archive)
+            .and_then(|()| stdout.flush())
+            .context("cannot write the bundle to standard output")?;
         return Ok(Finding::Clean);
     }
 
@@ -116,10 +118,15 @@ fn write_new(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
         anyhow!("cannot write {path}: {error}; name a new file, or `-` for standard output")
     };
     let mut options = OpenOptions::new();
-    let file = options.write(true).create_new(true).mode(0o600).open(path);
-    let result = file.map_err(write_error)?.write_all(bytes);
-    result.map_err(|error| {
-        drop(fs::remove_file(path));
-        write_error(error)
-    })
+    options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+        .map_err(write_error)?
+        .write_all(bytes)
+        .map_err(|error| {
+            drop(fs::remove_file(path));
+            write_error(error)
+        })
 }

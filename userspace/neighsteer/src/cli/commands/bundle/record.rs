@@ -129,9 +129,9 @@ fn pcapng(events: Value) -> io::Result<Vec<u8>> {
 
 fn host(connection: &Connection, model: &Model) -> Host {
     let configured = &connection.host.representors;
-    let per_bridge = configured.bridges();
-    let per_bridge =
-        per_bridge.filter_map(|bridge| Some(format!("{bridge}={}", configured.of(bridge, false)?)));
+    let per_bridge = configured
+        .bridges()
+        .filter_map(|bridge| Some(format!("{bridge}={}", configured.of(bridge, false)?)));
     let default_representor = configured.of("", true).map(ToString::to_string);
     let readings = model.dpu.iter().flat_map(|dpu| dpu.representors.readings());
     Host {

@@ -132,10 +132,11 @@ fn print_all(
             addresses: Addresses::of(&frame.bytes),
         };
         // Omit the node name, since the capture could have been taken anywhere.
-        let result = output.record_naming(None, &line, |output| {
-            print(&line, verdict, frame.is_cut, output)
-        });
-        result.context("cannot write the verdicts")?;
+        output
+            .record_naming(None, &line, |output| {
+                print(&line, verdict, frame.is_cut, output)
+            })
+            .context("cannot write the verdicts")?;
     }
     let unreadable = first.map(|(first, problem)| {
         format!(

@@ -223,8 +223,9 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
                 || report
                     .step(switch.delete_flows(bridge, &ours).await)
                     .is_some();
-            let meters = report.step(switch.packet_in_meters(bridge, &METERS).await);
-            let mut meters = meters.unwrap_or_default();
+            let mut meters = report
+                .step(switch.packet_in_meters(bridge, &METERS).await)
+                .unwrap_or_default();
             if !is_deleted {
                 meters.clear();
             }

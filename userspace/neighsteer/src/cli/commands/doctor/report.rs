@@ -65,11 +65,10 @@ impl Report {
 
     /// Whether `found` contains the text of an earlier warning or error.
     pub(super) fn already_reported(&self, found: &str) -> bool {
-        let mut faults = self
-            .checks
+        self.checks
             .iter()
-            .filter(|fault| fault.verdict != Verdict::Ok);
-        faults.any(|fault| found.contains(&fault.found))
+            .filter(|fault| fault.verdict != Verdict::Ok)
+            .any(|fault| found.contains(&fault.found))
     }
 
     pub(super) fn has_errors(&self) -> bool {

@@ -70,8 +70,9 @@ pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSetting
             report.warn("agent", found, "run this as root or as the agent's user");
         }
         _ => {
-            let pid = lock::holder_in(directory).map(|pid| format!(" (pid {pid})"));
-            let pid = pid.unwrap_or_default();
+            let pid = lock::holder_in(directory)
+                .map(|pid| format!(" (pid {pid})"))
+                .unwrap_or_default();
             let advice = format!("look at its log, end the process{pid} and start the agent again");
             report.error("agent", found, advice);
         }

@@ -44,8 +44,12 @@ pub(super) async fn check(
         Err(error) => return report.warn(CHECK, chain(&error), "check the northbound database"),
     };
     let is_orphan = |row: &&StaticRow| survey.gone.contains(&row.port);
-    let ours = survey.rows.iter().filter(|row| row.owner != Owner::Foreign);
-    let ours: Vec<_> = ours.filter(is_orphan).collect();
+    let ours: Vec<_> = survey
+        .rows
+        .iter()
+        .filter(|row| row.owner != Owner::Foreign)
+        .filter(is_orphan)
+        .collect();
     if let Some(found) = describe_orphans(&ours) {
         let advice = "run `neighsteer cleanup` while no agent runs, then start the agent again";
         report.error(CHECK, found, advice);

@@ -71,12 +71,12 @@ async fn check_bindings(
     };
     let warnings = BindingGrowth::of(group, model.rows()).warnings(group, &counts);
     if warnings.is_empty() {
-        let routers = group
+        let busiest = group
             .routers()
-            .map(|router| (counts.of(router), &router.name));
-        let busiest = routers.max().filter(|(rows, _)| *rows > 0);
-        let busiest =
-            busiest.map(|(rows, name)| format!("; the router with most is {name}: {rows}"));
+            .map(|router| (counts.of(router), &router.name))
+            .max()
+            .filter(|(rows, _)| *rows > 0)
+            .map(|(rows, name)| format!("; the router with most is {name}: {rows}"));
         let rows = count(table.rows(), "row");
         let neighbours = count(table.addresses(), "neighbour");
         report.ok(

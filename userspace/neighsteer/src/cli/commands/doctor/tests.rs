@@ -16,14 +16,19 @@ use crate::{
 };
 
 fn verdicts(report: &Report) -> Vec<(&str, Verdict)> {
-    let checks = report.checks.iter();
-    checks.map(|check| (&*check.check, check.verdict)).collect()
+    report
+        .checks
+        .iter()
+        .map(|check| (&*check.check, check.verdict))
+        .collect()
 }
 
 /// Parses `flags` as a `neighsteer doctor` command line.
 fn arguments(flags: impl IntoIterator<Item = String>) -> DoctorArgs {
-    let command = ["neighsteer", "doctor"].map(str::to_owned);
-    let command = command.into_iter().chain(flags);
+    let command = ["neighsteer", "doctor"]
+        .map(str::to_owned)
+        .into_iter()
+        .chain(flags);
     let cli = <crate::cli::Cli as clap::Parser>::try_parse_from(command).unwrap();
     let crate::cli::Command::Doctor(args) = cli.command else {
         panic!("expected the doctor command");
@@ -191,11 +196,12 @@ fn duplicate_agent_warnings_are_listed_once() {
     report.warn("nodes", "node a has no MAC", "correct it");
     let agent = Ok(serde_json::from_value(status).unwrap());
     running_agent::check(&mut report, &agent, &arguments([]).settings);
-    let warnings = report
+    let found: Vec<_> = report
         .checks
         .iter()
-        .filter(|check| check.verdict == Verdict::Warning);
-    let found: Vec<_> = warnings.map(|check| &check.found).collect();
+        .filter(|check| check.verdict == Verdict::Warning)
+        .map(|check| &check.found)
+        .collect();
     assert_eq!(
         found,
         ["node a has no MAC", "node b has no MAC", "11 probes"]

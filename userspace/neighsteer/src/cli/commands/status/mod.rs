@@ -68,11 +68,12 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
             .await
             .unwrap_or_default();
     }
-    let startup_faults = incidents
+    let startup_faults: Vec<_> = incidents
         .not_seen
         .values()
-        .filter(|note| note.contains(Fault::STARTUP_ADVICE));
-    let startup_faults: Vec<_> = startup_faults.map(|note| &**note).collect();
+        .filter(|note| note.contains(Fault::STARTUP_ADVICE))
+        .map(|note| &**note)
+        .collect();
     output.report(&status, |output| {
         output.lines("", summary::lines(&status, &startup_faults, args.details))?;
         if args.details {
@@ -92,8 +93,10 @@ pub(super) fn activity(status: &AgentStatus) -> String {
     let is_left_to_others =
         !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);
     let is_waiting = bridges.iter().any(|bridge| bridge.waits_for_manager);
-    let mut incidents = status.incidents.iter();
-    let lost_port = incidents.find(|incident| incident.cause() == Cause::PortMissing);
+    let lost_port = status
+        .incidents
+        .iter()
+        .find(|incident| incident.cause() == Cause::PortMissing);
     let is_healing = status
         .healing
         .values()

@@ -172,9 +172,11 @@ fn members(group: &BridgeGroup) -> Vec<[String; 4]> {
         let network = neighsteer_ovn::gateway::network_name(router.network.as_deref());
         row(role, router.ofport, &router.name, &network)
     };
-    let uplinks = group.ingress_ports();
-    let uplinks = uplinks.filter(|uplink| !group.secondary.contains(uplink));
-    let mut rows: Vec<_> = uplinks.map(|uplink| port("uplink", uplink)).collect();
+    let mut rows: Vec<_> = group
+        .ingress_ports()
+        .filter(|uplink| !group.secondary.contains(uplink))
+        .map(|uplink| port("uplink", uplink))
+        .collect();
     rows.extend(
         group
             .secondary

@@ -113,8 +113,11 @@ impl FrameArgs {
         }
         let input: Box<dyn Read> = match &self.hex {
             Some(hex) => {
-                let first = hex.trim_start().chars().next();
-                let non_hex = first.filter(|c| !c.is_ascii_hexdigit());
+                let non_hex = hex
+                    .trim_start()
+                    .chars()
+                    .next()
+                    .filter(|c| !c.is_ascii_hexdigit());
                 ensure!(non_hex.is_none(), "--hex is not a frame in hex");
                 Box::new(io::Cursor::new(hex.clone()))
             }

@@ -53,8 +53,10 @@ impl Report {
         line("classifier", &format!("{kind}: {decision}{notes}"))?;
 
         let translation = &self.translation;
-        let first = translation.visits.first();
-        let first = first.and_then(|visit| visit.steps.first());
+        let first = translation
+            .visits
+            .first()
+            .and_then(|visit| visit.steps.first());
         let first_flow = first.map_or_else(|| "no flow table was consulted".to_owned(), brief);
         line("flow table", &first_flow)?;
         if translation.ends_at_resolver() {
@@ -81,11 +83,12 @@ impl Report {
             line("conntrack", "taken for the first packet of its connection")?;
         }
 
-        let routers = self
+        let routers: BTreeSet<_> = self
             .seen_by
             .iter()
-            .filter(|delivery| delivery.router.is_some());
-        let routers: BTreeSet<_> = routers.map(|delivery| &delivery.router).collect();
+            .filter(|delivery| delivery.router.is_some())
+            .map(|delivery| &delivery.router)
+            .collect();
         line("seen by", &format!("gateway routers: {}", routers.len()))?;
         for delivery in &self.seen_by {
             let router = match &delivery.router {
@@ -125,8 +128,10 @@ fn brief(step: &Step) -> String {
 
 fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
     let indent = "  ".repeat(visit.depth + 1);
-    let via = visit.in_port.as_deref();
-    let via = via.map_or_else(String::new, |port| format!(" by {port}"));
+    let via = visit
+        .in_port
+        .as_deref()
+        .map_or_else(String::new, |port| format!(" by {port}"));
     writeln!(output, "{indent}{}{via}", visit.bridge)?;
     for step in &visit.steps {
         // `ofproto/trace` prints "drop" for a resubmit that finds no flow, although the other

@@ -76,8 +76,11 @@ impl<'a> Examiner<'a> {
         };
         let redirected = running::redirected(self.source, group, neighbor, self.args.address).await;
         let static_binding = self.static_binding(neighbor).await?;
-        let overriding = static_binding.filter(|row| row.overrides || learnt_mac.is_none());
-        let bound_mac = overriding.map(|row| row.mac).or(learnt_mac).or(shared);
+        let bound_mac = static_binding
+            .filter(|row| row.overrides || learnt_mac.is_none())
+            .map(|row| row.mac)
+            .or(learnt_mac)
+            .or(shared);
         let probe_result = self.wire(neighbor, bound_mac).await?;
         let wire = probe_result.wire.clone();
         let reply = probe_result.reply.clone();

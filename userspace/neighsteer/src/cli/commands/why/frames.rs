@@ -55,10 +55,14 @@ impl<'a> Frames<'a> {
             IpAddr::V4(_) => ("icmp", "nw_src", "nw_dst", "icmp_type=8"),
             IpAddr::V6(_) => ("icmp6", "ipv6_src", "ipv6_dst", "icmpv6_type=128"),
         };
-        let source = source.or(group.own_address(destination));
-        let source = source.map(|ip| format!(",{from}={ip}")).unwrap_or_default();
-        let vlan = group.gateway_vlan.map(|vlan| format!(",dl_vlan={vlan}"));
-        let vlan = vlan.unwrap_or_default();
+        let source = source
+            .or(group.own_address(destination))
+            .map(|ip| format!(",{from}={ip}"))
+            .unwrap_or_default();
+        let vlan = group
+            .gateway_vlan
+            .map(|vlan| format!(",dl_vlan={vlan}"))
+            .unwrap_or_default();
         let bridge_mac = group.bridge_mac;
         let fields = Fields {
             text: format!(
@@ -86,9 +90,11 @@ impl<'a> Frames<'a> {
     pub(super) fn reply(&self, received: Option<Vec<u8>>) -> anyhow::Result<Frame> {
         let group = self.group;
         let synthesise = || Neighbour::answer(group, self.neighbor, self.mac).to_frame();
-        let mut ingress = group.ingress_ports().map(|port| Port::Number(port.ofport));
-        let ingress = ingress.find(|port| Some(*port) == self.port);
-        let ingress = ingress.unwrap_or(Port::Number(group.uplink.ofport));
+        let ingress = group
+            .ingress_ports()
+            .map(|port| Port::Number(port.ofport))
+            .find(|port| Some(*port) == self.port)
+            .unwrap_or(Port::Number(group.uplink.ofport));
         Ok((ingress, Fields::of(&received.map_or_else(synthesise, Ok)?)))
     }
 }
@@ -96,10 +102,10 @@ impl<'a> Frames<'a> {
 /// Whether every flow treats the two destination IPs the same, so that their traces are
 /// interchangeable. Returns `false` if any flow uses a non-prefix destination mask.
 pub(super) fn are_alike(flows: &[InstalledFlow], one: IpAddr, other: IpAddr) -> bool {
-    let fields = flows
+    let mut fields = flows
         .iter()
-        .flat_map(|installed| &installed.flow.matches.other);
-    let mut fields = fields.filter_map(|field| field.split_once('='));
+        .flat_map(|installed| &installed.flow.matches.other)
+        .filter_map(|field| field.split_once('='));
     fields.all(|(name, value)| {
         let is_destination = name.ends_with("nw_dst") || name.ends_with("ipv6_dst");
         let is_alike = |prefix: Prefix| prefix.contains(one) == prefix.contains(other);

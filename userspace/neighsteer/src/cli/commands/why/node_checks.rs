@@ -53,12 +53,14 @@ pub(super) async fn explain(
 
     // On a steered bridge the reply trace never enters a follower, so rely on the agent's own
     // check.
-    let mut dropped = open_faults(source, Cause::FramesDropped).await.into_iter();
-    let dropped = dropped.find(|fault| {
-        fault.bridge.as_ref() == Some(&group.bridge)
-            && fault.affects(router)
-            && fault.loses_replies_of(neighbor)
-    });
+    let dropped = open_faults(source, Cause::FramesDropped)
+        .await
+        .into_iter()
+        .find(|fault| {
+            fault.bridge.as_ref() == Some(&group.bridge)
+                && fault.affects(router)
+                && fault.loses_replies_of(neighbor)
+        });
     let has_failed = checks.iter().any(|check| check.outcome == Outcome::Wrong);
     if let Some(fault) = dropped
         && !has_failed
@@ -69,8 +71,9 @@ pub(super) async fn explain(
         });
     }
 
-    let mut unmirrored = open_faults(source, Cause::NotMirrored).await.into_iter();
-    let unmirrored = unmirrored
+    let unmirrored = open_faults(source, Cause::NotMirrored)
+        .await
+        .into_iter()
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
     if let Some(fault) = controller_fault(source).await.or(unmirrored) {
         let must_learn = !examiner.has_binding(neighbor).await?;
@@ -120,11 +123,12 @@ pub(super) async fn explain_no_router(
 }
 
 fn insert_fault(checks: &mut Vec<Check>, fault: &Fault, is_effect: impl Fn(&Check) -> bool) {
-    let effect = checks
+    let Some((position, part)) = checks
         .iter()
         .enumerate()
-        .find(|(_, check)| is_effect(check));
-    let Some((position, part)) = effect.map(|(position, check)| (position, check.part)) else {
+        .find(|(_, check)| is_effect(check))
+        .map(|(position, check)| (position, check.part))
+    else {
         return checks.push(Part::Incident.note(fault.to_string()));
     };
     let later = checks.split_off(position);

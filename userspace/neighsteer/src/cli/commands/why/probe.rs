@@ -183,9 +183,12 @@ impl<'a> Prober<'a> {
 
         let mut claims = session.claims;
         let tally = session.tally;
-        let learnt = claims.iter().map(|claim| claim.received);
-        let learnt = learnt.filter(|received| self.gateway.learns_from(received).is_ok());
-        let macs = learnt.map(|received| received.mac).collect();
+        let macs = claims
+            .iter()
+            .map(|claim| claim.received)
+            .filter(|received| self.gateway.learns_from(received).is_ok())
+            .map(|received| received.mac)
+            .collect();
         if is_unsolicited {
             claims.retain(|claim| !matches!(claim.received.form, Form::Request(_)));
             for claim in claims
@@ -201,8 +204,9 @@ impl<'a> Prober<'a> {
         }
         if !tally.is_duplicate() {
             let mut repliers = tally.repliers();
-            let preferred_mac = bound_mac.filter(|mac| repliers.contains(mac));
-            let preferred_mac = preferred_mac.or_else(|| repliers.first().copied());
+            let preferred_mac = bound_mac
+                .filter(|mac| repliers.contains(mac))
+                .or_else(|| repliers.first().copied());
             repliers.retain(|mac| Some(*mac) != preferred_mac);
             claims.retain(|claim| !repliers.contains(&claim.received.mac));
         }

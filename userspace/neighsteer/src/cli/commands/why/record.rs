@@ -50,25 +50,36 @@ pub(crate) async fn frames(
     mut trace: impl AsyncFnMut(&str, &str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let node = Node::of(bundle)?;
-    let groups = model.topology().groups.iter();
-    let bridges = groups.map(|group| Bridge::of(bundle, model, group));
-    let bridges = bridges.collect::<anyhow::Result<Vec<_>>>()?;
+    let bridges = model
+        .topology()
+        .groups
+        .iter()
+        .map(|group| Bridge::of(bundle, model, group))
+        .collect::<anyhow::Result<Vec<_>>>()?;
 
     let incidents = bundle.answer::<IncidentsAnswer>(Command::Incidents);
     let incidents = incidents.unwrap_or_default().open;
     let subjects = incidents
         .iter()
         .filter_map(|incident| incident.issue.subject.address());
-    let routes = model.rows().routes.values();
-    let next_hops: BTreeSet<IpAddr> = routes.flat_map(|route| route.next_hop.parse()).collect();
-    let high_priority = REMOTE.into_iter().chain(next_hops);
-    let high_priority = high_priority.chain(subjects.take(MAX_NEIGHBORS));
+    let next_hops: BTreeSet<IpAddr> = model
+        .rows()
+        .routes
+        .values()
+        .flat_map(|route| route.next_hop.parse())
+        .collect();
+    let high_priority = REMOTE
+        .into_iter()
+        .chain(next_hops)
+        .chain(subjects.take(MAX_NEIGHBORS));
     let mut others: Vec<_> = node.agent_neighbors.iter().collect();
     others.sort_by_key(|entry| Reverse(entry.claims.first().map(|claim| claim.last_ms)));
     // If no agent was running, the routers' bindings are the only source of neighbours.
     let learnt = bridges.iter().flat_map(|bridge| &bridge.neighbors);
-    let others = others.iter().map(|entry| entry.address);
-    let others = others.chain(learnt.copied());
+    let others = others
+        .iter()
+        .map(|entry| entry.address)
+        .chain(learnt.copied());
 
     let mut done = BTreeSet::new();
     let tiers: [(Vec<IpAddr>, usize); 3] = [

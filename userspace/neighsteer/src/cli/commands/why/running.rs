@@ -43,8 +43,10 @@ pub(super) async fn redirects(
     group: &BridgeGroup,
     neighbors: &[IpAddr],
 ) -> Vec<Check> {
-    let active = active_redirects(source, group).await.into_iter();
-    let active = active.filter(|redirect| neighbors.contains(&redirect.ip));
+    let active = active_redirects(source, group)
+        .await
+        .into_iter()
+        .filter(|redirect| neighbors.contains(&redirect.ip));
     let note =
         |redirect| format!("neighsteer redirects until no router uses an old MAC: {redirect}");
     active
@@ -60,18 +62,24 @@ pub(super) async fn redirected(
     neighbor: IpAddr,
     address: IpAddr,
 ) -> BTreeMap<Mac, Mac> {
-    let mut active = active_redirects(source, group).await.into_iter();
-    let Some(redirect) = active.find(|redirect| redirect.ip == neighbor) else {
+    let Some(redirect) = active_redirects(source, group)
+        .await
+        .into_iter()
+        .find(|redirect| redirect.ip == neighbor)
+    else {
         return BTreeMap::new();
     };
-    let old_macs = redirect.rewritten(group, address).into_iter();
-    old_macs.map(|old| (old, redirect.to)).collect()
+    redirect
+        .rewritten(group, address)
+        .into_iter()
+        .map(|old| (old, redirect.to))
+        .collect()
 }
 
 async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect> {
     let status = source.agent::<AgentStatus>(Command::Status).await.ok();
-    let bridge_status = status.and_then(|mut status| status.redirects.remove(&*group.bridge));
-    bridge_status
+    status
+        .and_then(|mut status| status.redirects.remove(&*group.bridge))
         .map(|status| status.active)
         .unwrap_or_default()
 }
@@ -127,8 +135,7 @@ fn find<'a>(
     address: IpAddr,
 ) -> Option<&'a Neighbor> {
     let vlan = group.gateway_vlan.unwrap_or_default();
-    let mut entries = neighbor_list.iter();
-    entries.find(|entry| {
+    neighbor_list.iter().find(|entry| {
         entry.address == address && entry.vlan == vlan && entry.bridge == group.bridge
     })
 }

@@ -28,11 +28,11 @@ impl<'a> Sender<'a> {
         northbound: &Northbound,
         address: IpAddr,
     ) -> Self {
-        let groups = topology
+        let mut ports = topology
             .groups
             .iter()
-            .filter(|group| group.is_egress_gateway);
-        let mut ports = groups.flat_map(|group| group.routers().map(move |router| (group, router)));
+            .filter(|group| group.is_egress_gateway)
+            .flat_map(|group| group.routers().map(move |router| (group, router)));
         let found = ports.find(|(_, router)| {
             router.name == self.router.name
                 && matches!(
@@ -77,8 +77,10 @@ pub(super) fn find<'a>(
 
     // Pods on a primary UDN also have a port on the default network, but only the kubelet uses it.
     let primary = |pods: &[&'a Pod]| {
-        let pods = pods.iter().copied().filter(has_router);
-        pods.max_by_key(|pod| pod.network.is_some())
+        pods.iter()
+            .copied()
+            .filter(has_router)
+            .max_by_key(|pod| pod.network.is_some())
     };
     let pod = primary(&ports);
     let in_namespace = |pod: &&Pod| pod.name().is_some_and(|(namespace, _)| namespace == name);

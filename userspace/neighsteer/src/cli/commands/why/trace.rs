@@ -59,14 +59,18 @@ impl Trace {
 
     /// Whether any matched flow on the traced bridge has an action that satisfies `predicate`.
     pub(super) fn has_action(&self, predicate: impl Fn(&str) -> bool) -> bool {
-        let mut actions = self.steps().flat_map(|step| &step.actions);
-        actions.any(|action| predicate(action))
+        self.steps()
+            .flat_map(|step| &step.actions)
+            .any(|action| predicate(action))
     }
 
     /// Iterates over the lookups on the traced bridge, excluding bridges behind patch ports.
     fn steps(&self) -> impl Iterator<Item = &Step> {
-        let visits = self.0.visits.iter().filter(|visit| visit.depth == 0);
-        visits.flat_map(|visit| &visit.steps)
+        self.0
+            .visits
+            .iter()
+            .filter(|visit| visit.depth == 0)
+            .flat_map(|visit| &visit.steps)
     }
 
     /// Whether the frame matched one of our flows and then missed in the lease table, meaning that
@@ -85,8 +89,9 @@ impl Trace {
             action.starts_with("output:")
                 || ["NORMAL", "FLOOD", "LOCAL", "ALL"].contains(&&**action)
         };
-        let outputs = self.steps().find(|step| step.actions.iter().any(is_output));
-        outputs.or_else(|| self.steps().filter(|step| step.priority.is_some()).last())
+        self.steps()
+            .find(|step| step.actions.iter().any(is_output))
+            .or_else(|| self.steps().filter(|step| step.priority.is_some()).last())
     }
 
     pub(super) fn is_decided_by_manager(&self) -> bool {
@@ -131,9 +136,13 @@ impl Trace {
                 || self.1.iter().any(|delivery| delivery.port == **port)
                 || (is_uplink && group.physical_bridge().is_some_and(is_visited))
         };
-        let ports = group.ingress_ports().map(|port| &port.name);
-        let ports = ports.chain(&group.other_ports).filter(is_output);
-        let mut ports: Vec<_> = ports.map(|name| port_name(group, name)).collect();
+        let mut ports: Vec<_> = group
+            .ingress_ports()
+            .map(|port| &port.name)
+            .chain(&group.other_ports)
+            .filter(is_output)
+            .map(|name| port_name(group, name))
+            .collect();
         ports.dedup();
         ports
     }

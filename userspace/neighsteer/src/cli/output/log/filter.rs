@@ -220,15 +220,18 @@ fn moved(directive: &str) -> Vec<String> {
     // Directives match targets by prefix.
     let descendants = MOVED
         .iter()
-        .filter(|(old, new)| old.starts_with(target) && !new.starts_with(target));
-    let descendants = descendants.map(|(_, new)| format!("{new}{rest}"));
-    let ancestor = MOVED.iter().rev().find(|(old, _)| target.starts_with(old));
-    let ancestor = ancestor.and_then(|(old, new)| {
-        let child = target
-            .strip_prefix(old)
-            .filter(|child| child.starts_with("::"))?;
-        Some(format!("{new}{child}{rest}"))
-    });
+        .filter(|(old, new)| old.starts_with(target) && !new.starts_with(target))
+        .map(|(_, new)| format!("{new}{rest}"));
+    let ancestor = MOVED
+        .iter()
+        .rev()
+        .find(|(old, _)| target.starts_with(old))
+        .and_then(|(old, new)| {
+            let child = target
+                .strip_prefix(old)
+                .filter(|child| child.starts_with("::"))?;
+            Some(format!("{new}{child}{rest}"))
+        });
     descendants.chain(ancestor).collect()
 }
 

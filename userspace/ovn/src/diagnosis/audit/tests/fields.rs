@@ -5,8 +5,9 @@ use crate::diagnosis::audit::Fields;
 
 fn fields(hex: &str) -> Fields {
     let digits: Vec<u8> = hex.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let pairs = digits.chunks(2).map(|pair| str::from_utf8(pair).unwrap());
-    let frame: Vec<u8> = pairs
+    let frame: Vec<u8> = digits
+        .chunks(2)
+        .map(|pair| str::from_utf8(pair).unwrap())
         .map(|pair| u8::from_str_radix(pair, 16).unwrap())
         .collect();
     Fields::of(&frame)

@@ -110,10 +110,10 @@ fn icmpv6_checksum_is_valid() {
     let neighbour = neighbour(Message::NeighborAdvertisement, "fd00::1", "fd00::3", None);
     let frame = neighbour.to_frame().unwrap();
     let words = |bytes: &[u8]| -> u32 {
-        let words = bytes
+        bytes
             .chunks(2)
-            .map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])));
-        words.sum()
+            .map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])))
+            .sum()
     };
     // The ICMPv6 message starts at byte 54, and the pseudo-header's addresses at byte 22.
     let length = u32::try_from(frame.len() - 54).unwrap();

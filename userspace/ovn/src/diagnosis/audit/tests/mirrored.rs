@@ -46,11 +46,13 @@ fn audit_rows(bridge: &Bridge, rows: &[BindingRow], statics: &[StaticRow]) -> Ve
         wall_ms: NOW_MS,
     };
     let findings = mirrored(&bridge.group, &rows, statics, now);
-    let rows = findings.into_iter().map(|finding| match finding {
-        Finding::Rows(rows) => rows,
-        other => panic!("{other}"),
-    });
-    rows.collect()
+    findings
+        .into_iter()
+        .map(|finding| match finding {
+            Finding::Rows(rows) => rows,
+            other => panic!("{other}"),
+        })
+        .collect()
 }
 
 #[test]

@@ -106,10 +106,12 @@ impl Bridge {
     /// Returns the table and priority of each flow that still fans out.
     pub(super) fn fan_outs(&self) -> Vec<(u8, u16)> {
         let findings = self.findings();
-        let fan_outs = findings.iter().filter_map(|finding| match finding {
-            Finding::FanOut(fan_out) => Some((fan_out.flow.table, fan_out.flow.priority)),
-            _ => None,
-        });
-        fan_outs.collect()
+        findings
+            .iter()
+            .filter_map(|finding| match finding {
+                Finding::FanOut(fan_out) => Some((fan_out.flow.table, fan_out.flow.priority)),
+                _ => None,
+            })
+            .collect()
     }
 }

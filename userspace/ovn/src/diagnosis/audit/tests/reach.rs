@@ -88,7 +88,7 @@ fn unsteered() -> Bridge {
 }
 
 fn fan_out(bridge: &Bridge, table: u8, priority: u16) -> FanOut {
-    let found = bridge
+    bridge
         .findings()
         .into_iter()
         .find_map(|finding| match finding {
@@ -98,8 +98,8 @@ fn fan_out(bridge: &Bridge, table: u8, priority: u16) -> FanOut {
                 Some(fan_out)
             }
             _ => None,
-        });
-    found.unwrap()
+        })
+        .unwrap()
 }
 
 #[test]
@@ -200,13 +200,14 @@ fn steering_below_conntrack_priority_leaves_ndp_fan_out() {
     let mut bridge = unsteered();
     bridge.install(&ovnkube_flows("", true));
     let steering = bridge.plan.flows.iter();
-    let steering = steering.filter(|flow| crate::steering::plan::is_steering(flow));
-    let low = steering.map(|flow| {
-        let mut flow = flow.clone();
-        flow.priority = 49;
-        flow.to_string()
-    });
-    let low: Vec<String> = low.collect();
+    let low: Vec<String> = steering
+        .filter(|flow| crate::steering::plan::is_steering(flow))
+        .map(|flow| {
+            let mut flow = flow.clone();
+            flow.priority = 49;
+            flow.to_string()
+        })
+        .collect();
     bridge.install(&low.join("\n"));
     // External ARP is still steered before the priority 10 fan-out, but NDP hits the priority 50
     // conntrack flow first.

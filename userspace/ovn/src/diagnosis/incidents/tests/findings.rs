@@ -423,8 +423,12 @@ fn flood_advice_covers_single_and_multiple_senders() {
             segment.answer(&format!("172.18.0.{}", 100 + host), mac, 5_000);
         }
         segment.advance(1);
-        let mut open = segment.incidents.open().map(|incident| &incident.issue);
-        let flood = open.find(|issue| issue.cause == Cause::Flood).unwrap();
+        let flood = segment
+            .incidents
+            .open()
+            .map(|incident| &incident.issue)
+            .find(|issue| issue.cause == Cause::Flood)
+            .unwrap();
         assert!(flood.what.starts_with(expected_prefix), "{}", flood.what);
         assert_eq!(
             flood.advice,

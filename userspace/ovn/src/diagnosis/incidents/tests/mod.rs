@@ -135,23 +135,23 @@ impl Segment {
         let vlan = self.group.gateway_vlan.unwrap_or_default();
         let place = VlanAddress { vlan, address };
         let now = self.now.at;
-        let before = self
+        let index = self
             .sent
             .iter()
-            .position(|counts| counts.place == place && counts.mac == mac);
-        let index = before.unwrap_or_else(|| {
-            self.sent.push(SenderCounts {
-                place,
-                mac,
-                is_proxied: false,
-                port: port.map(Into::into),
-                frames: [0; 3],
-                first: now,
-                last: now,
-                last_answer: None,
+            .position(|counts| counts.place == place && counts.mac == mac)
+            .unwrap_or_else(|| {
+                self.sent.push(SenderCounts {
+                    place,
+                    mac,
+                    is_proxied: false,
+                    port: port.map(Into::into),
+                    frames: [0; 3],
+                    first: now,
+                    last: now,
+                    last_answer: None,
+                });
+                self.sent.len() - 1
             });
-            self.sent.len() - 1
-        });
 
         let counts = &mut self.sent[index];
         for (total, new) in counts.frames.iter_mut().zip(frames) {
@@ -271,14 +271,15 @@ impl Segment {
     }
 
     fn open(&self) -> Vec<(Cause, &str, &str)> {
-        let open = self.incidents.open();
-        open.map(|incident| {
-            (
-                incident.issue.cause,
-                &*incident.issue.subject,
-                &*incident.issue.what,
-            )
-        })
-        .collect()
+        self.incidents
+            .open()
+            .map(|incident| {
+                (
+                    incident.issue.cause,
+                    &*incident.issue.subject,
+                    &*incident.issue.what,
+                )
+            })
+            .collect()
     }
 }

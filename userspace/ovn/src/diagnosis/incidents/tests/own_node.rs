@@ -18,8 +18,9 @@ impl Segment {
             silent_since: Some(self.now.at),
         }];
         self.advance(2);
-        let issues = self.incidents.open().map(|incident| &incident.issue);
-        issues
+        self.incidents
+            .open()
+            .map(|incident| &incident.issue)
             .map(|issue| format!("{}: {}; {}", issue.cause, issue.what, issue.advice))
             .collect()
     }

@@ -39,8 +39,10 @@ impl Segment {
     }
 
     fn record(&self, address: &str) -> &Record {
-        let mut records = self.records.iter();
-        let found = records.find(|(listed, _)| listed.address == ip(address));
+        let found = self
+            .records
+            .iter()
+            .find(|(listed, _)| listed.address == ip(address));
         &found.unwrap().1
     }
 

@@ -212,8 +212,9 @@ fn advice_matches_agent_mode() {
             segment.advance(1);
         }
         let hint = |advice: &str| hints.into_iter().find(|hint| advice.contains(hint));
-        let open = segment.incidents.open();
-        let open: Vec<_> = open
+        let open: Vec<_> = segment
+            .incidents
+            .open()
             .map(|incident| (incident.issue.cause, hint(&incident.issue.advice)))
             .collect();
         assert_eq!(

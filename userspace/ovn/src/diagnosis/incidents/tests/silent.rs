@@ -73,12 +73,13 @@ impl Segment {
         let now = self.now.at.after(PERIOD);
         self.attempts = destinations.evidence(&gateway, Some(&self.requests), now);
         self.advance(1);
-        let open = self.open().into_iter();
-        open.map(|(cause, subject, _)| {
-            assert_eq!(cause, Cause::SilentHost);
-            subject.to_owned()
-        })
-        .collect()
+        self.open()
+            .into_iter()
+            .map(|(cause, subject, _)| {
+                assert_eq!(cause, Cause::SilentHost);
+                subject.to_owned()
+            })
+            .collect()
     }
 
     fn with_row(address: &str) -> Self {
@@ -400,9 +401,13 @@ fn record_separates_neighbour_replies_from_ip_answers() {
         for (neighbor, address) in [(host, host), (gateway, remote)] {
             let mut segment = Segment::with_resolved(neighbor);
             let record = |segment: &Segment| {
-                let mut records = segment.records.iter();
-                let found = records.find(|(listed, _)| listed.address == ip(neighbor));
-                found.unwrap().1.clone()
+                segment
+                    .records
+                    .iter()
+                    .find(|(listed, _)| listed.address == ip(neighbor))
+                    .unwrap()
+                    .1
+                    .clone()
             };
             let before = record(&segment);
             assert!(before.replied_ms.is_some(), "{before:?}");

@@ -220,14 +220,16 @@ fn binding_to_physical_mac_of_virtual_router_passes() {
 
 /// Returns `true` if any check with this `outcome` contains `text` in its description or advice.
 fn mentions(checks: &[Check], outcome: Outcome, text: &str) -> bool {
-    let mut checks = checks.iter().filter(|check| check.outcome == outcome);
-    checks.any(|check| {
-        check
-            .advice
-            .iter()
-            .chain([&check.found])
-            .any(|sentence| sentence.contains(text))
-    })
+    checks
+        .iter()
+        .filter(|check| check.outcome == outcome)
+        .any(|check| {
+            check
+                .advice
+                .iter()
+                .chain([&check.found])
+                .any(|sentence| sentence.contains(text))
+        })
 }
 
 #[test]

@@ -120,7 +120,8 @@ impl Mirror {
     /// none.
     fn row_lifetime_ms(&self, ip: IpAddr) -> u64 {
         let source = self.group.members.source.as_ref();
-        let age = source.and_then(|source| source.age_ms(ip));
-        age.unwrap_or(LIFE_WITHOUT_AGING_MS)
+        source
+            .and_then(|source| source.age_ms(ip))
+            .unwrap_or(LIFE_WITHOUT_AGING_MS)
     }
 }

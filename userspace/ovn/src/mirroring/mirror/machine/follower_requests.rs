@@ -68,8 +68,10 @@ impl Mirror {
     /// followers need the frame itself.
     pub fn contradicted(&self, ip: IpAddr, mac: Mac) -> impl Iterator<Item = &Arc<str>> {
         let is_ignored = self.table.source_binding(ip).is_none();
-        let rows = is_ignored.then(|| self.table.rows_for(ip)).into_iter();
-        rows.flatten()
+        is_ignored
+            .then(|| self.table.rows_for(ip))
+            .into_iter()
+            .flatten()
             .filter(move |(_, known_mac)| *known_mac != Some(mac))
             .filter_map(|(slot, _)| Some(&self.group.followers.get(&slot)?.port))
     }
@@ -77,17 +79,18 @@ impl Mirror {
     /// Returns the neighbours that only followers have rows for, along with the newest row
     /// timestamp in ms since the epoch.
     pub fn unknown_to_source(&self) -> impl Iterator<Item = (IpAddr, i64)> {
-        let ips = self
-            .table
+        self.table
             .ips()
-            .filter(|ip| self.table.source_binding(*ip).is_none());
-        ips.filter_map(|ip| {
-            let slots = self.table.rows_for(ip).map(|(slot, _)| slot);
-            let newest = slots
-                .filter_map(|slot| self.table.timestamp(Key { ip, slot }))
-                .max()?;
-            Some((ip, newest))
-        })
+            .filter(|ip| self.table.source_binding(*ip).is_none())
+            .filter_map(|ip| {
+                let newest = self
+                    .table
+                    .rows_for(ip)
+                    .map(|(slot, _)| slot)
+                    .filter_map(|slot| self.table.timestamp(Key { ip, slot }))
+                    .max()?;
+                Some((ip, newest))
+            })
     }
 
     /// Returns whether every follower should have a row for `ip`. If not, OVN is responsible for

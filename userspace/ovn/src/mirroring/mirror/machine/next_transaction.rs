@@ -217,8 +217,9 @@ impl Mirror {
         }
         let follower = self.group.followers.range(from..).next();
         let is_next = |&slot: &Slot| slot >= from && self.writable(Key { ip, slot }).is_some();
-        let source = self.group.source.filter(is_next);
-        source
+        self.group
+            .source
+            .filter(is_next)
             .into_iter()
             .chain(follower.map(|(slot, _)| *slot))
             .min()

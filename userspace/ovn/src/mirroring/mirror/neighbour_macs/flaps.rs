@@ -142,15 +142,14 @@ impl Moves {
     /// Returns the neighbours that exceeded `FREE_MOVES` changes in a minute and are not yet steady
     /// again.
     pub(in crate::mirroring::mirror) fn moving(&self, now: Millis) -> impl Iterator<Item = Moving> {
-        let moving = self
-            .movers
+        self.movers
             .iter()
-            .filter(move |(_, mover)| mover.backoffs > 0 && !mover.is_steady(now));
-        moving.map(|(ip, mover)| Moving {
-            ip: *ip,
-            macs: mover.macs,
-            moves: mover.moves,
-        })
+            .filter(move |(_, mover)| mover.backoffs > 0 && !mover.is_steady(now))
+            .map(|(ip, mover)| Moving {
+                ip: *ip,
+                macs: mover.macs,
+                moves: mover.moves,
+            })
     }
 
     /// Forgets the neighbours whose MAC has not changed for `STEADY_MS`, and whose back-off has

@@ -73,8 +73,11 @@ impl NeighbourMacs {
             event => event,
         };
 
-        let current = state.follower_mac().or(row_mac);
-        let Some(next) = current.and_then(|mac| state.next(event, mac, now.since(since))) else {
+        let Some(next) = state
+            .follower_mac()
+            .or(row_mac)
+            .and_then(|mac| state.next(event, mac, now.since(since)))
+        else {
             return false;
         };
 

@@ -40,8 +40,9 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn find(&self, port: &str, address: &str) -> Option<Uuid> {
-        let mut rows = self.rows.values();
-        rows.find(|row| &*row.port == port && &*row.ip_text == address)
+        self.rows
+            .values()
+            .find(|row| &*row.port == port && &*row.ip_text == address)
             .map(|row| row.uuid)
     }
 

@@ -47,8 +47,11 @@ impl StaticBindings {
             self.mode == Mode::Write && self.ports.by_id.values().any(has_foreign_rows);
         let ips = needs_scan.then(|| self.table.ips()).into_iter().flatten();
         ips.flat_map(move |ip| {
-            let rows = self.table.rows_for(ip).iter();
-            let foreign = rows.filter(|(_, row)| row.owner == Owner::Foreign);
+            let foreign = self
+                .table
+                .rows_for(ip)
+                .iter()
+                .filter(|(_, row)| row.owner == Owner::Foreign);
             foreign.filter_map(move |(port, row)| {
                 let port = self
                     .ports

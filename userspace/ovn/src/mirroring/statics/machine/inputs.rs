@@ -33,12 +33,13 @@ impl StaticBindings {
     /// duplicates will be inserted.
     pub fn set_targets(&mut self, targets: &[Target], now: Millis) {
         self.targets_known = true;
-        let ports = self
+        let mut previous: BTreeSet<PortId> = self
             .ports
             .by_id
             .iter()
-            .filter(|(_, port)| port.role.is_some());
-        let mut previous: BTreeSet<PortId> = ports.map(|(id, _)| *id).collect();
+            .filter(|(_, port)| port.role.is_some())
+            .map(|(id, _)| *id)
+            .collect();
         let mut changed = false;
         for target in targets {
             let id = self.ports.intern(&target.port);
@@ -339,9 +340,12 @@ impl StaticBindings {
 
     /// Every address that is wanted or has rows.
     pub(super) fn all_ips(&self) -> BTreeSet<IpAddr> {
-        let bridges = self.wanted.iter().flat_map(BTreeMap::values);
-        let wanted = bridges.flat_map(|bridge| bridge.bindings.keys().copied());
-        wanted.chain(self.table.ips()).collect()
+        self.wanted
+            .iter()
+            .flat_map(BTreeMap::values)
+            .flat_map(|bridge| bridge.bindings.keys().copied())
+            .chain(self.table.ips())
+            .collect()
     }
 }
 

@@ -148,8 +148,9 @@ impl StaticBindings {
     /// monitor.
     fn is_port_busy(&self, port: PortId) -> bool {
         let ip = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        let next = self.writer.first_busy(Key { port, ip });
-        next.is_some_and(|key| key.port == port)
+        self.writer
+            .first_busy(Key { port, ip })
+            .is_some_and(|key| key.port == port)
     }
 
     /// Returns the addresses that have a static binding on every follower of `bridge`, regardless
@@ -170,8 +171,12 @@ impl StaticBindings {
             .map(|(id, _)| *id)
             .collect();
         let has_all = |ip: &IpAddr| {
-            let rows = self.table.rows_for(*ip).iter();
-            let ports: BTreeSet<PortId> = rows.map(|(port, _)| *port).collect();
+            let ports: BTreeSet<PortId> = self
+                .table
+                .rows_for(*ip)
+                .iter()
+                .map(|(port, _)| *port)
+                .collect();
             followers.is_subset(&ports)
         };
         self.table.ips().filter(has_all).collect()
@@ -210,15 +215,19 @@ impl StaticBindings {
     /// [`targets()`](super::targets()).
     #[must_use]
     pub fn remembered(&self) -> BTreeSet<Arc<str>> {
-        let ports = self.ports.by_id.iter().filter(|(id, port)| {
-            port.treatment().is_some_and(|treatment| {
-                !self.synced
-                    || treatment == Treatment::Follower
-                    || port.ours > 0
-                    || self.is_port_busy(**id)
+        self.ports
+            .by_id
+            .iter()
+            .filter(|(id, port)| {
+                port.treatment().is_some_and(|treatment| {
+                    !self.synced
+                        || treatment == Treatment::Follower
+                        || port.ours > 0
+                        || self.is_port_busy(**id)
+                })
             })
-        });
-        ports.map(|(_, port)| Arc::clone(&port.name)).collect()
+            .map(|(_, port)| Arc::clone(&port.name))
+            .collect()
     }
 
     /// Returns the row's owner, or `None` if the row is unknown or its `ip` cannot be parsed.

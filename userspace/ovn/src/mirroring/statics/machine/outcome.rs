@@ -94,9 +94,13 @@ impl StaticBindings {
     /// Suspends inserts on the ports whose guard failed in transaction `id`. `positions` indexes
     /// into `Batch::guards`. If there is only one guard, it is assumed to be the culprit.
     fn back_off_ports(&mut self, id: BatchId, positions: &[usize], now: Millis) {
-        let rows = self.writer.rows(id).iter();
-        let inserts = rows.filter(|(_, operation)| operation.write.row().is_none());
-        let guards: BTreeSet<PortId> = inserts.map(|(key, _)| key.port).collect();
+        let guards: BTreeSet<PortId> = self
+            .writer
+            .rows(id)
+            .iter()
+            .filter(|(_, operation)| operation.write.row().is_none())
+            .map(|(key, _)| key.port)
+            .collect();
         let has_single_guard = guards.len() == 1;
         let retry = self.settings.retry;
         for (position, id) in guards.into_iter().enumerate() {

@@ -91,12 +91,14 @@ fn plan(inventory: &Inventory) -> (BridgeBindings, BTreeSet<Warning>) {
 }
 
 fn format_bindings(bindings: &BridgeBindings) -> Vec<String> {
-    let bindings = bindings.bindings.iter();
-    let lines = bindings.map(|(ip, wanted)| match wanted {
-        Wanted::Binding(mac) => format!("{ip} {mac}"),
-        Wanted::Keep => format!("{ip} keep"),
-    });
-    lines.collect()
+    bindings
+        .bindings
+        .iter()
+        .map(|(ip, wanted)| match wanted {
+            Wanted::Binding(mac) => format!("{ip} {mac}"),
+            Wanted::Keep => format!("{ip} keep"),
+        })
+        .collect()
 }
 
 #[test]

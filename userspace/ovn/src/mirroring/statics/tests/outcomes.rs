@@ -261,8 +261,11 @@ fn legacy_row_is_replaced_in_one_transaction() {
         .server
         .put_as(Owner::Earlier, BLUE, NODE_IP, Some(MAC_A), true);
     harness.run(2_000);
-    let rows = harness.server.rows.values();
-    let ours = rows.filter(|(row, _)| row.owner == Owner::Ours);
+    let ours = harness
+        .server
+        .rows
+        .values()
+        .filter(|(row, _)| row.owner == Owner::Ours);
     assert_eq!((ours.count(), harness.server.transactions), (2, 1));
     assert_eq!(harness.machine.counters.writes.updated, 1);
 }

@@ -221,14 +221,17 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
 }
 
 fn normalise(table: &str) -> String {
-    let lines = table.trim().lines().skip(1);
-    let lines = lines.map(|line| {
-        let mut cells = line.trim().split('|');
-        let name = cells.next().unwrap_or_default().trim();
-        let cells: Vec<&str> = cells.flat_map(str::split_whitespace).collect();
-        format!("{name}: {}\n", cells.join(" "))
-    });
-    lines.collect()
+    table
+        .trim()
+        .lines()
+        .skip(1)
+        .map(|line| {
+            let mut cells = line.trim().split('|');
+            let name = cells.next().unwrap_or_default().trim();
+            let cells: Vec<&str> = cells.flat_map(str::split_whitespace).collect();
+            format!("{name}: {}\n", cells.join(" "))
+        })
+        .collect()
 }
 
 #[test]

@@ -56,8 +56,9 @@ impl Default for Server {
 
 impl Server {
     pub(in crate::mirroring::statics) fn find(&self, port: &str, address: &str) -> Option<Uuid> {
-        let mut rows = self.rows.iter();
-        rows.find(|(_, (row, raw_ip))| &*row.port == port && raw_ip == address)
+        self.rows
+            .iter()
+            .find(|(_, (row, raw_ip))| &*row.port == port && raw_ip == address)
             .map(|(uuid, _)| *uuid)
     }
 

@@ -155,8 +155,9 @@ fn recreated_router_waits_for_new_datapath() {
     };
     let blue = router_of(&rows, "GR_blue_node-1");
     let port = "rtoe-GR_blue_node-1";
-    let mut bindings = rows.port_bindings.values();
-    let datapath = bindings
+    let datapath = rows
+        .port_bindings
+        .values()
         .find(|binding| &*binding.logical_port == port)
         .unwrap();
     let datapath = datapath.datapath;

@@ -54,12 +54,13 @@ impl Northbound {
             .map(|network| network.address);
         // The management port can stand in for an arbitrary pod, since it is in the node's pod
         // subnet and isn't subject to per-pod policies.
-        let mut sources = pod
+        let Some(source) = pod
             .iter()
             .chain(management)
             .copied()
-            .chain(internal_addresses);
-        let Some(source) = sources.find(is_same_family) else {
+            .chain(internal_addresses)
+            .find(is_same_family)
+        else {
             return no_route();
         };
 
@@ -118,8 +119,10 @@ impl Northbound {
     }
 
     fn snat(&self, router: &Router, source: IpAddr) -> Option<IpAddr> {
-        let rules = self.routes.snat_of(router);
-        let rules = rules.filter(|rule| !rule.has_match && rule.inside.contains(source));
+        let rules = self
+            .routes
+            .snat_of(router)
+            .filter(|rule| !rule.has_match && rule.inside.contains(source));
         Some(rules.max_by_key(|rule| rule.inside.length)?.outside)
     }
 
@@ -127,7 +130,8 @@ impl Northbound {
     /// to port `k8s-SUFFIX`.
     fn management_addresses(&self, gateway: &str) -> &[IpAddr] {
         let suffix = gateway.strip_prefix(GATEWAY_ROUTER_PREFIX);
-        let addresses = suffix.and_then(|suffix| self.management.get(suffix));
-        addresses.map_or(&[], Vec::as_slice)
+        suffix
+            .and_then(|suffix| self.management.get(suffix))
+            .map_or(&[], Vec::as_slice)
     }
 }

@@ -36,10 +36,10 @@ impl Packet<'_> {
         for (operator, short_circuit) in [("||", true), ("&&", false)] {
             let operands = operands(text, operator);
             if operands.len() > 1 {
-                let values = operands
+                let values: Vec<_> = operands
                     .iter()
-                    .map(|operand| self.expression(operand, sets, depth));
-                let values: Vec<_> = values.collect();
+                    .map(|operand| self.expression(operand, sets, depth))
+                    .collect();
                 return if values.contains(&Some(short_circuit)) {
                     Some(short_circuit)
                 } else if values.contains(&None) {

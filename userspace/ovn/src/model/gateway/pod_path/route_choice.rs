@@ -78,8 +78,11 @@ impl Northbound {
         let routed = self.route(router, packet, unused)?;
         let added_by_routes = initial_len..unused.len();
 
-        let policies = self.routes.policies_of(router);
-        let mut policies: Vec<_> = policies.filter(|policy| !policy.is_in_chain).collect();
+        let mut policies: Vec<_> = self
+            .routes
+            .policies_of(router)
+            .filter(|policy| !policy.is_in_chain)
+            .collect();
         policies.sort_by_key(|policy| Reverse(policy.priority));
         // An `allow` that we can't evaluate only matters if a lower-priority policy would change
         // the path.
@@ -144,19 +147,23 @@ impl Northbound {
         unused: &mut Vec<Unused>,
     ) -> Result<Forwarding<'a>, Path> {
         // Each candidate is ((prefix length, tie-breaker), subnet, route, port).
-        let connected = self.routes.ports_of(router).flat_map(|port| {
-            let networks = port.networks.iter();
-            let networks = networks.filter(|network| network.contains(packet.destination));
-            networks.map(move |network| {
-                (
-                    (network.length, CONNECTED_RANK),
-                    Some(network.network()),
-                    None,
-                    Some(port),
-                )
+        let mut best: Vec<_> = self
+            .routes
+            .ports_of(router)
+            .flat_map(|port| {
+                port.networks
+                    .iter()
+                    .filter(|network| network.contains(packet.destination))
+                    .map(move |network| {
+                        (
+                            (network.length, CONNECTED_RANK),
+                            Some(network.network()),
+                            None,
+                            Some(port),
+                        )
+                    })
             })
-        });
-        let mut best: Vec<_> = connected.collect();
+            .collect();
         let mut unusable = Vec::new();
         for route in self
             .routes

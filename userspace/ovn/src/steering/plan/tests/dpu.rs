@@ -135,8 +135,8 @@ fn bridge_without_representor_is_skipped_with_reason() {
     let bridge = result
         .skipped
         .iter()
-        .find(|skipped| &*skipped.object == "breth0");
-    let bridge = bridge.unwrap();
+        .find(|skipped| &*skipped.object == "breth0")
+        .unwrap();
     assert!(matches!(bridge.reason, SkipReason::NoRepresentor(_)));
     let reason = bridge.reason.to_string();
     assert!(reason.contains("eth0: physical port 0"), "{reason}");
@@ -166,11 +166,13 @@ fn uplink_configured_as_representor_is_reported() {
         dpu.representors.learn(&"pf0hpf".into(), Ok(Some(vf)));
         let topology = topology(node, &dpu);
         assert_eq!(topology.groups, []);
-        let mut bridge = topology
+        let reason = topology
             .skipped
             .into_iter()
-            .filter(|skipped| &*skipped.object == "breth0");
-        let reason = bridge.next().unwrap().reason;
+            .filter(|skipped| &*skipped.object == "breth0")
+            .next()
+            .unwrap()
+            .reason;
         assert!(matches!(reason, SkipReason::NoUplink(_)), "{reason:?}");
         reason.to_string()
     };

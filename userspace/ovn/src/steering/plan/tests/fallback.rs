@@ -22,10 +22,11 @@ fn steering(localnets: &[i64]) -> BridgePlan {
 
 /// The distinct actions of the flows with this table and priority.
 fn actions(flows: &[Flow], table: u8, priority: u16) -> Vec<String> {
-    let flows = flows
+    let mut actions: Vec<String> = flows
         .iter()
-        .filter(|flow| (flow.table, flow.priority) == (table, priority));
-    let mut actions: Vec<String> = flows.map(Flow::actions_text).collect();
+        .filter(|flow| (flow.table, flow.priority) == (table, priority))
+        .map(Flow::actions_text)
+        .collect();
     actions.dedup();
     actions
 }

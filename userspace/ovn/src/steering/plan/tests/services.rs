@@ -20,17 +20,20 @@ fn service_flows(installed: &str) -> ServiceFlows {
 fn recorded_flows(node: Recorded, address: &str) -> Vec<String> {
     let plan = plan(&node.topology().groups[0], on(), Install::Overlay);
     let flows = plan.service_flows(&node.observed(&plan).flows).flows;
-    let summaries = flows.into_iter().map(|mut flow| {
-        assert_eq!(flow.cookie, COOKIE);
-        assert!(is_for_followers(&flow.actions.remove(0)));
-        format!(
-            "{}, {}: {}",
-            flow.priority,
-            flow.matches,
-            flow.actions_text()
-        )
-    });
-    summaries.filter(|flow| flow.contains(address)).collect()
+    flows
+        .into_iter()
+        .map(|mut flow| {
+            assert_eq!(flow.cookie, COOKIE);
+            assert!(is_for_followers(&flow.actions.remove(0)));
+            format!(
+                "{}, {}: {}",
+                flow.priority,
+                flow.matches,
+                flow.actions_text()
+            )
+        })
+        .filter(|flow| flow.contains(address))
+        .collect()
 }
 
 #[test]

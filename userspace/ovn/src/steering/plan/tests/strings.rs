@@ -108,8 +108,8 @@ fn lines(plan: &BridgePlan) -> BTreeSet<String> {
 #[test]
 fn gate_off_flows_match_bridge_design() {
     let group = group(|_| {}, &[]);
-    let patches = std::iter::once(DEFAULT_PATCH).chain(UDN_PATCHES);
-    let expected: BTreeSet<String> = patches
+    let expected: BTreeSet<String> = std::iter::once(DEFAULT_PATCH)
+        .chain(UDN_PATCHES)
         .flat_map(|ofport| BRETH0.map(|template| fill_in(template, &group, ofport)))
         .collect();
     assert_eq!(expected.len(), BRETH0.len() + 2 * UDN_PATCHES.len());

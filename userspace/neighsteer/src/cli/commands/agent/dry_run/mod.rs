@@ -168,8 +168,11 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         .iter_mut()
         .find(|changes| changes.bridge == integration)
     {
-        let groups = model.topology().groups.iter();
-        let steered = groups.filter(|group| steering && !left_to_others.contains(&group.bridge));
+        let steered = model
+            .topology()
+            .groups
+            .iter()
+            .filter(|group| steering && !left_to_others.contains(&group.bridge));
         shared_lookup::add_changes(config, &model, steered, changes).await?;
     }
     report.nodes = nodes::plan(config, &model, &state, steering, &left_to_others).await?;
@@ -217,12 +220,14 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
 
 /// Returns the IDs of meters that `flows` reference but that don't exist on the bridge.
 async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow::Result<Vec<u32>> {
-    let actions = flows.iter().flat_map(|flow| &flow.actions);
-    let used = actions.filter_map(|action| match action {
-        Action::MeteredController { meter, .. } => Some(*meter),
-        _ => None,
-    });
-    let mut missing: BTreeSet<u32> = used.collect();
+    let mut missing: BTreeSet<u32> = flows
+        .iter()
+        .flat_map(|flow| &flow.actions)
+        .filter_map(|action| match action {
+            Action::MeteredController { meter, .. } => Some(*meter),
+            _ => None,
+        })
+        .collect();
     if !missing.is_empty() {
         for meter in switch.meters(bridge).await? {
             missing.remove(&meter.number);

@@ -123,8 +123,12 @@ impl Watch {
         let mut records = Vec::new();
         let regrouped = std::mem::take(&mut self.regrouped);
         let changed = std::mem::take(&mut self.changed);
-        let bridges = self.groups.keys().chain(regrouped.keys());
-        let bridges: BTreeSet<Arc<str>> = bridges.cloned().collect();
+        let bridges: BTreeSet<Arc<str>> = self
+            .groups
+            .keys()
+            .chain(regrouped.keys())
+            .cloned()
+            .collect();
         for bridge in &bridges {
             let regrouped = regrouped.get(bridge).copied();
             let reported = self.reported.remove(bridge);

@@ -69,8 +69,10 @@ impl Harness {
     }
 
     fn regroup(&mut self, groups: &[(&str, GroupMembers)], at: u64) {
-        let groups = groups.iter().cloned();
-        let groups = groups.map(|(bridge, members)| (bridge.into(), members));
+        let groups = groups
+            .iter()
+            .cloned()
+            .map(|(bridge, members)| (bridge.into(), members));
         self.0.set_groups(groups.collect(), now(at));
     }
 

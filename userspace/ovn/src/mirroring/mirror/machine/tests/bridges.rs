@@ -44,10 +44,10 @@ fn row_counts(set: &MirrorSet) -> Vec<usize> {
 
 /// Drains the pending writes from all mirrors as `(port, write)` pairs.
 fn writes(set: &mut MirrorSet) -> Vec<(String, RowWrite)> {
-    let mirrors = set.mirrors.values_mut();
-    let batches = mirrors.flat_map(|mirror| std::iter::from_fn(move || mirror.take_batch(NOW)));
-    let operations = batches.flat_map(|batch| batch.operations);
-    operations
+    set.mirrors
+        .values_mut()
+        .flat_map(|mirror| std::iter::from_fn(move || mirror.take_batch(NOW)))
+        .flat_map(|batch| batch.operations)
         .map(|operation| (operation.port.to_string(), operation.write))
         .collect()
 }
