@@ -1,4 +1,5 @@
-//! Floods of forged neighbours. Each test runs in its own process, to measure its memory.
+//! Tests that a flood of forged neighbours uses bounded memory and does not starve legitimate
+//! neighbours. Each test runs in its own process so that its memory usage can be measured.
 
 use neighsteer::mirror::{MirrorTo, Settings};
 use neighsteer_tests::{flood::flood, own_process};
@@ -6,10 +7,8 @@ use neighsteer_tests::{flood::flood, own_process};
 const FOLLOWERS: usize = 500;
 
 #[tokio::test]
-async fn forged_neighbours_cost_memory_only_for_their_rows_and_delay_no_honest_one() {
-    if own_process::run(
-        "flood::forged_neighbours_cost_memory_only_for_their_rows_and_delay_no_honest_one",
-    ) {
+async fn flood_uses_bounded_memory_and_does_not_delay_real_neighbours() {
+    if own_process::run("flood::flood_uses_bounded_memory_and_does_not_delay_real_neighbours") {
         return;
     }
     let report = flood(
@@ -30,10 +29,8 @@ async fn forged_neighbours_cost_memory_only_for_their_rows_and_delay_no_honest_o
 }
 
 #[tokio::test]
-async fn with_mirror_all_forged_neighbours_fill_only_their_share_of_the_limit() {
-    if own_process::run(
-        "flood::with_mirror_all_forged_neighbours_fill_only_their_share_of_the_limit",
-    ) {
+async fn mirror_all_caps_forged_neighbours() {
+    if own_process::run("flood::mirror_all_caps_forged_neighbours") {
         return;
     }
 
@@ -45,10 +42,10 @@ async fn with_mirror_all_forged_neighbours_fill_only_their_share_of_the_limit() 
         .await
         .unwrap();
 
-    // Followers get 30 neighbours with the forger's MAC, and the five honest ones.
+    // Only 30 of the forged neighbours are mirrored, along with all five legitimate ones.
     assert_eq!(flood.rows, 15_005 + 35 * FOLLOWERS);
     assert_eq!(flood.left_out, 15_000 - 30);
-    // An honest neighbour waits only for the transactions in flight, and for half of the
+    // A legitimate neighbour only queues behind the in-flight transactions and half of the
     // transaction that carries its own rows.
     assert!(flood.before_honest <= 4_000, "{flood:?}");
     assert!(

@@ -1,4 +1,5 @@
-//! The rows that the agent writes: copies of bindings, and static bindings of other nodes.
+//! Integration tests for the rows the agent writes to OVN: mirrored MAC bindings, and static
+//! bindings for other nodes.
 
 mod faults;
 mod flood;

@@ -1,4 +1,4 @@
-//! The memory of the mirrors of several bridges.
+//! Tests that mirror memory usage grows linearly with the number of bridges.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -28,8 +28,8 @@ fn member(bridge: u8, router: u8) -> Member {
     }
 }
 
-/// Builds mirrors whose routers all have a row for each neighbour. Also returns the growth of the
-/// process, in bytes.
+/// Builds one mirror per bridge, with a row for every router and neighbour. Also returns how much
+/// resident memory grew, in bytes.
 fn mirrors(bridges: u8) -> (MirrorSet, u64) {
     let resident = || memory_bytes(std::process::id(), "RssAnon").unwrap();
     let before = resident();
@@ -66,8 +66,8 @@ fn mirrors(bridges: u8) -> (MirrorSet, u64) {
 }
 
 #[test]
-fn ten_bridges_take_about_ten_times_the_memory_of_one() {
-    if own_process::run("memory::ten_bridges_take_about_ten_times_the_memory_of_one") {
+fn memory_grows_linearly_with_bridge_count() {
+    if own_process::run("memory::memory_grows_linearly_with_bridge_count") {
         return;
     }
     let (_one, bytes_for_one) = mirrors(1);
@@ -75,7 +75,7 @@ fn ten_bridges_take_about_ten_times_the_memory_of_one() {
     println!("one bridge: {bytes_for_one} bytes; ten bridges: {bytes_for_ten} bytes");
     let rows = ten.mirrors.values().map(|mirror| mirror.status(NOW).rows);
     assert_eq!(rows.collect::<Vec<_>>(), [5_000; 10]);
-    // A copy of all rows for each bridge would take 100 times as much.
+    // If every bridge kept a copy of all rows, usage would grow 100-fold.
     assert!(
         bytes_for_ten < 20 * bytes_for_one,
         "{bytes_for_one} and {bytes_for_ten} bytes"

@@ -1,4 +1,4 @@
-//! The OpenFlow client's errors for missing, dead and misbehaving bridges.
+//! Tests the errors that the OpenFlow client returns when a bridge is missing, dead or misbehaving.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,7 +17,7 @@ fn flow() -> Flow {
 }
 
 #[tokio::test]
-async fn a_missing_socket_is_reported() {
+async fn missing_socket_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let switch = Switch::new(directory.path());
     let error = switch.dump_flows(BRIDGE, None).await.unwrap_err();
@@ -33,7 +33,7 @@ async fn a_missing_socket_is_reported() {
 }
 
 #[tokio::test]
-async fn a_socket_whose_daemon_was_killed_refuses() {
+async fn connection_is_refused_after_daemon_is_killed() {
     let mut ovs = Ovs::start();
     let switch = client(&ovs);
     switch.add_flows(BRIDGE, &[flow()]).await.unwrap();
@@ -43,7 +43,7 @@ async fn a_socket_whose_daemon_was_killed_refuses() {
 }
 
 #[tokio::test]
-async fn a_version_mismatch_names_the_setting_to_change() {
+async fn version_mismatch_error_mentions_protocols_setting() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=1);
     ovs.vsctl(&["set", "bridge", BRIDGE, "protocols=OpenFlow13"]);
@@ -71,9 +71,9 @@ async fn fake_bridge<F: Future<Output = ()> + Send>(
 }
 
 #[tokio::test]
-async fn a_connection_closed_in_the_middle_of_a_bundle_is_an_error() {
+async fn connection_closed_mid_bundle_is_an_error() {
     let (_directory, switch) = fake_bridge(async |mut stream: UnixStream| {
-        // The HELLO and the opening of the bundle.
+        // Read the HELLO and the bundle open request, then hang up.
         let mut received = [0; 16 + 24];
         stream.read_exact(&mut received).await.unwrap();
     })
@@ -83,7 +83,7 @@ async fn a_connection_closed_in_the_middle_of_a_bundle_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_bridge_that_stops_replying_times_out() {
+async fn unresponsive_bridge_times_out() {
     let (_directory, switch) = fake_bridge(async |mut stream: UnixStream| {
         let mut received = Vec::new();
         let _ = stream.read_to_end(&mut received).await;
@@ -94,9 +94,9 @@ async fn a_bridge_that_stops_replying_times_out() {
 }
 
 #[tokio::test]
-async fn a_malformed_message_ends_the_connection() {
+async fn malformed_message_closes_connection() {
     let (_directory, switch) = fake_bridge(async |mut stream: UnixStream| {
-        // An echo request whose length field, 4, is less than the size of a header.
+        // An echo request with a length of 4, which is shorter than the header.
         let echo = [4, 2, 0, 4, 0, 0, 0, 9];
         stream.write_all(&echo).await.unwrap();
         let mut received = Vec::new();
@@ -108,7 +108,7 @@ async fn a_malformed_message_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn an_empty_change_sends_nothing_to_the_bridge() {
+async fn empty_change_does_not_contact_bridge() {
     let switch = Switch::new("/nonexistent");
     switch
         .change_flows(BRIDGE, &Default::default())
@@ -118,9 +118,9 @@ async fn an_empty_change_sends_nothing_to_the_bridge() {
 }
 
 #[tokio::test]
-async fn an_endless_flow_dump_is_aborted() {
-    // A multipart reply with the "more" flag and 1,000 flows. Each flow has 56 bytes: table 0, no
-    // match and no instruction.
+async fn endless_flow_dump_is_aborted() {
+    // A multipart reply with the "more" flag set and 1,000 flows. Each flow is a 56-byte entry for
+    // table 0 with an empty match and no instructions.
     let mut reply = vec![4, 19, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 0, 0, 0, 0];
     for _ in 0..1000 {
         let mut flow = [0; 56];

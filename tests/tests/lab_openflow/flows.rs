@@ -1,4 +1,5 @@
-//! Adds, lists and deletes flows, and compares the results with ovs-ofctl.
+//! Tests adding, listing and deleting flows with the OpenFlow client, using ovs-ofctl as the
+//! reference.
 
 use std::{io::Write as _, time::Instant};
 
@@ -8,7 +9,8 @@ use crate::{BRIDGE, Ovs, client};
 
 const COOKIE: Cookie = Cookie(0x6e65_6967);
 
-/// The shapes of the design's flows: steering, overlay, and the complete set.
+/// Examples of each kind of flow in the design, covering steering, the overlay and the complete
+/// set.
 const DESIGN: &[&str] = &[
     "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, arp, \
      actions=output:2,NORMAL",
@@ -44,7 +46,7 @@ fn design() -> Vec<Flow> {
 }
 
 #[tokio::test]
-async fn every_flow_of_the_design_dumps_as_ovs_ofctl_installs_it_from_text() {
+async fn design_flows_install_identically_to_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     for text in DESIGN {
@@ -107,7 +109,7 @@ fn combinations() -> Vec<Flow> {
 }
 
 #[tokio::test]
-async fn every_combination_of_fields_dumps_as_ovs_ofctl_installs_it() {
+async fn all_field_combinations_install_identically_to_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let flows = combinations();
@@ -132,7 +134,7 @@ async fn every_combination_of_fields_dumps_as_ovs_ofctl_installs_it() {
 }
 
 #[tokio::test]
-async fn flows_are_listed_as_they_were_added_and_as_through_ovs_ofctl() {
+async fn flow_dump_round_trips_and_matches_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let client = client(&ovs);
@@ -149,10 +151,10 @@ async fn flows_are_listed_as_they_were_added_and_as_through_ovs_ofctl() {
     assert_eq!(listed, wanted);
 
     let mut all = flows(&client, None).await;
-    let mut through_ofctl = ovs.flows();
+    let mut ofctl_flows = ovs.flows();
     all.sort_by_key(Flow::key);
-    through_ofctl.sort_by_key(Flow::key);
-    assert_eq!(all, through_ofctl);
+    ofctl_flows.sort_by_key(Flow::key);
+    assert_eq!(all, ofctl_flows);
     assert_eq!(all.len(), wanted.len() + 1);
 }
 
@@ -167,8 +169,7 @@ async fn flows(switch: &Switch, cookie: Option<Cookie>) -> Vec<Flow> {
 }
 
 #[tokio::test]
-async fn flows_of_a_manager_read_the_same_as_through_ovs_ofctl_but_for_the_text_of_unknown_actions()
-{
+async fn foreign_flows_match_ovs_ofctl_except_unknown_actions() {
     const FOREIGN: &[&str] = &[
         "cookie=0xdeff105,priority=500,ip,in_port=2,nw_src=10.96.0.0/16,nw_dst=169.254.0.2,\
          actions=ct(zone=64001,nat,table=3)",
@@ -191,7 +192,7 @@ async fn flows_of_a_manager_read_the_same_as_through_ovs_ofctl_but_for_the_text_
     for flow in FOREIGN {
         ovs.ofctl(&["add-flow"], &[flow]);
     }
-    let comparable = |mut flow: Flow| {
+    let normalise = |mut flow: Flow| {
         // Ignore `ct_state` and actions with arguments, which the client prints differently.
         flow.matches
             .other
@@ -205,9 +206,9 @@ async fn flows_of_a_manager_read_the_same_as_through_ovs_ofctl_but_for_the_text_
     let mut ours: Vec<Flow> = flows(&client(&ovs), None)
         .await
         .into_iter()
-        .map(comparable)
+        .map(normalise)
         .collect();
-    let mut theirs: Vec<Flow> = ovs.flows().into_iter().map(comparable).collect();
+    let mut theirs: Vec<Flow> = ovs.flows().into_iter().map(normalise).collect();
     assert_eq!(ours.len(), FOREIGN.len());
     ours.sort_by_key(|flow| (flow.priority, flow.table));
     theirs.sort_by_key(|flow| (flow.priority, flow.table));
@@ -215,21 +216,21 @@ async fn flows_of_a_manager_read_the_same_as_through_ovs_ofctl_but_for_the_text_
 }
 
 #[tokio::test]
-async fn a_bundle_with_one_bad_flow_changes_nothing_and_names_the_flow() {
+async fn bad_flow_aborts_bundle_and_is_reported() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let client = client(&ovs);
-    let kept: Flow = "cookie=0x1, priority=1, table=0, arp, actions=NORMAL"
+    let existing_flow: Flow = "cookie=0x1, priority=1, table=0, arp, actions=NORMAL"
         .parse()
         .unwrap();
     client
-        .add_flows(BRIDGE, std::slice::from_ref(&kept))
+        .add_flows(BRIDGE, std::slice::from_ref(&existing_flow))
         .await
         .unwrap();
     let before = ovs.dump();
 
-    // The switch refuses these flows: the first lacks a prerequisite, and the second's table does
-    // not exist.
+    // The switch rejects both flows: the first is missing a prerequisite, and the second uses a
+    // nonexistent table.
     for bad in [
         "cookie=0x1, priority=60, table=0, arp_op=1, actions=NORMAL",
         "cookie=0x1, priority=60, table=255, arp, actions=NORMAL",
@@ -238,7 +239,7 @@ async fn a_bundle_with_one_bad_flow_changes_nothing_and_names_the_flow() {
         let mut add = design();
         add.insert(add.len() / 2, bad.clone());
         let changes = FlowChanges {
-            delete: vec![kept.clone()],
+            delete: vec![existing_flow.clone()],
             add,
             ..FlowChanges::default()
         };
@@ -253,7 +254,7 @@ async fn a_bundle_with_one_bad_flow_changes_nothing_and_names_the_flow() {
 }
 
 #[tokio::test]
-async fn a_full_table_fails_at_the_commit_and_names_the_flow() {
+async fn full_table_fails_commit_and_reports_flow() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     ovs.vsctl(&[
@@ -278,7 +279,7 @@ async fn a_full_table_fails_at_the_commit_and_names_the_flow() {
 }
 
 #[tokio::test]
-async fn a_deletion_needs_the_exact_match_and_cookie() {
+async fn deletion_requires_exact_match_and_cookie() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let client = client(&ovs);
@@ -303,7 +304,7 @@ async fn a_deletion_needs_the_exact_match_and_cookie() {
 }
 
 #[tokio::test]
-async fn a_foreign_action_is_not_written() {
+async fn unsupported_action_is_rejected() {
     let ovs = Ovs::start();
     let flow: Flow = "cookie=0x1, priority=1, table=0, actions=ct(zone=1)"
         .parse()
@@ -314,7 +315,7 @@ async fn a_foreign_action_is_not_written() {
 }
 
 #[tokio::test]
-async fn thousands_of_flows_go_in_one_bundle_and_come_back_in_several_messages() {
+async fn large_bundles_and_multipart_dumps_are_handled() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let client = client(&ovs);
@@ -331,16 +332,16 @@ async fn thousands_of_flows_go_in_one_bundle_and_come_back_in_several_messages()
         .collect();
     let started = Instant::now();
     client.add_flows(BRIDGE, &add).await.unwrap();
-    let added = started.elapsed();
+    let add_time = started.elapsed();
     let started = Instant::now();
     let listed = client.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
     println!(
-        "5,000 flows: added in {added:?}, listed in {:?}",
+        "5,000 flows: added in {add_time:?}, listed in {:?}",
         started.elapsed()
     );
     assert_eq!(listed.len(), add.len());
 
-    // The switch refuses every flow, so it sends thousands of errors while the client is still
+    // The switch rejects every flow, so it sends thousands of errors while the client is still
     // writing.
     let bad: Vec<Flow> = add
         .iter()
@@ -360,9 +361,9 @@ async fn thousands_of_flows_go_in_one_bundle_and_come_back_in_several_messages()
     );
 
     let started = Instant::now();
-    let one: Flow = DESIGN[0].parse().unwrap();
+    let single_flow: Flow = DESIGN[0].parse().unwrap();
     client
-        .add_flows(BRIDGE, std::slice::from_ref(&one))
+        .add_flows(BRIDGE, std::slice::from_ref(&single_flow))
         .await
         .unwrap();
     println!(
@@ -374,7 +375,7 @@ async fn thousands_of_flows_go_in_one_bundle_and_come_back_in_several_messages()
 /// Simulates a tenant that scans the network. ovn-controller sends such requests as packet-outs,
 /// for which Open vSwitch ignores the `limit` of a learn action.
 #[tokio::test]
-async fn requests_for_endless_addresses_leave_a_bounded_number_of_flows() {
+async fn address_scan_creates_bounded_number_of_flows() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=1);
     let learn = "priority=1, in_port=1, arp, arp_op=1, actions=learn(table=52,hard_timeout=600,\

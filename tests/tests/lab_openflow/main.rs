@@ -1,5 +1,5 @@
-//! The OpenFlow client, plans and flows on a real ovs-vswitchd without OVN. ovs-ofctl and
-//! `ofproto/trace` are the oracles.
+//! Integration tests for the OpenFlow client and the flow planner. They run against a real
+//! ovs-vswitchd without OVN, and use ovs-ofctl and `ofproto/trace` as oracles.
 
 mod equivalence;
 mod faults;
@@ -21,7 +21,7 @@ fn client(ovs: &Ovs) -> Switch {
     Switch::new(ovs.rundir()).with_timeout(TIMEOUT)
 }
 
-/// Awaits `future`, and panics on an error or after [`TIMEOUT`].
+/// Awaits `future`, panicking if it fails or takes longer than [`TIMEOUT`].
 async fn within_timeout<T>(future: impl Future<Output = Result<T, SwitchError>>) -> T {
     tokio::time::timeout(TIMEOUT, future)
         .await

@@ -1,4 +1,4 @@
-//! The test bridge, and helpers that inspect it with ovs-ofctl.
+//! A test fixture that runs ovs-vswitchd with a single bridge and inspects it using ovs-ofctl.
 
 use std::path::Path;
 
@@ -27,8 +27,8 @@ impl Ovs {
         self.ofctl(&["del-flows"], &[]);
     }
 
-    /// Adds a port `p<number>` for each number. Works in batches, because the run time of ovs-vsctl
-    /// is quadratic in the number of ports.
+    /// Adds a port named `p<number>` for each number. Ports are added in batches because ovs-vsctl
+    /// takes quadratic time in the number of ports.
     pub fn add_ports(&self, numbers: impl Iterator<Item = u16>) {
         let ports: Vec<(String, u16)> = numbers
             .map(|number| (format!("p{number}"), number))
@@ -54,20 +54,19 @@ impl Ovs {
         self.0.vsctl(arguments).unwrap();
     }
 
-    /// Runs ovs-ofctl on the bridge with OpenFlow 1.3: `command` before its name, `arguments`
-    /// after.
+    /// Runs `ovs-ofctl -O OpenFlow13 <command> <bridge> <arguments>`.
     pub fn ofctl(&self, command: &[&str], arguments: &[&str]) -> String {
         let options = [&["-O", "OpenFlow13"], command].concat();
         self.0.ofctl(&options, BRIDGE, arguments).unwrap()
     }
 
-    /// Sets or clears no-flood by way of ovs-ofctl.
+    /// Sets or clears the no-flood flag using ovs-ofctl.
     pub fn mod_port(&self, port: &str, flag: &str) {
         let options = ["-O", "OpenFlow10", "mod-port"];
         self.0.ofctl(&options, BRIDGE, &[port, flag]).unwrap();
     }
 
-    /// Returns the flows as ovs-ofctl lists them, without counters and ages, sorted.
+    /// Returns the sorted output of `ovs-ofctl dump-flows`, without counters or ages.
     pub fn dump(&self) -> Vec<String> {
         let text = self.ofctl(&["--no-stats", "--no-names", "dump-flows"], &[]);
         let mut flows: Vec<String> = text
@@ -79,7 +78,7 @@ impl Ovs {
         flows
     }
 
-    /// Returns the flows as ovs-ofctl lists them.
+    /// Returns the parsed output of `ovs-ofctl dump-flows`.
     pub fn flows(&self) -> Vec<Flow> {
         let installed = parse_dump(&self.ofctl(&["--no-names", "dump-flows"], &[])).unwrap();
         installed

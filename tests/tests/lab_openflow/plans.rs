@@ -1,4 +1,5 @@
-//! Plans on a real ovs-vswitchd: flows, port flags and forwarding entries, and what frames do then.
+//! Applies bridge plans to a real ovs-vswitchd, then checks the resulting flows, port flags, FDB
+//! entries and forwarding behaviour.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,8 +21,12 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const BRIDGE: &str = "breth0";
 const BRIDGE_MAC: &str = "02:42:ac:12:00:03";
 const NEIGHBOUR: Mac = Mac([2, 0x42, 0xac, 0x12, 0, 1]);
+const PLANNED_FLOWS: usize = 31;
+/// Changes needed on a fresh bridge: every flow, two no-flood flags and one FDB entry.
+const INITIAL_CHANGES: usize = PLANNED_FLOWS + 2 + 1;
 
-/// Like OVN's port names, these exceed OpenFlow's limit of 15 bytes and can share that prefix.
+/// Port names and numbers. As in OVN, the patch port names exceed OpenFlow's 15-byte limit and may
+/// collide when truncated.
 const PORTS: [(&str, u16); 5] = [
     ("eth0", 1),
     ("patch-breth0_node-1-to-br-int", 2),
@@ -69,21 +74,22 @@ fn group(gateway_vlan: Option<u16>) -> BridgeGroup {
         name: name.into(),
         ofport: ofport(number),
     };
+    let [uplink, source, blue, blue2, localnet] = PORTS;
     BridgeGroup {
         bridge: BRIDGE.into(),
         bridge_mac: mac(BRIDGE_MAC),
         other_mac: None,
         datapath_type: "dummy".into(),
         host: HostEndpoint::Local,
-        uplink: ingress(PORTS[0]),
-        secondary: vec![ingress(PORTS[4])],
+        uplink: ingress(uplink),
+        secondary: vec![ingress(localnet)],
         other_ports: Vec::new(),
         uplink_path: None,
         is_egress_gateway: false,
-        source: router("GR_node-1", PORTS[1]),
+        source: router("GR_node-1", source),
         followers: vec![
-            router("GR_blue_node-1", PORTS[2]),
-            router("GR_blue2_node-1", PORTS[3]),
+            router("GR_blue_node-1", blue),
+            router("GR_blue2_node-1", blue2),
         ],
         gateway_vlan,
         ipv4: true,
@@ -129,26 +135,26 @@ fn outputs(trace: &str) -> Vec<String> {
     let line = trace
         .lines()
         .find_map(|line| line.strip_prefix("Datapath actions: "));
-    // The packet-in comes first, and its arguments are in parentheses.
+    // Skip the leading packet-in action and its parenthesised arguments.
     let ports = line.unwrap().rsplit("),").next().unwrap();
     ports.split(',').map(str::to_owned).collect()
 }
 
 #[tokio::test]
-async fn an_applied_plan_needs_no_further_change() {
+async fn applying_plan_is_idempotent() {
     for vlan in [None, Some(1024)] {
         let (vswitch, switch) = bridge();
         let plan = desired(vlan);
-        assert_eq!(plan.flows.len(), 31);
-        assert_eq!(converge(&vswitch, &switch, &plan).await, 31 + 2 + 1);
+        assert_eq!(plan.flows.len(), PLANNED_FLOWS);
+        assert_eq!(converge(&vswitch, &switch, &plan).await, INITIAL_CHANGES);
         assert_eq!(converge(&vswitch, &switch, &plan).await, 0);
         let ours = switch.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
-        assert_eq!(ours.len(), 31);
+        assert_eq!(ours.len(), PLANNED_FLOWS);
     }
 }
 
 #[tokio::test]
-async fn flows_of_others_stay_whatever_is_written_and_deleted() {
+async fn foreign_flows_are_left_untouched() {
     let (vswitch, switch) = bridge();
     let foreign = "cookie=0xdeff105, priority=50, table=0, ipv6, dl_dst=02:42:ac:12:00:03, \
                    actions=ct(zone=64000,nat,table=1)";
@@ -160,7 +166,7 @@ async fn flows_of_others_stay_whatever_is_written_and_deleted() {
     let plan = desired(None);
     converge(&vswitch, &switch, &plan).await;
     let gate_off = neighsteer::plan::plan(&group(None), Gates::default(), Install::Overlay);
-    assert_eq!(converge(&vswitch, &switch, &gate_off).await, 31);
+    assert_eq!(converge(&vswitch, &switch, &gate_off).await, PLANNED_FLOWS);
     let after = switch.dump_flows(BRIDGE, None).await.unwrap();
     let flows = |dump: &[neighsteer::openflow::InstalledFlow]| {
         dump.iter()
@@ -171,7 +177,7 @@ async fn flows_of_others_stay_whatever_is_written_and_deleted() {
 }
 
 #[tokio::test]
-async fn deletion_takes_a_flow_with_our_cookie_only() {
+async fn deletion_only_removes_flows_with_our_cookie() {
     let (vswitch, switch) = bridge();
     let ours = desired(None).flows.remove(0);
     let theirs = Flow {
@@ -186,11 +192,11 @@ async fn deletion_takes_a_flow_with_our_cookie_only() {
         .delete_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
         .unwrap();
-    let left = switch
+    let remaining = switch
         .dump_flows(BRIDGE, Some(theirs.cookie))
         .await
         .unwrap();
-    assert_eq!(left.len(), 1);
+    assert_eq!(remaining.len(), 1);
 
     // `diff` does not overwrite the foreign flow with ours.
     let installed = switch.dump_flows(BRIDGE, None).await.unwrap();
@@ -201,7 +207,7 @@ async fn deletion_takes_a_flow_with_our_cookie_only() {
 }
 
 #[tokio::test]
-async fn no_flood_is_set_and_cleared_by_number_and_holds_back_broadcasts() {
+async fn no_flood_blocks_broadcasts_and_can_be_cleared() {
     let (vswitch, switch) = bridge();
     let mut control = control(&vswitch).await;
     let frame = hex(&arp_announcement(NEIGHBOUR, [172, 18, 0, 1].into()));
@@ -218,7 +224,8 @@ async fn no_flood_is_set_and_cleared_by_number_and_holds_back_broadcasts() {
 
     let flags = BTreeMap::from([(ofport(3), true), (ofport(4), true)]);
     switch.set_no_flood(BRIDGE, &flags).await.unwrap();
-    // ovs-vswitchd applies a flag in its next iteration, which may be after a trace.
+    // ovs-vswitchd only applies the flags on its next main loop iteration, so retry the trace until
+    // they take effect.
     let applied = async { while receivers().await != 3 {} };
     tokio::time::timeout(TIMEOUT, applied).await.unwrap();
     let no_flood = |ports: Vec<neighsteer::openflow::PortDescription>| {
@@ -230,7 +237,7 @@ async fn no_flood_is_set_and_cleared_by_number_and_holds_back_broadcasts() {
     };
     assert_eq!(no_flood(switch.ports(BRIDGE).await.unwrap()), [3, 4]);
 
-    // A follower is promoted: its flag is cleared, the other one's stays.
+    // Promoting one follower clears its flag without affecting the other follower.
     let flags = BTreeMap::from([(ofport(3), false)]);
     switch.set_no_flood(BRIDGE, &flags).await.unwrap();
     assert_eq!(no_flood(switch.ports(BRIDGE).await.unwrap()), [4]);
@@ -244,7 +251,7 @@ async fn no_flood_is_set_and_cleared_by_number_and_holds_back_broadcasts() {
 }
 
 #[tokio::test]
-async fn a_steered_reply_reaches_source_and_host_and_a_broadcast_no_follower() {
+async fn replies_and_broadcasts_bypass_followers() {
     let (vswitch, switch) = bridge();
     converge(&vswitch, &switch, &desired(None)).await;
     let mut control = control(&vswitch).await;
@@ -279,12 +286,12 @@ async fn a_steered_reply_reaches_source_and_host_and_a_broadcast_no_follower() {
     assert_eq!(
         outputs(&trace).len(),
         3,
-        "source, secondary and host: {trace}"
+        "expected the source, secondary and host ports: {trace}"
     );
 }
 
 #[tokio::test]
-async fn a_static_entry_is_added_shown_kept_by_a_flush_and_deleted() {
+async fn static_fdb_entry_survives_flush_until_deleted() {
     let (vswitch, _switch) = bridge();
     let mut control = control(&vswitch).await;
     control
@@ -303,12 +310,12 @@ async fn a_static_entry_is_added_shown_kept_by_a_flush_and_deleted() {
 
     let error = control.fdb_show("br-none").await.unwrap_err();
     assert!(matches!(error, UnixCtlError::Command { .. }), "{error:?}");
-    // A refused command leaves the connection usable.
+    // The connection is still usable after a failed command.
     control.fdb_show(BRIDGE).await.unwrap();
 }
 
 #[tokio::test]
-async fn everything_is_put_back_after_a_restart_of_vswitchd() {
+async fn plan_is_reapplied_after_vswitchd_restart() {
     let (mut vswitch, switch) = bridge();
     let plan = desired(None);
     converge(&vswitch, &switch, &plan).await;
@@ -318,10 +325,10 @@ async fn everything_is_put_back_after_a_restart_of_vswitchd() {
     assert!(matches!(error, SwitchError::Refused { .. }), "{error:?}");
 
     vswitch.start_vswitchd().unwrap();
-    // Bridges come up after the control socket: ovs-vsctl waits for them.
+    // The control socket is ready before the bridges are, so run ovs-vsctl to wait for them.
     vswitch
         .vsctl(&["set", "open", ".", "external_ids:started=again"])
         .unwrap();
-    assert_eq!(converge(&vswitch, &switch, &plan).await, 31 + 2 + 1);
+    assert_eq!(converge(&vswitch, &switch, &plan).await, INITIAL_CHANGES);
     assert_eq!(converge(&vswitch, &switch, &plan).await, 0);
 }

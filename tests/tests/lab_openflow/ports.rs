@@ -1,4 +1,4 @@
-//! Lists ports and changes their no-flood flags.
+//! Tests listing a bridge's ports and changing their no-flood flags.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -13,7 +13,7 @@ use tokio::{
 
 use crate::{BRIDGE, Ovs, TIMEOUT, client};
 
-// Message types of OpenFlow 1.0.
+// OpenFlow 1.0 message types.
 const HELLO: u8 = 0;
 const ECHO_REPLY: u8 = 3;
 const PORT_MOD: u8 = 15;
@@ -27,7 +27,7 @@ fn ofport(number: u16) -> OfPort {
 /// Relays one connection to the bridge, and counts the client's messages by type.
 async fn relay(listener: UnixListener, bridge: &Path) -> BTreeMap<u8, usize> {
     let (mut client, _) = listener.accept().await.unwrap();
-    // A second connection is refused.
+    // Close the listener so that any second connection attempt fails.
     drop(listener);
     let mut bridge = UnixStream::connect(bridge).await.unwrap();
     let (mut from_client, mut to_client) = client.split();
@@ -50,9 +50,9 @@ async fn relay(listener: UnixListener, bridge: &Path) -> BTreeMap<u8, usize> {
     counts
 }
 
-/// A connection or a round trip for each port would take seconds.
+/// With 500 ports, a separate connection or round trip per port would take seconds.
 #[tokio::test]
-async fn no_flood_of_500_ports_is_set_and_cleared_over_one_connection_with_one_barrier() {
+async fn bulk_no_flood_change_uses_one_connection_and_barrier() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=500);
     let client = client(&ovs);
@@ -64,10 +64,10 @@ async fn no_flood_of_500_ports_is_set_and_cleared_over_one_connection_with_one_b
             (1..=500).map(|number| (ofport(number), no_flood)).collect();
         let rundir = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(rundir.path().join(&socket)).unwrap();
-        let relayed = Switch::new(rundir.path()).with_timeout(TIMEOUT);
-        let change = async { relayed.set_no_flood(BRIDGE, &wanted).await.unwrap() };
+        let relay_client = Switch::new(rundir.path()).with_timeout(TIMEOUT);
+        let change = async { relay_client.set_no_flood(BRIDGE, &wanted).await.unwrap() };
         let ((), mut sent) = tokio::join!(change, relay(listener, &bridge));
-        // The bridge probes a connection that has stalled.
+        // Ignore echo replies, since the bridge may probe the connection if it stalls.
         sent.remove(&ECHO_REPLY);
         let expected = [
             (HELLO, 1),
@@ -85,7 +85,7 @@ async fn no_flood_of_500_ports_is_set_and_cleared_over_one_connection_with_one_b
 }
 
 #[tokio::test]
-async fn a_port_that_is_missing_does_not_keep_the_others_from_being_changed() {
+async fn missing_port_does_not_block_other_changes() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let client = client(&ovs);
@@ -100,7 +100,7 @@ async fn a_port_that_is_missing_does_not_keep_the_others_from_being_changed() {
 }
 
 #[tokio::test]
-async fn a_bridge_with_more_ports_than_one_message_holds_lists_them_all() {
+async fn port_list_can_span_multiple_messages() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=1_500);
     let ports = client(&ovs).ports(BRIDGE).await.unwrap();

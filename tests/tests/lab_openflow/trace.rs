@@ -29,8 +29,8 @@ const GATEWAY_VLAN: u16 = 5;
 /// The name and gateway VLAN of each test bridge.
 const BRIDGES: [(&str, Option<u16>); 2] = [("untagged", None), ("tagged", Some(GATEWAY_VLAN))];
 
-/// How many generated frames are traced.
-const GENERATED: usize = 5_000;
+/// Number of generated frames to trace.
+const GENERATED_FRAMES: usize = 5_000;
 
 fn port(name: &str, number: i64) -> IngressPort {
     IngressPort {
@@ -39,7 +39,8 @@ fn port(name: &str, number: i64) -> IngressPort {
     }
 }
 
-/// Returns the agent's overlay flows for a group of one router, and the flows below them.
+/// Returns the agent's overlay flows for a single-router group, plus the lower-priority flows they
+/// sit on top of.
 fn flows(bridge: &str, gateway_vlan: Option<u16>) -> Vec<String> {
     let patch = port("patch", 2);
     let group = BridgeGroup {
@@ -75,14 +76,14 @@ fn flows(bridge: &str, gateway_vlan: Option<u16>) -> Vec<String> {
     let vlan = gateway_vlan.map_or(String::new(), |id| format!("dl_vlan={id},"));
     // Stand-ins for OVN-Kubernetes' flows, which send IPv6 for the shared MAC to conntrack and
     // switch the rest normally.
-    let below = [
+    let base_flows = [
         format!("priority=50,in_port=1,{vlan}ipv6,dl_dst={BRIDGE_MAC},actions=output:2"),
         "priority=0,actions=NORMAL".to_owned(),
     ];
     steering
         .iter()
         .map(ToString::to_string)
-        .chain(below)
+        .chain(base_flows)
         .collect()
 }
 
@@ -108,7 +109,7 @@ async fn session(switch: &DummySwitch) -> UnixCtlSession {
     control.connect().await.unwrap()
 }
 
-/// Returns the decision of the steering flow that a frame hits, or `None` if it hits none.
+/// Traces a frame and returns the decision corresponding to the steering flow it hit, if any.
 async fn traced_decision(session: &mut UnixCtlSession, case: &Case) -> Option<Decision> {
     let (bridge, _) = BRIDGES
         .into_iter()
@@ -148,13 +149,13 @@ fn steered(decision: Decision) -> Option<Decision> {
     }
 }
 
-/// Returns whether the frame has a whole Ethernet header, which `ofproto/trace` needs.
+/// Returns `true` if the frame has a complete Ethernet header, as required by `ofproto/trace`.
 fn is_traceable(case: &Case) -> bool {
     case.frame.len() >= 14
 }
 
 #[tokio::test]
-async fn the_corpus_is_steered_where_open_vswitch_steers_it() {
+async fn corpus_steering_matches_open_vswitch() {
     let Some(switch) = switch() else { return };
     let mut session = session(&switch).await;
     let mut traced_frames = 0;
@@ -168,11 +169,11 @@ async fn the_corpus_is_steered_where_open_vswitch_steers_it() {
             Some((decision, _)) => *decision,
             None => entry.verdict.decision,
         };
-        let taken = traced_decision(&mut session, &entry.case).await;
+        let switch_decision = traced_decision(&mut session, &entry.case).await;
         assert_eq!(
-            taken,
+            switch_decision,
             steered(expected),
-            "left is the flow taken, right the corpus, of {}: {}",
+            "switch disagrees with corpus entry {}: {}",
             entry.name,
             entry.description
         );
@@ -182,15 +183,15 @@ async fn the_corpus_is_steered_where_open_vswitch_steers_it() {
 }
 
 #[tokio::test]
-async fn generated_frames_are_steered_where_open_vswitch_steers_them() {
+async fn generated_frame_steering_matches_open_vswitch() {
     let Some(switch) = switch() else { return };
     let mut session = session(&switch).await;
     let mut runner = TestRunner::default();
     let strategy = generate::case();
     let mut traced_frames = 0;
     let mut steered_frames = 0;
-    let mut differing = 0;
-    while traced_frames < GENERATED {
+    let mut parser_mismatches = 0;
+    while traced_frames < GENERATED_FRAMES {
         let mut case = strategy.new_tree(&mut runner).unwrap().current();
         case.policy = Policy {
             bridge_mac: BRIDGE_MAC.0,
@@ -205,38 +206,41 @@ async fn generated_frames_are_steered_where_open_vswitch_steers_them() {
             outer_tag: case.outer_tag,
         };
         let decision = steered(classify(&frame, Some(&case.policy)).decision);
-        let decision_of = |datapath| {
+        let decision_for = |datapath| {
             let frame = &case.frame;
             let tag = case.outer_tag;
             steered(oracle::decision(frame, tag, &case.policy, datapath))
         };
-        let kernel = decision_of(Datapath::Kernel);
-        let userspace = decision_of(Datapath::Userspace);
-        let taken = traced_decision(&mut session, &case).await;
+        let kernel = decision_for(Datapath::Kernel);
+        let userspace = decision_for(Datapath::Userspace);
+        let switch_decision = traced_decision(&mut session, &case).await;
         assert_eq!(
-            taken, userspace,
-            "left is the flow taken, right userspace's reading of {case:?}"
+            switch_decision, userspace,
+            "switch disagrees with the userspace oracle for {case:?}"
         );
         if kernel == userspace {
             assert_eq!(
-                decision, taken,
-                "left is the decision, right the flow taken by {case:?}"
+                decision, switch_decision,
+                "classifier disagrees with the switch for {case:?}"
             );
         } else {
-            differing += 1;
+            parser_mismatches += 1;
         }
         traced_frames += 1;
-        steered_frames += usize::from(taken.is_some());
+        steered_frames += usize::from(switch_decision.is_some());
     }
 
     println!(
-        "{traced_frames} traced, {steered_frames} steered, {differing} read differently by the kernel"
+        "{traced_frames} traced, {steered_frames} steered, {parser_mismatches} parsed differently by the kernel"
     );
-    assert!(steered_frames > GENERATED / 20, "{steered_frames}");
-    assert!(differing < GENERATED / 10, "{differing}");
+    assert!(steered_frames > GENERATED_FRAMES / 20, "{steered_frames}");
+    assert!(
+        parser_mismatches < GENERATED_FRAMES / 10,
+        "{parser_mismatches}"
+    );
 }
 
-/// Returns the fields that `ofproto/trace` has parsed, except those that no flow can match on.
+/// Returns the fields parsed by `ofproto/trace`, excluding any that flows cannot match on.
 async fn parsed_fields(session: &mut UnixCtlSession, arguments: &[&str]) -> String {
     let text = session.call("ofproto/trace", arguments).await.unwrap();
     let line = text
@@ -246,14 +250,14 @@ async fn parsed_fields(session: &mut UnixCtlSession, arguments: &[&str]) -> Stri
     let has = |field: &str| line.contains(field);
     let fields = line.split(',').filter(|field| {
         let is_unmatchable = match field.split('=').next().unwrap() {
-            // The inner tag.
+            // Inner VLAN tag.
             "vlan_tci1" | "dl_vlan1" | "dl_vlan_pcp1" => true,
-            // The type and code of IGMP, and of ICMP in IPv6.
+            // Type and code for IGMP, or for ICMP carried in IPv6.
             "tp_src" | "tp_dst" => has("nw_proto="),
-            // The source option of an NA, and the target option of an NS.
+            // A source link-layer option in an NA, or a target link-layer option in an NS.
             "nd_sll" => has("icmp_type=136"),
             "nd_tll" => has("icmp_type=135"),
-            // The inner labels.
+            // Inner MPLS labels.
             "mpls_lse1" | "mpls_lse2" => true,
             _ => false,
         };
@@ -263,7 +267,7 @@ async fn parsed_fields(session: &mut UnixCtlSession, arguments: &[&str]) -> Stri
 }
 
 #[tokio::test]
-async fn a_frames_fields_are_what_open_vswitch_reads_in_it() {
+async fn parsed_fields_match_open_vswitch() {
     let Some(switch) = switch() else { return };
     let mut session = session(&switch).await;
     let mut runner = TestRunner::default();
@@ -273,7 +277,7 @@ async fn a_frames_fields_are_what_open_vswitch_reads_in_it() {
         .unwrap()
         .into_iter()
         .map(|entry| entry.case)
-        .chain(generated.take(GENERATED));
+        .chain(generated.take(GENERATED_FRAMES));
     let (bridge, _) = BRIDGES[0];
     for case in cases.filter(is_traceable) {
         let frame = case.on_the_wire();
@@ -282,7 +286,7 @@ async fn a_frames_fields_are_what_open_vswitch_reads_in_it() {
         assert_eq!(
             parsed_fields(&mut session, &[bridge, &fields]).await,
             parsed_fields(&mut session, &[bridge, "in_port=1", &packet]).await,
-            "left is parsed from the fields, right from the packet {packet}"
+            "our fields differ from the switch's for packet {packet}"
         );
     }
 }

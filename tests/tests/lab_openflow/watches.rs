@@ -1,4 +1,5 @@
-//! Watches for flow changes, port changes and packet-ins.
+//! Tests the OpenFlow client's watches, which stream flow changes, port changes and packet-ins from
+//! a bridge.
 
 use std::{io::Write as _, time::Instant};
 
@@ -12,7 +13,7 @@ use neighsteer::{
 
 use crate::{BRIDGE, Ovs, TIMEOUT, client, within_timeout};
 
-const OURS: &str =
+const OUR_FLOW: &str =
     "cookie=0x6e656967, priority=52, table=0, in_port=1, arp, actions=output:2,NORMAL";
 
 async fn next(watch: &mut FlowWatch) -> FlowEvent {
@@ -32,11 +33,11 @@ async fn next_port_event(watch: &mut PortWatch, name: &str) -> PortEvent {
 }
 
 #[tokio::test]
-async fn a_flow_watch_reports_the_initial_flows_and_the_changes_of_any_client() {
+async fn flow_watch_reports_initial_flows_and_later_changes() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let client = client(&ovs);
-    let ours: Flow = OURS.parse().unwrap();
+    let ours: Flow = OUR_FLOW.parse().unwrap();
     client
         .add_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
@@ -54,7 +55,7 @@ async fn a_flow_watch_reports_the_initial_flows_and_the_changes_of_any_client() 
         .unwrap();
     assert_eq!(next(&mut watch).await, FlowEvent::Added(ours.clone()));
 
-    let other: Flow = OURS.replace(":2,", ":1,").parse().unwrap();
+    let other: Flow = OUR_FLOW.replace(":2,", ":1,").parse().unwrap();
     ovs.ofctl(&["mod-flows"], &["arp,actions=output:1,NORMAL"]);
     assert_eq!(next(&mut watch).await, FlowEvent::Modified(other.clone()));
 
@@ -67,11 +68,11 @@ async fn a_flow_watch_reports_the_initial_flows_and_the_changes_of_any_client() 
 }
 
 #[tokio::test]
-async fn a_flow_that_a_manager_replaces_is_back_as_soon_as_the_watch_reports_it() {
+async fn replaced_flow_can_be_restored_on_delete_event() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let client = client(&ovs);
-    let ours: Flow = OURS.parse().unwrap();
+    let ours: Flow = OUR_FLOW.parse().unwrap();
     client
         .add_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
@@ -87,28 +88,28 @@ async fn a_flow_that_a_manager_replaces_is_back_as_soon_as_the_watch_reports_it(
     }
 
     let path = file.path().to_str().unwrap();
-    let mut gaps = Vec::new();
+    let mut latencies = Vec::new();
     for _ in 0..20 {
         ovs.ofctl(&["--bundle", "replace-flows"], &[path]);
         assert_eq!(next(&mut watch).await, FlowEvent::Deleted(ours.clone()));
-        let reported = Instant::now();
+        let event_time = Instant::now();
         client
             .add_flows(BRIDGE, std::slice::from_ref(&ours))
             .await
             .unwrap();
-        gaps.push(reported.elapsed());
+        latencies.push(event_time.elapsed());
         assert_eq!(next(&mut watch).await, FlowEvent::Added(ours.clone()));
     }
 
-    gaps.sort();
+    latencies.sort();
     println!(
-        "from the event to the flow's return, median: {:?}",
-        gaps[10]
+        "median time from event to restored flow: {:?}",
+        latencies[10]
     );
 }
 
 #[tokio::test]
-async fn a_flow_watch_reports_only_what_its_matches_cover() {
+async fn flow_watch_reports_only_matching_flows() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let client = client(&ovs);
@@ -141,11 +142,11 @@ async fn a_flow_watch_reports_only_what_its_matches_cover() {
 }
 
 #[tokio::test]
-async fn a_flow_watch_that_falls_behind_loses_no_deletion() {
+async fn lagging_flow_watch_does_not_miss_deletions() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let client = client(&ovs);
-    let ours: Flow = OURS.parse().unwrap();
+    let ours: Flow = OUR_FLOW.parse().unwrap();
     client
         .add_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
@@ -164,7 +165,8 @@ async fn a_flow_watch_that_falls_behind_loses_no_deletion() {
     }
 
     let path = file.path().to_str().unwrap();
-    // The watch is not read meanwhile, so the events overflow the socket and the switch's queue.
+    // The watch is not polled during this call, so the events overflow both the socket buffer and
+    // the switch's queue.
     ovs.ofctl(&["--bundle", "replace-flows"], &[path]);
     let mut added = 0;
     let mut deleted = false;
@@ -182,7 +184,7 @@ async fn a_flow_watch_that_falls_behind_loses_no_deletion() {
 }
 
 #[tokio::test]
-async fn a_port_watch_reports_added_modified_and_deleted_ports() {
+async fn port_watch_reports_added_modified_and_deleted_ports() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=1);
     let client = client(&ovs);
@@ -219,7 +221,7 @@ async fn a_port_watch_reports_added_modified_and_deleted_ports() {
 }
 
 #[tokio::test]
-async fn a_port_watch_gets_no_frames() {
+async fn port_watch_does_not_receive_packet_ins() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let client = client(&ovs);
@@ -241,14 +243,14 @@ async fn a_port_watch_gets_no_frames() {
 }
 
 #[tokio::test]
-async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_forwarded() {
+async fn packet_in_is_routed_by_controller_id_and_frame_is_forwarded() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let client = client(&ovs);
     let mut ours = client.watch_frames(BRIDGE, 7).await.unwrap();
     let mut others = client.watch_frames(BRIDGE, 8).await.unwrap();
 
-    // Controller ID 7 gets the packets of port 1, and ID 8 those of port 2.
+    // Send packets from port 1 to controller ID 7, and packets from port 2 to controller ID 8.
     let flow = |id| {
         let text = format!(
             "priority={id}, in_port={}, actions=controller(max_len=64,id={id}),NORMAL",
@@ -264,7 +266,7 @@ async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_f
         .into_iter()
         .map(|installed| installed.flow)
         .collect();
-    assert_eq!(ovs.flows(), listed, "as ovs-ofctl reads them");
+    assert_eq!(ovs.flows(), listed, "flow dump differs from ovs-ofctl");
     assert!(
         listed.contains(&flow(7)) && listed.contains(&flow(8)),
         "{listed:?}"
@@ -287,7 +289,7 @@ async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_f
     let port = OfPort::from_column(Some(2)).unwrap();
     ours.switch(port, &[&frame[..], &[0x12, 0x34, 5, 6, 7]].concat())
         .unwrap();
-    let learnt = async {
+    let wait_for_fdb_entry = async {
         loop {
             // The packet-out is only sent while the watch is polled.
             let _ = tokio::time::timeout(std::time::Duration::from_millis(10), ours.next()).await;
@@ -297,15 +299,15 @@ async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_f
             }
         }
     };
-    let fdb = within_timeout(learnt).await;
+    let fdb = within_timeout(wait_for_fdb_entry).await;
     assert!(fdb.contains("50:54:00:00:00:09"), "{fdb}");
 }
 
 #[tokio::test]
-async fn a_frame_leaves_by_the_port_that_it_is_for_and_by_no_other() {
+async fn packet_out_is_sent_only_on_requested_port() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
-    let sent = ["p1", "p2"].map(|port| {
+    let [read_p1_pcap, read_p2_pcap] = ["p1", "p2"].map(|port| {
         let file = ovs.rundir().join(format!("{port}.pcap"));
         let option = format!("options:tx_pcap={}", file.display());
         ovs.vsctl(&["set", "interface", port, &option]);
@@ -320,20 +322,20 @@ async fn a_frame_leaves_by_the_port_that_it_is_for_and_by_no_other() {
     .concat();
     let port = OfPort::from_column(Some(2)).unwrap();
     watch.output(port, &frame).unwrap();
-    let has_left = |file: &[u8]| file.windows(frame.len()).any(|window| window == frame);
-    let leaves = async {
-        while !has_left(&sent[1]()) {
+    let contains_frame = |file: &[u8]| file.windows(frame.len()).any(|window| window == frame);
+    let wait_for_frame = async {
+        while !contains_frame(&read_p2_pcap()) {
             // The packet-out is only sent while the watch is polled.
             let _ = tokio::time::timeout(std::time::Duration::from_millis(10), watch.next()).await;
         }
         Ok::<_, SwitchError>(())
     };
-    within_timeout(leaves).await;
-    assert!(!has_left(&sent[0]()));
+    within_timeout(wait_for_frame).await;
+    assert!(!contains_frame(&read_p1_pcap()));
 }
 
 #[tokio::test]
-async fn watches_end_with_the_bridge_and_with_the_daemon() {
+async fn watches_close_when_bridge_is_deleted_or_daemon_dies() {
     let mut ovs = Ovs::start();
     let client = client(&ovs);
     let (_, mut flows) = client.watch_flows(BRIDGE, &[]).await.unwrap();

@@ -1,4 +1,5 @@
-//! Reconnects to a clustered database, which keeps a history of its latest transactions.
+//! Tests reconnecting to a clustered database, where the server keeps a history of recent
+//! transactions.
 
 use neighsteer::ovsdb::Operation;
 use neighsteer_tests::database::DatabaseServer;
@@ -6,7 +7,7 @@ use neighsteer_tests::database::DatabaseServer;
 use crate::peer::{Peer, southbound};
 
 #[tokio::test]
-async fn cluster_member_that_restarts_loses_nothing_and_repeats_nothing() {
+async fn member_restart_does_not_lose_or_repeat_updates() {
     let mut server = DatabaseServer::start_clustered(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
@@ -25,7 +26,7 @@ async fn cluster_member_that_restarts_loses_nothing_and_repeats_nothing() {
         let update = Operation::update("MAC_Binding")
             .by_uuid(uuids[1])
             .set("timestamp", round);
-        // A server that has just been elected may answer before it is ready to write.
+        // A newly elected leader may respond before it is ready to accept writes, so retry.
         while peer
             .client
             .transact(&[update.clone().into()])

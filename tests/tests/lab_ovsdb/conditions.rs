@@ -1,4 +1,4 @@
-//! Monitor conditions, which select the rows that a client receives.
+//! Tests changing the monitor condition, which filters the rows that the server sends to a client.
 
 use neighsteer::ovsdb::{Clause, MonitorCondition, MonitorRequest, Options};
 use neighsteer_tests::database::DatabaseServer;
@@ -24,7 +24,7 @@ async fn changed_condition_adds_and_removes_rows() {
     .await;
     let datapath = peer.datapath().await;
     peer.bind(datapath, &["a", "b", "c"]).await;
-    // The last condition changes no row, but must still be confirmed.
+    // The last condition does not affect any rows, but must still be acknowledged.
     for (wanted, expected) in [
         (&["a", "b"][..], "ab"),
         (&["b", "c"], "bc"),
@@ -40,7 +40,7 @@ async fn changed_condition_adds_and_removes_rows() {
 }
 
 #[tokio::test]
-async fn condition_changed_while_disconnected_applies_after_the_reconnect() {
+async fn condition_set_while_disconnected_applies_on_reconnect() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
@@ -59,7 +59,7 @@ async fn condition_changed_while_disconnected_applies_after_the_reconnect() {
 }
 
 #[tokio::test]
-async fn of_many_conditions_in_a_row_the_last_one_holds() {
+async fn last_condition_wins_after_rapid_changes() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
@@ -80,7 +80,7 @@ async fn of_many_conditions_in_a_row_the_last_one_holds() {
 }
 
 #[tokio::test]
-async fn five_hundred_ports_are_one_condition() {
+async fn condition_supports_hundreds_of_clauses() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;

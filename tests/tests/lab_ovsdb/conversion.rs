@@ -1,4 +1,4 @@
-//! Schemas that change while a client is connected.
+//! Tests that a connected client recovers when the database is converted to a different schema.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -45,7 +45,7 @@ fn options(options: Options) -> Options {
     }
 }
 
-async fn survives_conversions(server: &DatabaseServer, base_options: Options) {
+async fn assert_survives_conversions(server: &DatabaseServer, base_options: Options) {
     let directory = tempfile::tempdir().unwrap();
     let mut peer = Peer::synced(options(base_options.clone())).await;
     let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
@@ -74,24 +74,24 @@ async fn survives_conversions(server: &DatabaseServer, base_options: Options) {
 }
 
 #[tokio::test]
-async fn converted_database_is_read_again_under_its_new_schema() {
+async fn client_resyncs_after_schema_conversion() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    survives_conversions(&server, southbound(&server)).await;
+    assert_survives_conversions(&server, southbound(&server)).await;
 }
 
 #[tokio::test]
-async fn converted_cluster_is_read_again_under_its_new_schema() {
+async fn client_resyncs_after_cluster_schema_conversion() {
     let cluster = Cluster::start(DatabaseServer::SOUTHBOUND, "OVN_Southbound", 3).unwrap();
     let leader = &cluster.members[cluster.leader().unwrap()];
     let base_options = Options {
         remotes: cluster.remotes(),
         ..southbound(leader)
     };
-    survives_conversions(leader, base_options).await;
+    assert_survives_conversions(leader, base_options).await;
 }
 
 #[tokio::test]
-async fn schema_that_lacks_a_needed_column_is_named_until_it_is_back() {
+async fn missing_column_is_reported_until_restored() {
     let directory = tempfile::tempdir().unwrap();
     let server = DatabaseServer::start(schema(&directory, "90.1.0", true)).unwrap();
     let table = TableRequest::new("MAC_Binding", ["neighsteer_added", "ip"]);

@@ -1,4 +1,4 @@
-//! Servers whose disk is full. Needs root.
+//! Tests how the client behaves when the server's disk fills up. Requires root.
 
 use std::{
     fs::{self, File},
@@ -16,7 +16,7 @@ use crate::{
     writer::{self, Writer},
 };
 
-/// A tmpfs of 4 MiB.
+/// A 4 MiB tmpfs mount.
 struct SmallDisk {
     directory: TempDir,
 }
@@ -56,12 +56,12 @@ impl SmallDisk {
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         // Unmount lazily, because a server may still be using the file system.
-        let _gone = umount2(self.path(), MntFlags::MNT_DETACH);
+        let _best_effort = umount2(self.path(), MntFlags::MNT_DETACH);
     }
 }
 
 #[tokio::test]
-async fn full_disk_refuses_commits_and_loses_none() {
+async fn full_disk_rejects_writes_without_losing_commits() {
     let disk = SmallDisk::new();
     let mut server = DatabaseServer::builder(DatabaseServer::SOUTHBOUND)
         .data(disk.path())
@@ -72,7 +72,8 @@ async fn full_disk_refuses_commits_and_loses_none() {
     writer.wait_for_commits().await;
     disk.fill();
 
-    // The last page may still have room.
+    // The database file may still have room in its last page, so keep inserting until a commit
+    // fails.
     let error = loop {
         let insert = Operation::insert("Datapath_Binding").set("tunnel_key", tunnel_key());
         if let Err(error) = peer.client.transact(&[insert.into()]).await {

@@ -1,4 +1,4 @@
-//! Clusters whose leader crashes, steps down or hangs.
+//! Tests client failover when the leader of a three-server cluster crashes, steps down or hangs.
 
 use std::time::Duration;
 
@@ -34,19 +34,19 @@ fn is_not_leader(error: &SessionError) -> bool {
 }
 
 #[tokio::test]
-async fn leader_that_is_killed_is_replaced_by_the_next_one() {
+async fn client_fails_over_when_leader_is_killed() {
     for leader_only in [true, false] {
         let mut cluster = start();
         let mut peer = Peer::synced(options(cluster.remotes(), leader_only)).await;
         let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
         writer.wait_for_commits().await;
-        let former = cluster.leader().unwrap();
-        cluster.members[former].kill().unwrap();
+        let old_leader = cluster.leader().unwrap();
+        cluster.members[old_leader].kill().unwrap();
         writer.wait_for_commits().await;
-        // The killed member comes back as a follower of the others.
-        cluster.members[former].start_again().unwrap();
+        // Restart the old leader, which rejoins the cluster as a follower.
+        cluster.members[old_leader].start_again().unwrap();
         cluster
-            .wait_for_status(former, |status| status.contains("Role: follower"))
+            .wait_for_status(old_leader, |status| status.contains("Role: follower"))
             .unwrap();
         writer.wait_for_commits().await;
         let written = writer.stop().await;
@@ -58,18 +58,18 @@ async fn leader_that_is_killed_is_replaced_by_the_next_one() {
 }
 
 #[tokio::test]
-async fn client_follows_a_leadership_transfer() {
+async fn client_follows_leadership_transfer() {
     let cluster = start();
     let mut peer = Peer::synced(options(cluster.remotes(), true)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
     for _ in 0..3 {
         writer.wait_for_commits().await;
         peer.errors.clear();
-        let (former, next) = cluster.transfer().unwrap();
-        assert_ne!(former, next);
+        let (old_leader, new_leader) = cluster.transfer().unwrap();
+        assert_ne!(old_leader, new_leader);
         let synced = peer.synced;
         peer.until(|peer| peer.synced > synced).await;
-        // The client itself closed the connection: the former leader is still running.
+        // The old leader is still running, so it is the client that must close the connection.
         assert!(
             peer.errors.iter().any(|error| is_not_leader(error)),
             "{:?}",
@@ -82,7 +82,7 @@ async fn client_follows_a_leadership_transfer() {
 }
 
 #[tokio::test]
-async fn client_that_does_not_need_the_leader_stays_when_the_lead_moves() {
+async fn client_ignores_leader_change_unless_leader_only() {
     let cluster = start();
     let follower = cluster.follower().unwrap();
     let remotes = vec![cluster.members[follower].remote()];
@@ -97,7 +97,7 @@ async fn client_that_does_not_need_the_leader_stays_when_the_lead_moves() {
 }
 
 #[tokio::test]
-async fn client_waits_until_its_only_remote_becomes_the_leader() {
+async fn client_waits_for_sole_remote_to_become_leader() {
     let mut cluster = start();
     let follower = cluster.follower().unwrap();
     let remote = cluster.members[follower].remote();
@@ -128,7 +128,7 @@ async fn client_waits_until_its_only_remote_becomes_the_leader() {
 }
 
 #[tokio::test]
-async fn member_without_a_quorum_is_not_used_until_the_quorum_is_back() {
+async fn member_is_not_used_until_quorum_is_restored() {
     let mut cluster = start();
     let follower = cluster.follower().unwrap();
     let remotes = vec![cluster.members[follower].remote()];
@@ -166,7 +166,7 @@ async fn member_without_a_quorum_is_not_used_until_the_quorum_is_back() {
 }
 
 #[tokio::test]
-async fn paused_leader_is_left_after_the_probe() {
+async fn client_fails_over_when_leader_hangs() {
     let cluster = start();
     let mut peer = Peer::synced(options(cluster.remotes(), true)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);

@@ -1,4 +1,4 @@
-//! Servers that violate the protocol or stop replying.
+//! Tests the client against a scripted server that violates the protocol or stops responding.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const NIL: &str = "00000000-0000-0000-0000-000000000000";
 const ROW: &str = "550e8400-e29b-41d4-a716-446655440000";
 const TRANSACTION: &str = "11111111-1111-4111-8111-111111111111";
 
-/// A server that sends only the bytes that the test writes.
+/// A server whose responses are scripted entirely by the test.
 struct FakeServer {
     listener: TcpListener,
 }
@@ -58,8 +58,8 @@ impl FakeServer {
         }
     }
 
-    /// Accepts a client and answers its monitor request with `reply`. Returns the connection and
-    /// the params of that request.
+    /// Accepts a client and responds to its monitor request with `reply`. Returns the connection
+    /// and the request's params. `params[3]` is the last transaction ID that the client has seen.
     async fn serve(&self, reply: String) -> (Connection, serde_json::Value) {
         let mut connection = self.accept().await;
         // Act like an old server that has no `_Server` database.
@@ -86,12 +86,13 @@ impl Connection {
     /// Reads the next request, and asserts that it calls `method`.
     async fn request(&mut self, method: &str) -> serde_json::Value {
         let request = self.next().await;
-        let request = request.unwrap_or_else(|| panic!("the client left before {method}"));
+        let request =
+            request.unwrap_or_else(|| panic!("client disconnected before sending {method}"));
         assert_eq!(request["method"], method);
         request
     }
 
-    /// Answers only echo requests until the client disconnects, and returns their number.
+    /// Replies to echo requests until the client disconnects, and returns how many were answered.
     async fn echo(&mut self) -> usize {
         let mut echoes = 0;
         while let Some(request) = self.next().await {
@@ -116,7 +117,7 @@ impl Connection {
                 self.input.drain(..used);
                 return Some(request);
             }
-            // A client that leaves an answer unread resets the connection.
+            // Treat errors as EOF, because closing with an unread reply resets the connection.
             if matches!(self.stream.read_buf(&mut self.input).await, Ok(0) | Err(_)) {
                 return None;
             }
@@ -154,31 +155,31 @@ fn snapshot() -> String {
 }
 
 #[tokio::test]
-async fn every_bad_message_ends_the_connection_with_its_own_error() {
+async fn bad_messages_disconnect_with_specific_errors() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
-    let endless = format!("{{\"x\":\"{}", "y".repeat(200_000));
-    let unknown = format!(
+    let oversized = format!("{{\"x\":\"{}", "y".repeat(200_000));
+    let unknown_row = format!(
         r#"{{"id":null,"method":"update3","params":["monitor","{NIL}",{{"T":{{"{TRANSACTION}":{{"modify":{{"a":1}}}}}}}}]}}"#
     );
-    let mistyped = format!(
+    let wrong_type = format!(
         r#"{{"id":null,"method":"update3","params":["monitor","{NIL}",{{"T":{{"{ROW}":{{"modify":{{"a":"x"}}}}}}}}]}}"#
     );
     let canceled = r#"{"id":null,"method":"monitor_canceled","params":["monitor"]}"#;
     type Check = fn(&SessionError) -> bool;
     let cases: [(&str, Check); 7] = [
-        (&endless, |error| matches!(error, SessionError::Frame(_))),
+        (&oversized, |error| matches!(error, SessionError::Frame(_))),
         ("HTTP/1.1 400 Bad Request", |error| {
             matches!(error, SessionError::Frame(_))
         }),
         ("{\"id\":1]", |error| {
             matches!(error, SessionError::Message(_))
         }),
-        (&unknown, |error| {
+        (&unknown_row, |error| {
             matches!(error, SessionError::Update { source, .. }
                 if source.to_string().contains("not known"))
         }),
-        (&mistyped, |error| {
+        (&wrong_type, |error| {
             matches!(error, SessionError::Update { source, .. }
                 if source.to_string().contains("column a of table T"))
         }),
@@ -198,11 +199,11 @@ async fn every_bad_message_ends_the_connection_with_its_own_error() {
         // After a bad update or a cancelled monitor (rounds 3 to 5), the cache may be wrong, so the
         // client requests a full snapshot in the next round.
         let cache_is_valid = !matches!(round, 4..=6);
-        let last = params[3].as_str().unwrap();
+        let last_transaction = params[3].as_str().unwrap();
         assert_eq!(
-            last == TRANSACTION,
+            last_transaction == TRANSACTION,
             round > 0 && cache_is_valid,
-            "round {round}: {last}"
+            "round {round}: {last_transaction}"
         );
         connection.send(message).await;
         connection.stream.shutdown().await.unwrap();
@@ -213,16 +214,17 @@ async fn every_bad_message_ends_the_connection_with_its_own_error() {
 }
 
 #[tokio::test]
-async fn connection_that_is_reset_leaves_the_outcome_open() {
+async fn connection_reset_leaves_transaction_outcome_unknown() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let ((mut connection, _), ()) =
         tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
     let client = peer.client.clone();
-    let lost = tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
+    let transaction =
+        tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
     connection.request("transact").await;
     connection.reset();
-    let error = lost.await.unwrap().unwrap_err();
+    let error = transaction.await.unwrap().unwrap_err();
     assert!(
         matches!(error, TransactError::ConnectionLost { .. }),
         "{error:?}"
@@ -236,7 +238,7 @@ async fn connection_that_is_reset_leaves_the_outcome_open() {
 }
 
 #[tokio::test]
-async fn difference_since_the_last_transaction_is_applied_to_what_is_known() {
+async fn reconnect_applies_incremental_update_to_cache() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let ((connection, params), ()) = tokio::join!(
@@ -245,18 +247,16 @@ async fn difference_since_the_last_transaction_is_applied_to_what_is_known() {
     );
     assert_eq!(params[3], NIL);
     drop(connection);
-    let difference = format!(r#"[true,"{ROW}",{{"T":{{"{ROW}":{{"modify":{{"a":2}}}}}}}}]"#);
-    let ((_strings, params), ()) = tokio::join!(
-        server.serve(difference),
-        peer.until(|peer| peer.synced == 2)
-    );
+    let delta = format!(r#"[true,"{ROW}",{{"T":{{"{ROW}":{{"modify":{{"a":2}}}}}}}}]"#);
+    let ((_connection, params), ()) =
+        tokio::join!(server.serve(delta), peer.until(|peer| peer.synced == 2));
     assert_eq!(params[3], TRANSACTION);
     let row = peer.rows.values().next().unwrap();
     assert_eq!(row.integer("a").unwrap(), 2);
 }
 
 #[tokio::test]
-async fn answer_that_cannot_be_read_is_not_taken_for_a_commit() {
+async fn malformed_reply_is_not_treated_as_commit() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
     let ((mut connection, _), ()) =
@@ -280,7 +280,7 @@ async fn answer_that_cannot_be_read_is_not_taken_for_a_commit() {
 }
 
 #[tokio::test]
-async fn client_moves_from_a_silent_server_to_another() {
+async fn client_fails_over_from_silent_server() {
     let server = FakeServer::new().await;
     let silent = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let mut options = server.options();
@@ -298,7 +298,7 @@ async fn client_moves_from_a_silent_server_to_another() {
 }
 
 #[tokio::test]
-async fn server_that_lives_but_never_sends_its_rows_is_left_for_another() {
+async fn client_disconnects_when_snapshot_never_arrives() {
     let server = FakeServer::new().await;
     let echo_only = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let mut options = server.options();
@@ -306,7 +306,7 @@ async fn server_that_lives_but_never_sends_its_rows_is_left_for_another() {
         host: "127.0.0.1".to_owned(),
         port: echo_only.local_addr().unwrap().port(),
     }];
-    let good = std::mem::replace(&mut options.remotes, remotes);
+    let working_remotes = std::mem::replace(&mut options.remotes, remotes);
     options.snapshot_timeout = Duration::from_secs(2);
     let mut peer = Peer::connect(options);
     let (mut stream, _) = echo_only.accept().await.unwrap();
@@ -330,7 +330,7 @@ async fn server_that_lives_but_never_sends_its_rows_is_left_for_another() {
         "{:?}",
         peer.errors
     );
-    peer.client.set_remotes(good);
+    peer.client.set_remotes(working_remotes);
     let (_served, ()) = tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
 }
 
@@ -349,7 +349,7 @@ async fn client_without_remotes_reports_an_error() {
 }
 
 #[tokio::test]
-async fn server_that_answers_echoes_and_no_transaction_is_left() {
+async fn unanswered_transaction_disconnects_despite_echoes() {
     let server = FakeServer::new().await;
     let mut options = server.options();
     options.transact_timeout = Duration::from_secs(1);
@@ -380,7 +380,7 @@ async fn server_that_answers_echoes_and_no_transaction_is_left() {
 }
 
 #[tokio::test]
-async fn server_that_answers_echoes_and_no_request_for_a_lock_or_other_rows_is_left() {
+async fn unanswered_lock_or_condition_disconnects_despite_echoes() {
     for method in ["lock", "monitor_cond_change"] {
         let server = FakeServer::new().await;
         let mut options = server.options();

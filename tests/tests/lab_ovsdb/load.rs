@@ -1,4 +1,4 @@
-//! Large snapshots and slow consumers.
+//! Tests that the client handles large snapshots, and that it coalesces updates for slow consumers.
 
 use neighsteer::ovsdb::Operation;
 use neighsteer_tests::database::DatabaseServer;
@@ -8,7 +8,7 @@ use crate::peer::{Peer, binding, southbound};
 const ROWS: usize = 20_000;
 
 #[tokio::test]
-async fn twenty_thousand_rows_arrive_once() {
+async fn large_snapshot_delivers_each_row_once() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let writer = Peer::synced(southbound(&server)).await;
     let datapath = writer.datapath().await;
@@ -27,7 +27,7 @@ async fn twenty_thousand_rows_arrive_once() {
 }
 
 #[tokio::test]
-async fn slow_consumer_finds_the_newest_state_and_no_history() {
+async fn slow_consumer_sees_only_latest_state() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;

@@ -1,4 +1,4 @@
-//! Acquiring, releasing and losing OVSDB locks.
+//! Tests acquiring, releasing and losing OVSDB locks, and transactions that require a lock.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ async fn wait_for_state(lock: &mut Lock, wanted: LockState) {
         }
     });
     if waited.await.is_err() {
-        panic!("{:?} instead of {wanted:?}", lock.state());
+        panic!("expected lock state {wanted:?}, found {:?}", lock.state());
     }
 }
 
@@ -27,7 +27,7 @@ async fn write(peer: &Peer, name: &str) -> Result<(), TransactError> {
 }
 
 #[tokio::test]
-async fn second_client_waits_until_the_first_disconnects() {
+async fn second_client_waits_until_first_disconnects() {
     for dedicated_writer in [false, true] {
         let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
         let options = || Options {
@@ -35,11 +35,11 @@ async fn second_client_waits_until_the_first_disconnects() {
             ..southbound(&server)
         };
         let first = Peer::synced(options()).await;
-        let mut held = first.client.lock("one").unwrap();
-        wait_for_state(&mut held, LockState::Held).await;
+        let mut first_lock = first.client.lock("one").unwrap();
+        wait_for_state(&mut first_lock, LockState::Held).await;
         let second = Peer::synced(options()).await;
-        let mut waiting = second.client.lock("one").unwrap();
-        wait_for_state(&mut waiting, LockState::Waiting).await;
+        let mut second_lock = second.client.lock("one").unwrap();
+        wait_for_state(&mut second_lock, LockState::Waiting).await;
         write(&first, "one").await.unwrap();
         let error = write(&second, "one").await.unwrap_err();
         assert!(
@@ -49,36 +49,36 @@ async fn second_client_waits_until_the_first_disconnects() {
         assert!(error.changed_nothing());
         // Simulate a crash of the first client.
         first.driver.abort();
-        wait_for_state(&mut waiting, LockState::Held).await;
+        wait_for_state(&mut second_lock, LockState::Held).await;
         write(&second, "one").await.unwrap();
-        wait_for_state(&mut held, LockState::Unknown).await;
+        wait_for_state(&mut first_lock, LockState::Unknown).await;
     }
 }
 
 #[tokio::test]
-async fn dropped_lock_passes_to_the_next_client_and_can_be_requested_again() {
+async fn dropped_lock_is_released_and_can_be_reacquired() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let first = Peer::synced(southbound(&server)).await;
     let second = Peer::synced(southbound(&server)).await;
-    let mut held = first.client.lock("one").unwrap();
-    wait_for_state(&mut held, LockState::Held).await;
-    let mut waiting = second.client.lock("one").unwrap();
-    wait_for_state(&mut waiting, LockState::Waiting).await;
-    // A second handle of the same client shares the lock.
+    let mut first_lock = first.client.lock("one").unwrap();
+    wait_for_state(&mut first_lock, LockState::Held).await;
+    let mut second_lock = second.client.lock("one").unwrap();
+    wait_for_state(&mut second_lock, LockState::Waiting).await;
+    // A second handle from the same client shares the lock.
     let second_handle = first.client.lock("one").unwrap();
     assert_eq!(second_handle.state(), LockState::Held);
     drop(second_handle);
     write(&first, "one").await.unwrap();
-    drop(held);
-    wait_for_state(&mut waiting, LockState::Held).await;
-    let mut again = first.client.lock("one").unwrap();
-    wait_for_state(&mut again, LockState::Waiting).await;
-    drop(waiting);
-    wait_for_state(&mut again, LockState::Held).await;
+    drop(first_lock);
+    wait_for_state(&mut second_lock, LockState::Held).await;
+    let mut new_lock = first.client.lock("one").unwrap();
+    wait_for_state(&mut new_lock, LockState::Waiting).await;
+    drop(second_lock);
+    wait_for_state(&mut new_lock, LockState::Held).await;
 }
 
 #[tokio::test]
-async fn lock_is_requested_again_after_a_reconnect() {
+async fn lock_is_reacquired_after_reconnect() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
@@ -92,7 +92,7 @@ async fn lock_is_requested_again_after_a_reconnect() {
 }
 
 #[tokio::test]
-async fn client_commits_nothing_while_its_lock_is_stolen() {
+async fn writes_fail_while_lock_is_stolen() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
@@ -118,7 +118,7 @@ async fn client_commits_nothing_while_its_lock_is_stolen() {
 }
 
 #[tokio::test]
-async fn transaction_that_fails_under_a_lock_names_its_own_operations() {
+async fn locked_transaction_error_lists_only_caller_operations() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
@@ -137,7 +137,7 @@ async fn transaction_that_fails_under_a_lock_names_its_own_operations() {
 }
 
 #[tokio::test]
-async fn invalid_lock_name_is_refused_at_once() {
+async fn invalid_lock_name_is_rejected_immediately() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::connect(southbound(&server));
     let name: Arc<str> = "a-b".into();

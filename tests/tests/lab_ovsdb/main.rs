@@ -1,4 +1,5 @@
-//! The database client against real servers, and against servers that misbehave.
+//! Integration tests for the OVSDB client. They run against real ovsdb-server processes and against
+//! fake servers that misbehave.
 
 mod cluster;
 mod conditions;

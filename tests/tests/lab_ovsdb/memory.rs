@@ -1,4 +1,5 @@
-//! Measures the memory of cached rows, in a separate process.
+//! Checks how much memory the row cache uses. The test runs in its own process so that other tests
+//! do not affect the measurement.
 
 use std::{fmt::Write as _, fs};
 
@@ -42,8 +43,8 @@ fn snapshot() -> String {
 }
 
 #[test]
-fn fifty_thousand_bindings_cost_less_than_twenty_megabytes() {
-    if own_process::run("memory::fifty_thousand_bindings_cost_less_than_twenty_megabytes") {
+fn caching_50k_bindings_uses_under_20_mb() {
+    if own_process::run("memory::caching_50k_bindings_uses_under_20_mb") {
         return;
     }
     let request = MonitorRequest::new().table(TableRequest::new(
@@ -58,9 +59,9 @@ fn fifty_thousand_bindings_cost_less_than_twenty_megabytes() {
     let mut changes = Vec::new();
     cache.monitor_reply(json.as_bytes(), &mut changes).unwrap();
     assert_eq!(changes.len(), FOLLOWERS * BINDINGS);
-    // A consumer that keeps the rows shares them.
-    let kept: Vec<_> = changes.into_iter().map(|change| change.new).collect();
-    let grown = resident() - before;
-    println!("{} bytes a row", grown / kept.len() as u64);
-    assert!(grown < 20_000_000, "{grown} bytes");
+    // Hold on to the rows as a consumer would. They are shared with the cache rather than copied.
+    let rows: Vec<_> = changes.into_iter().map(|change| change.new).collect();
+    let growth = resident() - before;
+    println!("{} bytes per row", growth / rows.len() as u64);
+    assert!(growth < 20_000_000, "{growth} bytes");
 }

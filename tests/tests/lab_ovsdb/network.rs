@@ -1,4 +1,5 @@
-//! Networks that lose packets or end connections. Needs root.
+//! Tests that the client recovers when the network drops packets or resets connections. Requires
+//! root.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,7 +11,7 @@ use crate::{
     writer::{self, Writer},
 };
 
-/// Runs a client in the namespace at the client's end.
+/// Runs `client` in the network namespace on the client side of `cable`.
 fn in_client_namespace(cable: &Cable, client: impl AsyncFnOnce() + Send) {
     cable
         .client
@@ -42,7 +43,7 @@ fn options(server: &DatabaseServer) -> Options {
 }
 
 #[test]
-fn network_that_is_cut_silently_is_noticed_by_the_probe() {
+fn probe_detects_silent_network_outage() {
     let cable = Cable::new().unwrap();
     let server = server(&cable);
     in_client_namespace(&cable, async || {
@@ -65,7 +66,7 @@ fn network_that_is_cut_silently_is_noticed_by_the_probe() {
 }
 
 #[test]
-fn network_that_resets_connections_costs_only_a_reconnect() {
+fn client_reconnects_after_reset_without_losing_rows() {
     let cable = Cable::new().unwrap();
     let server = server(&cable);
     in_client_namespace(&cable, async || {

@@ -1,4 +1,5 @@
-//! A client that checks the updates that it receives.
+//! A test wrapper around the OVSDB client. It rebuilds the table from monitor events and checks
+//! that each update is consistent with the previous ones.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +17,7 @@ use neighsteer::ovsdb::{
 use neighsteer_tests::database::DatabaseServer;
 use tokio::{task::JoinHandle, time::timeout};
 
-/// Far longer than anything here takes.
+/// A generous timeout that passing tests should never reach.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Returns an unused tunnel key. The schema requires unique keys.
@@ -30,13 +31,13 @@ pub(crate) struct Peer {
     pub(crate) client: Client,
     pub(crate) monitor: Monitor,
     pub(crate) driver: JoinHandle<()>,
-    /// The rows according to the events received so far.
+    /// The table contents, reconstructed from the events received so far.
     pub(crate) rows: BTreeMap<Uuid, Row>,
-    /// The number of `Synced` events, one for each connection.
+    /// Number of `Synced` events received. There is one per connection.
     pub(crate) synced: usize,
-    /// The errors of lost connections and failed connection attempts.
+    /// Errors from dropped connections and failed connection attempts.
     pub(crate) errors: Vec<Arc<SessionError>>,
-    /// The number of the latest condition change that the server has confirmed.
+    /// Sequence number of the last condition change acknowledged by the server.
     pub(crate) conditions: u64,
 }
 
@@ -64,7 +65,10 @@ impl Peer {
     /// Applies the next event, and checks each change's old row against `rows`.
     pub(crate) async fn next_event(&mut self) -> Vec<Change> {
         let event = timeout(DEADLINE, self.monitor.next()).await;
-        let batch = match event.expect("an event in time").expect("a driver") {
+        let batch = match event
+            .expect("timed out waiting for an event")
+            .expect("driver exited")
+        {
             Event::Synced(batch) => {
                 self.synced += 1;
                 batch
@@ -91,12 +95,12 @@ impl Peer {
 
     /// Applies events until `condition` is true.
     pub(crate) async fn until(&mut self, condition: impl Fn(&Self) -> bool) {
-        let taken = timeout(DEADLINE, async {
+        let wait = timeout(DEADLINE, async {
             while !condition(self) {
                 self.next_event().await;
             }
         });
-        if taken.await.is_err() {
+        if wait.await.is_err() {
             panic!(
                 "timed out; {} rows, errors {:?}",
                 self.rows.len(),
@@ -105,7 +109,7 @@ impl Peer {
         }
     }
 
-    /// Returns the values of a text column, sorted and concatenated.
+    /// Returns the values in a string column, sorted and concatenated.
     pub(crate) fn joined_values(&self, column: &str) -> String {
         let mut joined_values: Vec<_> = self
             .rows
@@ -119,17 +123,17 @@ impl Peer {
     /// Inserts a datapath for bindings to refer to.
     pub(crate) async fn datapath(&self) -> Uuid {
         let insert = Operation::insert("Datapath_Binding").set("tunnel_key", tunnel_key());
-        let inserted = timeout(DEADLINE, async {
+        let commit = timeout(DEADLINE, async {
             loop {
                 match self.client.transact(&[insert.clone().into()]).await {
                     Ok(results) => return results,
-                    // A cluster may be between two leaders.
+                    // The cluster may be in the middle of an election, so retry.
                     Err(error) => assert!(error.changed_nothing(), "{error:?}"),
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         });
-        let results = inserted.await.expect("a commit in time");
+        let results = commit.await.expect("timed out waiting for a commit");
         match results[..] {
             [OperationResult::Inserted(uuid)] => uuid,
             _ => panic!("{results:?}"),

@@ -1,4 +1,5 @@
-//! Reconnects after a server restarts, hangs or moves.
+//! Tests the connection lifecycle: reconnecting after a server restarts, hangs or moves, and
+//! shutting down the driver.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::time::timeout;
 use crate::peer::{DEADLINE, Peer, southbound};
 
 #[tokio::test]
-async fn restart_of_the_server_shows_only_what_differs() {
+async fn server_restart_does_not_replay_cached_rows() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
@@ -39,7 +40,7 @@ async fn restart_of_the_server_shows_only_what_differs() {
 }
 
 #[tokio::test]
-async fn rows_that_changed_while_away_are_the_only_changes_after_the_return() {
+async fn reconnect_reports_only_changed_rows() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut reader = Peer::synced(southbound(&server)).await;
     let datapath = reader.datapath().await;
@@ -70,10 +71,10 @@ async fn rows_that_changed_while_away_are_the_only_changes_after_the_return() {
 }
 
 #[tokio::test]
-async fn silent_server_is_given_up_after_two_probe_intervals() {
-    for local in [true, false] {
+async fn silent_server_times_out_after_two_probe_intervals() {
+    for use_unix_socket in [true, false] {
         let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-        let remote = if local {
+        let remote = if use_unix_socket {
             server.remote()
         } else {
             server.tcp_remote()
@@ -86,14 +87,19 @@ async fn silent_server_is_given_up_after_two_probe_intervals() {
         .await;
         server.pause().unwrap();
         let client = peer.client.clone();
-        let lost = tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
+        let transaction =
+            tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
         peer.until(|peer| !peer.errors.is_empty()).await;
         assert!(
             matches!(*peer.errors[0], SessionError::Silent { .. }),
             "{:?}",
             peer.errors
         );
-        let error = timeout(DEADLINE, lost).await.unwrap().unwrap().unwrap_err();
+        let error = timeout(DEADLINE, transaction)
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap_err();
         assert!(
             matches!(error, TransactError::ConnectionLost { .. }),
             "{error:?}"
@@ -105,7 +111,7 @@ async fn silent_server_is_given_up_after_two_probe_intervals() {
 }
 
 #[tokio::test]
-async fn quiet_server_that_answers_echoes_is_kept() {
+async fn idle_connection_stays_open_while_echoes_are_answered() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(Options {
         probe_interval: Some(Duration::from_millis(200)),
@@ -113,12 +119,12 @@ async fn quiet_server_that_answers_echoes_is_kept() {
     })
     .await;
     // Fifty probe intervals pass without an event.
-    let quiet = timeout(Duration::from_secs(10), peer.monitor.next()).await;
-    assert!(quiet.is_err(), "{quiet:?}");
+    let event = timeout(Duration::from_secs(10), peer.monitor.next()).await;
+    assert!(event.is_err(), "{event:?}");
 }
 
 #[tokio::test]
-async fn database_that_is_not_served_is_named() {
+async fn unknown_database_is_reported() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::connect(Options {
         database: "OVN_Northbound".into(),
@@ -133,7 +139,7 @@ async fn database_that_is_not_served_is_named() {
 }
 
 #[tokio::test]
-async fn transaction_without_an_answer_times_out() {
+async fn unanswered_transaction_times_out() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(Options {
         transact_timeout: Duration::from_millis(100),
@@ -151,7 +157,7 @@ async fn transaction_without_an_answer_times_out() {
 }
 
 #[tokio::test]
-async fn driver_ends_when_the_last_handle_is_dropped() {
+async fn driver_exits_when_last_handle_is_dropped() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let clone = peer.client.clone();
@@ -165,7 +171,7 @@ async fn driver_ends_when_the_last_handle_is_dropped() {
 }
 
 #[tokio::test]
-async fn driver_that_is_aborted_ends_the_events_and_the_transactions() {
+async fn aborting_driver_closes_monitor_and_fails_transactions() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     peer.driver.abort();
@@ -184,10 +190,10 @@ async fn driver_that_is_aborted_ends_the_events_and_the_transactions() {
 }
 
 #[tokio::test]
-async fn database_that_moves_is_followed_to_its_new_server() {
-    let former = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
+async fn set_remotes_switches_to_new_server() {
+    let old_server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let next = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut peer = Peer::synced(southbound(&former)).await;
+    let mut peer = Peer::synced(southbound(&old_server)).await;
     let next_peer = Peer::synced(southbound(&next)).await;
     peer.bind(peer.datapath().await, &["a", "b"]).await;
     next_peer.bind(next_peer.datapath().await, &["c"]).await;
@@ -196,7 +202,7 @@ async fn database_that_moves_is_followed_to_its_new_server() {
     peer.until(|peer| peer.rows.len() == 1).await;
     assert_eq!(peer.joined_values("logical_port"), "c");
     assert!(matches!(*peer.errors[0], SessionError::RemotesChanged));
-    // Setting the same remotes again causes no reconnect.
+    // Setting the same remotes again does not trigger a reconnect.
     peer.client.set_remotes(vec![next.remote()]);
     peer.bind(peer.datapath().await, &["d"]).await;
     peer.until(|peer| peer.rows.len() == 2).await;
@@ -204,7 +210,7 @@ async fn database_that_moves_is_followed_to_its_new_server() {
 }
 
 #[tokio::test]
-async fn database_that_moves_while_no_server_answers_is_followed_at_once() {
+async fn set_remotes_interrupts_stalled_connection_attempt() {
     let next = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     // This server accepts connections but never replies.
     let silent = tokio::net::TcpListener::bind(("127.0.0.1", 0))

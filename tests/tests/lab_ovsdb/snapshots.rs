@@ -1,4 +1,4 @@
-//! One-off snapshots, which the subcommands use.
+//! Tests `Snapshot::fetch`, which the CLI subcommands use to read a database once.
 
 use std::{error::Error, time::Duration};
 
@@ -45,7 +45,7 @@ async fn snapshot_reads_every_requested_table() {
 }
 
 #[tokio::test]
-async fn missing_socket_and_dead_server_say_what_to_do() {
+async fn connection_errors_are_actionable() {
     let missing: Remote = "unix:/nonexistent/db.sock".parse().unwrap();
     let error = fetch(missing, bindings()).await.unwrap_err();
     assert_eq!(
@@ -70,7 +70,7 @@ async fn missing_socket_and_dead_server_say_what_to_do() {
 }
 
 #[tokio::test]
-async fn table_and_column_that_the_schema_lacks_are_named() {
+async fn missing_table_or_column_is_reported() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let table = TableRequest::new("Old_Table", ["name"]);
     let error = fetch(server.remote(), table).await.unwrap_err();
@@ -83,7 +83,7 @@ async fn table_and_column_that_the_schema_lacks_are_named() {
 }
 
 #[tokio::test]
-async fn snapshot_of_a_silent_server_times_out() {
+async fn snapshot_times_out_on_silent_server() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     server.pause().unwrap();
     let request = MonitorRequest::new().table(bindings());

@@ -1,4 +1,5 @@
-//! TLS: which peers are trusted, which are not, and what the errors say.
+//! Tests TLS connections to ovsdb-server, including key formats, certificate verification and error
+//! messages.
 
 use std::{fs, path::Path, process::Command};
 
@@ -15,11 +16,17 @@ use crate::{
     writer::{self, Writer},
 };
 
-const ADDRESS: &str = "DNS:localhost,IP:127.0.0.1";
+const LOCALHOST_SANS: &str = "DNS:localhost,IP:127.0.0.1";
 
 fn issue_valid(authority: &Authority, file: &str) -> TlsFiles {
     authority
-        .issue(file, file, Some(ADDRESS), Key::EcPkcs8, Validity::Valid)
+        .issue(
+            file,
+            file,
+            Some(LOCALHOST_SANS),
+            Key::EcPkcs8,
+            Validity::Valid,
+        )
         .unwrap()
 }
 
@@ -56,31 +63,31 @@ async fn first_error(options: Options) -> (TlsError, String) {
     let _aborted = (&mut peer.driver).await;
     let error = peer.errors.remove(0);
     drop(peer);
-    let text = neighsteer::agent::chain(&*error);
+    let message = neighsteer::agent::chain(&*error);
     match std::sync::Arc::try_unwrap(error) {
         Ok(SessionError::Connect(ConnectError::Tls { source, .. }) | SessionError::Tls(source)) => {
-            (*source, text)
+            (*source, message)
         }
         other => panic!("{other:?}"),
     }
 }
 
-/// The names in a server certificate, and whether it is accepted when connecting by address and by
-/// name.
+/// A name verification test case: the names in the server's certificate, and whether it should be
+/// accepted when connecting by IP address or by host name.
 struct NameCase {
     common_name: &'static str,
-    alternatives: Option<&'static str>,
+    alt_names: Option<&'static str>,
     by_address: bool,
     by_name: bool,
 }
 
 #[tokio::test]
-async fn every_form_of_key_makes_a_connection() {
+async fn all_key_formats_are_supported() {
     let authority = Authority::new("authority").unwrap();
     for key in [Key::EcPkcs8, Key::EcSec1, Key::RsaPkcs8, Key::RsaPkcs1] {
         let issue = |file| {
             authority
-                .issue(file, file, Some(ADDRESS), key, Validity::Valid)
+                .issue(file, file, Some(LOCALHOST_SANS), key, Validity::Valid)
                 .unwrap()
         };
         let client_files = issue("client");
@@ -100,18 +107,18 @@ async fn every_form_of_key_makes_a_connection() {
 }
 
 #[tokio::test]
-async fn name_is_verified_if_the_certificate_has_a_name_of_the_same_kind() {
+async fn server_name_is_verified_against_names_of_same_kind() {
     let authority = Authority::new("authority").unwrap();
     let client_files = issue_valid(&authority, "client");
-    let case = |common_name, alternatives, by_address, by_name| NameCase {
+    let case = |common_name, alt_names, by_address, by_name| NameCase {
         common_name,
-        alternatives,
+        alt_names,
         by_address,
         by_name,
     };
 
     for case in [
-        case("ovnsb", Some(ADDRESS), true, true),
+        case("ovnsb", Some(LOCALHOST_SANS), true, true),
         // Without a usable name, the CA's signature is enough, as in Open vSwitch.
         case("ovnsb", None, true, true),
         case("ovnsb id:1234", None, true, true),
@@ -129,7 +136,7 @@ async fn name_is_verified_if_the_certificate_has_a_name_of_the_same_kind() {
             .issue(
                 "server",
                 case.common_name,
-                case.alternatives,
+                case.alt_names,
                 Key::EcPkcs8,
                 Validity::Valid,
             )
@@ -139,19 +146,19 @@ async fn name_is_verified_if_the_certificate_has_a_name_of_the_same_kind() {
             (server.tcp_remote(), case.by_address),
             (by_name(&server), case.by_name),
         ] {
-            let what = format!("{} {:?} at {remote}", case.common_name, case.alternatives);
+            let context = format!("{} {:?} at {remote}", case.common_name, case.alt_names);
             let options = Options {
                 remotes: vec![remote],
                 ..options(&server, &client_files)
             };
             if is_trusted {
                 let peer = Peer::synced(options).await;
-                assert_eq!(peer.errors.len(), 0, "{what}: {:?}", peer.errors);
+                assert_eq!(peer.errors.len(), 0, "{context}: {:?}", peer.errors);
             } else {
-                let (error, text) = first_error(options).await;
+                let (error, message) = first_error(options).await;
                 assert!(
                     matches!(error, TlsError::WrongName { .. }),
-                    "{what}: {text}"
+                    "{context}: {message}"
                 );
             }
         }
@@ -159,7 +166,7 @@ async fn name_is_verified_if_the_certificate_has_a_name_of_the_same_kind() {
 }
 
 #[tokio::test]
-async fn an_untrusted_peer_gives_an_error_with_the_reason() {
+async fn untrusted_peer_error_includes_reason() {
     let authority = Authority::new("authority").unwrap();
     let other_name = Authority::new("stranger").unwrap();
     let same_name = Authority::new("authority").unwrap();
@@ -168,8 +175,8 @@ async fn an_untrusted_peer_gives_an_error_with_the_reason() {
     let server = serve(&server_files);
 
     for other in [&other_name, &same_name] {
-        // The server's certificate is from another authority than we expect.
-        let (error, text) = first_error(options(
+        // The server's certificate is signed by a CA that the client does not trust.
+        let (error, message) = first_error(options(
             &server,
             &TlsFiles {
                 ca_cert: other.certificate(),
@@ -177,10 +184,13 @@ async fn an_untrusted_peer_gives_an_error_with_the_reason() {
             },
         ))
         .await;
-        assert!(matches!(error, TlsError::UnknownAuthority { .. }), "{text}");
-        assert!(text.contains("authority.pem"), "{text}");
-        // Our certificate is from another authority than the server expects.
-        let (error, text) = first_error(options(
+        assert!(
+            matches!(error, TlsError::UnknownAuthority { .. }),
+            "{message}"
+        );
+        assert!(message.contains("authority.pem"), "{message}");
+        // The client's certificate is signed by a CA that the server does not trust.
+        let (error, message) = first_error(options(
             &server,
             &TlsFiles {
                 ca_cert: authority.certificate(),
@@ -188,7 +198,7 @@ async fn an_untrusted_peer_gives_an_error_with_the_reason() {
             },
         ))
         .await;
-        assert!(is_refused(&error), "{text}");
+        assert!(is_refused(&error), "{message}");
     }
 
     for (validity, expected) in [
@@ -196,27 +206,27 @@ async fn an_untrusted_peer_gives_an_error_with_the_reason() {
         (Validity::NotYet, "not valid yet"),
     ] {
         let bad = authority
-            .issue("bad", "bad", Some(ADDRESS), Key::EcPkcs8, validity)
+            .issue("bad", "bad", Some(LOCALHOST_SANS), Key::EcPkcs8, validity)
             .unwrap();
-        let (error, text) = first_error(options(&serve(&bad), &client_files)).await;
+        let (error, message) = first_error(options(&serve(&bad), &client_files)).await;
         assert!(
             matches!(error, TlsError::Expired(_) | TlsError::NotYetValid(_)),
-            "{text}"
+            "{message}"
         );
-        assert!(text.contains(expected), "{text}");
-        let (error, text) = first_error(options(&server, &bad)).await;
-        assert!(is_refused(&error), "{text}");
+        assert!(message.contains(expected), "{message}");
+        let (error, message) = first_error(options(&server, &bad)).await;
+        assert!(is_refused(&error), "{message}");
     }
 }
 
-/// Returns whether the server rejected the client. The TLS alert may be lost if the server closes
-/// the connection with our first request unread.
+/// Returns `true` if the server rejected the client. The TLS alert may be lost if the server closes
+/// the connection before reading our first request.
 fn is_refused(error: &TlsError) -> bool {
     matches!(error, TlsError::Refused { .. } | TlsError::Dropped(_))
 }
 
 #[tokio::test]
-async fn server_without_tls_and_client_without_files_are_named() {
+async fn plaintext_server_and_missing_tls_files_are_reported() {
     let authority = Authority::new("authority").unwrap();
     let client_files = issue_valid(&authority, "client");
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
@@ -243,15 +253,15 @@ async fn server_without_tls_and_client_without_files_are_named() {
         "{:?}",
         peer.errors
     );
-    let (error, text) = first_error(plain).await;
+    let (error, message) = first_error(plain).await;
     assert!(
         matches!(error, TlsError::Handshake(_) | TlsError::Io(_)),
-        "{text}"
+        "{message}"
     );
 }
 
 #[tokio::test]
-async fn error_for_a_bad_file_names_the_file_but_not_its_content() {
+async fn bad_file_errors_do_not_leak_file_contents() {
     let authority = Authority::new("authority").unwrap();
     let client_files = issue_valid(&authority, "client");
     let server_files = issue_valid(&authority, "server");
@@ -289,25 +299,25 @@ async fn error_for_a_bad_file_names_the_file_but_not_its_content() {
     for (change, expected) in cases {
         let mut files = client_files.clone();
         change(&mut files, &server_files);
-        let (error, text) = first_error(options(&server, &files)).await;
-        assert!(text.contains(expected), "{text}");
-        assert!(!format!("{error:?} {text}").contains(secret));
+        let (error, message) = first_error(options(&server, &files)).await;
+        assert!(message.contains(expected), "{message}");
+        assert!(!format!("{error:?} {message}").contains(secret));
     }
 
     // Truncate the certificate.
     let pem = fs::read_to_string(&client_files.certificate).unwrap();
     fs::write(&client_files.certificate, &pem[..pem.len() / 2]).unwrap();
-    let (error, text) = first_error(options(&server, &client_files)).await;
-    assert!(matches!(error, TlsError::Unusable { .. }), "{text}");
-    assert!(text.contains("is not well-formed PEM"), "{text}");
+    let (error, message) = first_error(options(&server, &client_files)).await;
+    assert!(matches!(error, TlsError::Unusable { .. }), "{message}");
+    assert!(message.contains("is not well-formed PEM"), "{message}");
 }
 
 #[tokio::test]
-async fn certificate_that_expired_heals_when_it_is_renewed_on_either_side() {
+async fn client_connects_once_expired_certificates_are_renewed() {
     let authority = Authority::new("authority").unwrap();
     let issue = |file, validity| {
         authority
-            .issue(file, file, Some(ADDRESS), Key::EcPkcs8, validity)
+            .issue(file, file, Some(LOCALHOST_SANS), Key::EcPkcs8, validity)
             .unwrap()
     };
     let client_files = issue("client", Validity::Expired);
@@ -340,7 +350,7 @@ async fn certificate_that_expired_heals_when_it_is_renewed_on_either_side() {
 }
 
 #[tokio::test]
-async fn certificates_of_ovs_pki_are_good() {
+async fn ovs_pki_certificates_are_accepted() {
     let directory = tempfile::tempdir().unwrap();
     let pki = |arguments: &[&str]| {
         let output = Command::new("ovs-pki")

@@ -1,4 +1,4 @@
-//! Transactions that commit, and the errors of those that fail.
+//! Tests OVSDB transactions against a real server, covering results, ordering and error reporting.
 
 use neighsteer::ovsdb::{
     Clause, ErrorKind, Event, Function, MonitorCondition, Mutator, Operation, OperationResult,
@@ -10,14 +10,14 @@ use tokio::time::timeout;
 use crate::peer::{DEADLINE, Peer, binding, southbound};
 
 #[tokio::test]
-async fn rows_that_are_written_are_queued_before_the_answer() {
+async fn updates_are_queued_before_transaction_reply() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
     let (uuid, insert) = binding(datapath, "rtoe-GR_a", "10.0.0.1");
     let results = peer.client.transact(&[insert]).await.unwrap();
     assert_eq!(results, [OperationResult::Inserted(uuid)]);
-    // A deadline of zero: the event is there already, or the test fails.
+    // Use a zero timeout, because the event must already be queued.
     let event = timeout(std::time::Duration::ZERO, peer.monitor.next()).await;
     let Ok(Some(Event::Changes(batch))) = event else {
         panic!("{event:?}");
@@ -30,7 +30,7 @@ async fn rows_that_are_written_are_queued_before_the_answer() {
 }
 
 #[tokio::test]
-async fn updates_mutations_and_deletions_reach_a_client_on_tcp() {
+async fn tcp_client_receives_updates_mutations_and_deletions() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let writer = Peer::synced(southbound(&server)).await;
     let mut reader = Peer::synced(Options {
@@ -73,7 +73,7 @@ async fn updates_mutations_and_deletions_reach_a_client_on_tcp() {
 }
 
 #[tokio::test]
-async fn select_and_wait_see_the_rows_that_match() {
+async fn select_and_wait_operate_on_matching_rows() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
@@ -119,11 +119,11 @@ async fn select_and_wait_see_the_rows_that_match() {
 }
 
 #[tokio::test]
-async fn duplicate_in_an_index_undoes_everything_and_names_both_rows() {
+async fn index_violation_rolls_back_and_reports_both_rows() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
-    let present = peer.bind(datapath, &["rtoe-GR_a"]).await[0];
+    let existing = peer.bind(datapath, &["rtoe-GR_a"]).await[0];
     let (good, insert) = binding(datapath, "rtoe-GR_b", "10.0.0.1");
     let (bad, duplicate) = binding(datapath, "rtoe-GR_a", "10.0.0.1");
     let error = peer
@@ -146,14 +146,14 @@ async fn duplicate_in_an_index_undoes_everything_and_names_both_rows() {
         (None, ErrorKind::ConstraintViolation)
     );
     let details = cause.details.as_deref().unwrap();
-    let named = [present, bad, good].map(|row| details.contains(&row.to_string()));
-    assert_eq!(named, [true, true, false], "{details}");
+    let is_mentioned = [existing, bad, good].map(|row| details.contains(&row.to_string()));
+    assert_eq!(is_mentioned, [true, true, false], "{details}");
     peer.until(|peer| !peer.rows.is_empty()).await;
     assert_eq!(peer.joined_values("logical_port"), "rtoe-GR_a");
 }
 
 #[tokio::test]
-async fn error_names_the_row_with_a_dangling_reference() {
+async fn dangling_reference_error_identifies_row() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let (bad, insert) = binding(Uuid::random(), "rtoe-GR_a", "10.0.0.1");
@@ -166,7 +166,7 @@ async fn error_names_the_row_with_a_dangling_reference() {
 }
 
 #[tokio::test]
-async fn insert_with_an_existing_uuid_is_recognised() {
+async fn duplicate_uuid_is_reported() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
@@ -183,13 +183,14 @@ async fn insert_with_an_existing_uuid_is_recognised() {
 }
 
 #[tokio::test]
-async fn many_transactions_in_flight_are_executed_in_order() {
+async fn pipelined_transactions_execute_in_order() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
     let uuid = peer.bind(datapath, &["a"]).await[0];
 
-    // 200 exceeds the limit of transactions in flight. A task's first poll queues its transaction.
+    // Spawn more transactions than the in-flight limit allows. Each task queues its transaction
+    // when it is first polled.
     let tasks: Vec<_> = (0..200_i64)
         .map(|number| {
             let client = peer.client.clone();
@@ -212,7 +213,7 @@ async fn many_transactions_in_flight_are_executed_in_order() {
 }
 
 #[tokio::test]
-async fn malformed_operation_fails_alone_and_not_the_connection() {
+async fn malformed_operation_does_not_close_connection() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     for operation in [
@@ -236,7 +237,7 @@ async fn malformed_operation_fails_alone_and_not_the_connection() {
 }
 
 #[tokio::test]
-async fn transactions_have_a_connection_of_their_own_if_configured() {
+async fn dedicated_writer_uses_separate_connection() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(Options {
         dedicated_writer: true,
@@ -247,7 +248,7 @@ async fn transactions_have_a_connection_of_their_own_if_configured() {
     for round in 1..=2_usize {
         let datapath = peer.datapath().await;
         let (good, insert) = binding(datapath, &round.to_string(), "10.0.0.1");
-        // A request on the other connection, with an id that a transaction has as well.
+        // Send a request on the monitor connection whose ID collides with a transaction's.
         let condition = Clause::new("logical_port", Function::NotEqual, format!("-{round}"));
         let number = peer
             .client

@@ -1,4 +1,5 @@
-//! Changes columns of every type at random, and compares the client's cache with the database.
+//! Makes random changes to columns of every OVSDB type, and checks that the client's cache stays in
+//! sync with the database.
 
 use std::{collections::BTreeMap, fs};
 
@@ -11,7 +12,7 @@ use crate::peer::{DEADLINE, Peer};
 
 const ATOMS: [&str; 5] = ["integer", "real", "boolean", "string", "uuid"];
 
-/// Bounds on the number of values: a scalar, an optional one, a set, a set that is never empty.
+/// Column shapes as `(name, min, max)`: a scalar, an optional value, a set and a non-empty set.
 const SHAPES: [(&str, u64, Option<u64>); 4] = [
     ("one", 1, Some(1)),
     ("optional", 0, Some(1)),
@@ -19,8 +20,8 @@ const SHAPES: [(&str, u64, Option<u64>); 4] = [
     ("some", 1, Some(8)),
 ];
 
-/// Builds a table with every atom in every shape, and every pair of atoms as an optional pair and a
-/// map.
+/// Builds a schema with a column for every atomic type and shape, plus an optional pair and a map
+/// for every key/value type combination. Also returns the column names.
 fn schema() -> (serde_json::Value, Vec<String>) {
     let mut columns = serde_json::Map::new();
     let mut add = |name: String, key: &str, value: Option<&str>, min, max: Option<u64>| {
@@ -51,7 +52,7 @@ fn schema() -> (serde_json::Value, Vec<String>) {
     (schema, names)
 }
 
-/// Picks one of a few values, which include the type's default.
+/// Picks a random value from a small pool that includes the type's default.
 fn atom(kind: &str, random: &mut fastrand::Rng) -> neighsteer::ovsdb::Atom {
     let number = random.i64(-2..3);
     match kind {
@@ -84,14 +85,14 @@ fn datum(column: &str, random: &mut fastrand::Rng) -> Datum {
 }
 
 #[tokio::test]
-async fn cache_equals_the_database_after_random_changes_of_every_type() {
+async fn cache_matches_database_after_random_changes() {
     let (schema, columns) = schema();
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("types.ovsschema");
     fs::write(&path, schema.to_string()).unwrap();
     let mut server = DatabaseServer::start(&path).unwrap();
 
-    // The schema marks no table as a root, so the server keeps unreferenced rows.
+    // The schema does not declare any root tables, so unreferenced rows are not garbage collected.
     let table = TableRequest::new("Thing", columns.iter().map(String::as_str));
     let request = MonitorRequest::new().table(table);
     let options = Options::new(vec![server.remote()], "Types", request.clone());

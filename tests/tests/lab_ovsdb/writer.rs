@@ -1,4 +1,5 @@
-//! Inserts rows during a fault, and checks afterwards which of them the database has.
+//! A background writer for fault tests. It keeps inserting rows while a fault is injected, so that
+//! the reported outcomes can be checked against the database afterwards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,14 +11,14 @@ use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
 use crate::peer::{DEADLINE, Peer, binding};
 
-/// A task that inserts one binding after the other.
+/// A task that inserts bindings in a loop.
 pub(crate) struct Writer {
     stop: watch::Sender<bool>,
     task: JoinHandle<Written>,
     pub(crate) committed: watch::Receiver<usize>,
 }
 
-/// The outcomes of the inserts.
+/// Records which inserts were committed and which are known to have failed.
 pub(crate) struct Written {
     datapath: Uuid,
     committed: BTreeSet<Uuid>,
@@ -63,8 +64,8 @@ impl Writer {
     /// Waits for five more commits.
     pub(crate) async fn wait_for_commits(&mut self) {
         let target = *self.committed.borrow() + 5;
-        let waited = timeout(DEADLINE, self.committed.wait_for(|count| *count >= target));
-        waited.await.expect("commits in time").unwrap();
+        let wait = timeout(DEADLINE, self.committed.wait_for(|count| *count >= target));
+        wait.await.expect("timed out waiting for commits").unwrap();
     }
 
     pub(crate) async fn stop(self) -> Written {
@@ -73,13 +74,15 @@ impl Writer {
     }
 }
 
-/// Checks that the server in `options` has every committed row and no refused row, and that `peer`
-/// has the same rows.
+/// Asserts that the database contains every committed row and none of the rejected ones, and that
+/// `peer` converges on the same rows.
 pub(crate) async fn check(peer: &mut Peer, written: &Written, options: Options) {
-    let checked = timeout(DEADLINE, async {
-        // Commit a marker last. A snapshot with the marker has all earlier commits too.
+    let fetch_rows = timeout(DEADLINE, async {
+        // Commit a final marker row. Any snapshot that contains it also contains all earlier
+        // commits.
         let marker = loop {
-            // Use a new name, because an earlier attempt may have committed and lost its reply.
+            // Use a fresh name, because an earlier attempt may have committed even though its reply
+            // was lost.
             let name = format!("marker{}", fastrand::u64(..));
             let (uuid, insert) = binding(written.datapath, &name, "10.0.0.2");
             match peer.client.transact(&[insert]).await {
@@ -88,7 +91,8 @@ pub(crate) async fn check(peer: &mut Peer, written: &Written, options: Options) 
             }
         };
         loop {
-            // A resumed leader may briefly act as the leader still, and serve stale rows.
+            // A former leader may briefly keep acting as leader after it is resumed, and serve
+            // stale rows.
             if let Ok(snapshot) = Snapshot::fetch_with(options.clone()).await {
                 let rows: BTreeMap<_, _> = snapshot
                     .rows("MAC_Binding")
@@ -101,12 +105,14 @@ pub(crate) async fn check(peer: &mut Peer, written: &Written, options: Options) 
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
-    let rows = checked.await.expect("a commit and a snapshot in time");
+    let rows = fetch_rows
+        .await
+        .expect("timed out waiting for the marker row");
     peer.until(|peer| peer.rows == rows).await;
     for uuid in &written.committed {
-        assert!(rows.contains_key(uuid), "a committed row is lost");
+        assert!(rows.contains_key(uuid), "committed row is missing");
     }
     for uuid in &written.changed_nothing {
-        assert!(!rows.contains_key(uuid), "a refused row is there");
+        assert!(!rows.contains_key(uuid), "rejected row was committed");
     }
 }

@@ -14,18 +14,18 @@ use neighsteer::ovsdb::{
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer, schema::Schema};
 use tokio::{sync::oneshot, task::JoinHandle, time::timeout_at};
 
-/// The max time for the database to reach the expected state.
+/// How long to wait for the database to reach the expected state.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time between two reads of the database.
+/// How often the database is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A part of the agent whose event loop the test drives.
+/// An agent component whose event loop is driven by the test.
 pub trait Part: Send + 'static {
     /// Runs one iteration of the loop. Returns the error if the connection was lost. Cancel-safe.
     fn step(&mut self) -> impl Future<Output = Option<Arc<SessionError>>> + Send;
 }
 
-/// The part of the agent under test, with the rules that its rows must meet.
+/// The component under test, together with the invariants its rows must satisfy.
 pub trait Subject {
     type Part: Part;
     type Row;
@@ -34,30 +34,31 @@ pub trait Subject {
     const DATABASE: &'static str;
     const TABLE: &'static str;
 
-    /// Returns the request for all rows of the table that the part writes.
+    /// Returns a request for every row in the table the component writes to.
     fn table() -> TableRequest;
     fn read(uuid: Uuid, row: &Row) -> Self::Row;
-    /// Connects a client that only writes.
+    /// Connects a write-only client.
     async fn writer(remote: Remote) -> Client;
 
     fn part(&mut self) -> &mut Self::Part;
-    /// Returns whether the part has no pending work.
+    /// Returns `true` if the component has no pending work.
     fn is_idle(&self) -> bool;
-    /// Computes the outstanding writes from `rows`, without the part's own state.
+    /// Computes the outstanding writes from `rows`, independently of the component's internal
+    /// state.
     fn missing_writes(&self, rows: &[Self::Row]) -> Vec<Self::Operation>;
-    /// Asserts the invariants of the converged rows.
+    /// Checks the invariants that must hold after convergence.
     fn check(&self, rows: &[Self::Row]);
     fn describe(&self) -> String;
 }
 
-/// A part of the agent on one ovsdb-server, or on a cluster of them.
+/// An agent component connected to a standalone or clustered ovsdb-server.
 pub struct OnServer<T, S = DatabaseServer> {
     pub server: S,
     /// The remotes that the test reads the database from.
     pub readers: Vec<Remote>,
-    /// The test's own client, which acts as another program.
+    /// The test's own client, used to simulate other programs.
     pub writer: Client,
-    /// How often the part has lost its connection.
+    /// Number of times the component has been disconnected.
     pub lost: usize,
     subject: T,
 }
@@ -93,8 +94,8 @@ pub fn cluster<T: Subject>(schema: Schema) -> (Cluster, Vec<Remote>) {
 }
 
 impl<T: Subject> OnServer<T, Cluster> {
-    /// Reads from and writes to the server that leads now.
-    pub async fn follow_the_leader(&mut self) {
+    /// Points the test's readers and writer at the current leader.
+    pub async fn reconnect_to_leader(&mut self) {
         let leader = self.server.leader().unwrap();
         let remote = self.server.members[leader].remote();
         self.readers = vec![remote.clone()];
@@ -147,38 +148,43 @@ impl<T: Subject, S> OnServer<T, S> {
     pub async fn run_until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
         while !condition(self) {
-            assert!(Instant::now() < deadline, "no {what}: {}", self.describe());
+            assert!(
+                Instant::now() < deadline,
+                "timed out waiting for {what}: {}",
+                self.describe()
+            );
             // The condition may become true without an event, so poll it too.
             let _ = timeout_at((Instant::now() + POLL_INTERVAL).into(), self.turn()).await;
         }
     }
 
-    /// Runs the agent's loop until no write is missing, then checks and returns the rows.
+    /// Runs the agent's loop until no writes are outstanding, then validates and returns the rows.
     pub async fn converge(&mut self) -> Vec<T::Row> {
         let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
         loop {
             self.run_for(POLL_INTERVAL).await;
-            let mut left = Vec::new();
+            let mut outstanding = Vec::new();
             if self.is_idle() {
                 let rows = self.rows().await;
-                left = self.missing_writes(&rows);
-                if left.is_empty() {
+                outstanding = self.missing_writes(&rows);
+                if outstanding.is_empty() {
                     self.check(&rows);
                     return rows;
                 }
             }
             assert!(
                 Instant::now() < deadline,
-                "{} rows to write, the first {:?}: {}",
-                left.len(),
-                left.first(),
+                "{} writes still outstanding, starting with {:?}: {}",
+                outstanding.len(),
+                outstanding.first(),
                 self.describe()
             );
         }
     }
 }
 
-/// Runs another agent's part in a task. The sender stops the task, which returns the part.
+/// Spawns a task that drives a second agent's component. Signalling the returned sender stops the
+/// task, which then hands the component back.
 pub fn run_in_background<P: Part>(mut part: P) -> (oneshot::Sender<()>, JoinHandle<P>) {
     let (stop, mut stopped) = oneshot::channel();
     let task = tokio::spawn(async move {

@@ -1,4 +1,5 @@
-//! Which static bindings remain when the gate is off, or the agent is paused or has exited.
+//! Tests which static bindings are kept or removed when the feature gate is turned off, the agent
+//! is paused or exits, or `cleanup` runs.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use neighsteer_tests::{
     tools::stdout,
 };
 
-use super::support::{Nodes, PAST_THE_BOUND};
+use super::support::{Nodes, ZERO_ROW_LIMIT};
 use crate::rig::{Rig, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -16,20 +17,20 @@ fn start() -> Nodes {
     Nodes::on(Rig::build(Lab::builder(), 3, &[]), 2)
 }
 
-fn wait_until_none_is_left(nodes: &Nodes) {
+fn wait_for_rows_deleted(nodes: &Nodes) {
     eventually("our static bindings to be deleted", || {
-        let left = nodes.written();
-        if left.is_empty() {
+        let remaining = nodes.written();
+        if remaining.is_empty() {
             Ok(())
         } else {
-            Err(format!("{left:?}; {}", nodes.rig.status()["nodes"]))
+            Err(format!("{remaining:?}; {}", nodes.rig.status()["nodes"]))
         }
     });
     nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
-fn rows_outlive_the_agent_and_cleanup_takes_ours_away() {
+fn rows_outlive_agent_until_cleanup() {
     let nodes = start();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -46,18 +47,18 @@ fn rows_outlive_the_agent_and_cleanup_takes_ours_away() {
 }
 
 #[test]
-fn an_agent_that_starts_with_the_gate_off_takes_our_rows_away() {
+fn starting_with_gate_off_deletes_our_rows() {
     let nodes = start();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     agent.terminate(DEADLINE).unwrap();
     let directory = nodes.manifests.directory().to_str().unwrap();
     let _agent = nodes.rig.agent(&["--nodes", directory]);
-    wait_until_none_is_left(&nodes);
+    wait_for_rows_deleted(&nodes);
 }
 
 #[test]
-fn an_agent_with_the_gate_off_and_keep_rows_deletes_no_row() {
+fn keep_rows_preserves_rows_with_gate_off() {
     let nodes = start();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -65,19 +66,19 @@ fn an_agent_with_the_gate_off_and_keep_rows_deletes_no_row() {
     let directory = nodes.manifests.directory().to_str().unwrap();
 
     for flags in [&["--keep-rows", "--nodes", directory][..], &["--keep-rows"]] {
-        let mut keeper = nodes.rig.agent(flags);
+        let mut keep_rows_agent = nodes.rig.agent(flags);
         nodes
             .rig
-            .wait_until_status("rows that are known", |status| {
+            .wait_until_status("static rows to sync", |status| {
                 let rows = &status["nodes"]["static_rows"];
-                let known = status["nodes"]["keep_rows"] == true && rows["synced"] == true;
-                known && rows["rows"].as_u64() > Some(0)
+                let synced = status["nodes"]["keep_rows"] == true && rows["synced"] == true;
+                synced && rows["rows"].as_u64() > Some(0)
             });
         assert_eq!(nodes.written(), nodes.wanted(), "{flags:?}");
         stdout(&mut nodes.rig.query(&["pause"]));
         stdout(&mut nodes.rig.query(&["resume"]));
         assert_eq!(nodes.written(), nodes.wanted(), "{flags:?}, paused");
-        keeper.terminate(DEADLINE).unwrap();
+        keep_rows_agent.terminate(DEADLINE).unwrap();
     }
 
     let mut dry_run = nodes.rig.command(&["agent"]);
@@ -86,22 +87,22 @@ fn an_agent_with_the_gate_off_and_keep_rows_deletes_no_row() {
     assert!(!output.contains("delete"), "{output}");
     // Without `--keep-rows`, the agent recognises its rows and deletes them.
     let _agent = nodes.rig.agent(&[]);
-    wait_until_none_is_left(&nodes);
+    wait_for_rows_deleted(&nodes);
 }
 
 #[test]
-fn a_paused_agent_has_no_rows_and_a_resumed_one_has_them_again() {
+fn pause_deletes_rows_and_resume_restores_them() {
     let nodes = start();
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     stdout(&mut nodes.rig.query(&["pause"]));
-    wait_until_none_is_left(&nodes);
+    wait_for_rows_deleted(&nodes);
     stdout(&mut nodes.rig.query(&["resume"]));
     nodes.wait_for_static_rows();
 }
 
 #[test]
-fn a_dry_run_lists_the_planned_rows_and_writes_none() {
+fn dry_run_lists_planned_rows_without_writing() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
     let nodes = Nodes::on(Rig::build(builder, 3, &[]), 2);
     let dry_run = |extra_flags: &[&str]| {
@@ -117,7 +118,7 @@ fn a_dry_run_lists_the_planned_rows_and_writes_none() {
     assert_eq!(rows(&planned), nodes.wanted().len(), "{planned}");
     assert_eq!(planned["nodes"]["strategy"], "static");
 
-    let planned = dry_run(&PAST_THE_BOUND);
+    let planned = dry_run(&ZERO_ROW_LIMIT);
     assert_eq!(rows(&planned), 0, "{planned}");
     assert_eq!(planned["nodes"]["strategy"], "asked");
     assert!(nodes.written().is_empty());
@@ -125,6 +126,6 @@ fn a_dry_run_lists_the_planned_rows_and_writes_none() {
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     assert_eq!(rows(&dry_run(&[])), 0);
-    // Past the bound, all rows would be deleted.
-    assert_eq!(rows(&dry_run(&PAST_THE_BOUND)), nodes.wanted().len());
+    // When the row limit is exceeded, the plan is to delete every row.
+    assert_eq!(rows(&dry_run(&ZERO_ROW_LIMIT)), nodes.wanted().len());
 }

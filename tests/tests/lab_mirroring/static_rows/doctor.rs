@@ -1,4 +1,4 @@
-//! The checks of `neighsteer doctor` for different flags of the agent.
+//! Tests what `neighsteer doctor` reports for various combinations of agent flags.
 
 use std::path::Path;
 
@@ -25,13 +25,13 @@ fn doctor(rig: &Rig, flags: &[&str]) -> (Option<i32>, Vec<[String; 3]>) {
 fn with_verdict(verdict: &str, checks: &[[String; 3]]) -> Vec<[String; 2]> {
     checks
         .iter()
-        .filter(|check| check[1] == verdict)
+        .filter(|[_, actual, _]| actual == verdict)
         .map(|[check, _, found]| [check.clone(), found.clone()])
         .collect()
 }
 
 #[test]
-fn doctor_passes_on_a_node_that_meets_all_requirements() {
+fn doctor_passes_on_healthy_node() {
     let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[]), 2);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -39,17 +39,21 @@ fn doctor_passes_on_a_node_that_meets_all_requirements() {
     assert_eq!(code, Some(0), "{checks:?}");
     assert_eq!(with_verdict("error", &checks), [[""; 2]; 0]);
     assert_eq!(with_verdict("warning", &checks), [[""; 2]; 0]);
-    let known = nodes.peers.len() + 1;
-    let wanted = [
+    let node_count = nodes.peers.len() + 1;
+    let expected = [
         "nodes".to_owned(),
-        format!("read {known} nodes and 0 UplinkStates"),
+        format!("read {node_count} nodes and 0 UplinkStates"),
     ];
-    assert!(with_verdict("ok", &checks).contains(&wanted), "{checks:?}");
+    assert!(
+        with_verdict("ok", &checks).contains(&expected),
+        "{checks:?}"
+    );
 }
 
 #[test]
-fn doctor_names_the_agents_flags_that_have_no_effect() {
-    // The flows of a frozen agent expire, and the routers then need the fan-out.
+fn doctor_reports_ineffective_agent_flags() {
+    // The agent's flows expire while it is stopped, so the routers need the fan-out to fall back
+    // on.
     let nodes = Nodes::on(Rig::on(Lab::builder().udns(1).start().unwrap()), 1);
     let agent = nodes.agent(&["--datapath", "none"]);
     nodes
@@ -60,7 +64,7 @@ fn doctor_names_the_agents_flags_that_have_no_effect() {
         let (code, checks) = doctor(&nodes.rig, &[&STEER[..], flags].concat());
         assert_eq!(code, Some(1), "{flags:?}: {checks:?}");
         let errors = with_verdict("error", &checks);
-        let is_expected = |error: &[String; 2]| error[0] == check && error[1].contains(reason);
+        let is_expected = |[name, finding]: &[String; 2]| name == check && finding.contains(reason);
         assert!(errors.iter().any(is_expected), "{flags:?}: {errors:?}");
         assert_eq!(errors.len(), 1, "expected only one error: {errors:?}");
     };

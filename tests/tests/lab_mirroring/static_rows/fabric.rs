@@ -1,5 +1,5 @@
-//! Static bindings wait until the wire has confirmed a node's MAC: a fabric may answer for all
-//! nodes with its own.
+//! Tests that static bindings are only written once a node's MAC has been confirmed on the wire.
+//! Some fabrics reply on behalf of every node with their own MAC.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -12,18 +12,19 @@ use neighsteer_tests::lab::{BRIDGE, FlowSet, Lab, Network, node_manifest};
 use super::support::Nodes;
 use crate::rig::{Rig, TIMEOUT};
 
-/// Waits until the agent steers, has read `known` nodes, and has no static binding left to write.
-fn wait_until_idle(nodes: &Nodes, known: usize) {
+/// Waits until the agent is steering, has read `node_count` nodes and has no pending static binding
+/// writes.
+fn wait_until_idle(nodes: &Nodes, node_count: usize) {
     nodes.rig.wait_until_status("an idle agent", |status| {
         let source = &status["nodes"]["source"];
         let rows = &status["nodes"]["static_rows"];
         let is_idle = rows["synced"] == true && rows["waiting"] == false && rows["in_flight"] == 0;
-        status["settled"] == true && source["nodes"]["known"] == known && is_idle
+        status["settled"] == true && source["nodes"]["known"] == node_count && is_idle
     });
     nodes.rig.lab.sync().unwrap();
 }
 
-/// Pings all addresses at once, five times a second. None may be lost.
+/// Pings all addresses concurrently, five times a second, and asserts that there is no packet loss.
 fn ping_all(lab: &Lab, network: Network, addresses: [IpAddr; 2], count: u32) {
     let pings = addresses.map(|ip| {
         let mut ping = lab.pod_netns(network).command("ping");
@@ -42,8 +43,9 @@ fn ping_all(lab: &Lab, network: Network, addresses: [IpAddr; 2], count: u32) {
     }
 }
 
-/// Adds a node that the next hop answers for. Nothing on the wire has the MAC of its Node object.
-fn add_far_node(nodes: &Nodes) -> [IpAddr; 2] {
+/// Adds a node that is proxied by the next hop. The MAC in its Node object never appears on the
+/// wire.
+fn add_proxied_node(nodes: &Nodes) -> [IpAddr; 2] {
     let ipv4 = Ipv4Addr::new(172, 18, 1, 9);
     let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 1, 9);
     let addresses = [ipv4.into(), ipv6.into()];
@@ -56,14 +58,14 @@ fn add_far_node(nodes: &Nodes) -> [IpAddr; 2] {
 }
 
 #[test]
-fn a_fabric_that_answers_for_nodes_with_its_own_mac_costs_no_ping_and_opens_no_incident() {
+fn proxying_fabric_causes_no_packet_loss_or_incident() {
     let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[1, 2]), 0);
     let lab = &nodes.rig.lab;
-    let addresses = add_far_node(&nodes);
+    let addresses = add_proxied_node(&nodes);
 
     let mut agent = nodes.agent(&[]);
     wait_until_idle(&nodes, 2);
-    // The pings take longer than `old-mac` needs to open.
+    // Ping for longer than it would take an `old-mac` incident to open.
     ping_all(lab, Network(1), addresses, 50);
     let status = nodes.rig.status();
     assert!(
@@ -79,17 +81,17 @@ fn a_fabric_that_answers_for_nodes_with_its_own_mac_costs_no_ping_and_opens_no_i
 }
 
 #[test]
-fn an_observer_finds_no_old_mac_in_a_node_object_behind_such_a_fabric() {
+fn observer_does_not_report_old_mac_for_proxied_node() {
     let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[0]), 0);
     let lab = &nodes.rig.lab;
     lab.set_flows(FlowSet::Legacy).unwrap();
-    let addresses = add_far_node(&nodes);
+    let addresses = add_proxied_node(&nodes);
     let directory = nodes.manifests.directory().to_str().unwrap();
     let _agent = nodes.rig.agent(&["--nodes", directory]);
     nodes.rig.wait_until_status("both nodes", |status| {
         status["nodes"]["source"]["nodes"]["known"] == 2
     });
-    // The pings take longer than `old-mac` needs to open.
+    // Ping for longer than it would take an `old-mac` incident to open.
     ping_all(lab, Network::DEFAULT, addresses, 50);
     let status = nodes.rig.status();
     assert!(
@@ -99,7 +101,7 @@ fn an_observer_finds_no_old_mac_in_a_node_object_behind_such_a_fabric() {
 }
 
 #[test]
-fn all_nodes_get_static_rows_once_a_router_has_resolved_one_to_its_own_mac() {
+fn confirming_one_node_enables_static_rows_for_all() {
     let mut nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[2]), 0);
     for number in [1, 2] {
         let peer = nodes.rig.lab.add_peer_node(number).unwrap();
@@ -109,8 +111,8 @@ fn all_nodes_get_static_rows_once_a_router_has_resolved_one_to_its_own_mac() {
     let _agent = nodes.agent(&[]);
     wait_until_idle(&nodes, 3);
     assert_eq!(nodes.written(), [].into());
-    let why = nodes.rig.status()["nodes"]["why"].to_string();
-    assert!(why.contains("their Node object: 4"), "{why}");
+    let reason = nodes.rig.status()["nodes"]["why"].to_string();
+    assert!(reason.contains("their Node object: 4"), "{reason}");
 
     for ip in nodes.peers[0].addresses() {
         nodes.rig.ping(Network(2), ip);
@@ -119,14 +121,14 @@ fn all_nodes_get_static_rows_once_a_router_has_resolved_one_to_its_own_mac() {
 }
 
 #[test]
-fn mirror_all_copies_a_node_only_if_it_gets_no_static_bindings() {
+fn mirror_all_skips_nodes_with_static_bindings() {
     let mut nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[0]), 0);
     let peer = nodes.rig.lab.add_peer_node(1).unwrap();
     nodes.manifests.put(&peer).unwrap();
     let addresses = peer.addresses();
     let mac = peer.mac();
     nodes.peers.push(peer);
-    let behind_fabric = add_far_node(&nodes);
+    let behind_fabric = add_proxied_node(&nodes);
 
     let _agent = nodes.agent(&["--mirror", "all"]);
     wait_until_idle(&nodes, 3);

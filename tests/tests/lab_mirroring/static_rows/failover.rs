@@ -1,4 +1,5 @@
-//! A node's address is claimed by another MAC than its Node object has.
+//! Tests what happens when a node's address is claimed by a MAC that differs from its Node object.
+//! Static bindings must follow a real failover but ignore a forged claim.
 
 use std::{
     net::IpAddr,
@@ -23,7 +24,8 @@ fn start() -> Nodes {
     Nodes::on(Rig::build(Lab::builder(), 2, &[2]), 1)
 }
 
-/// Gives the peer another MAC and announces it, as a bond does. Its Node object stays.
+/// Simulates a bond failover by changing the peer's MAC and announcing it. The Node object is not
+/// updated.
 fn fail_over(nodes: &mut Nodes, mac: Mac) {
     let peer = &mut nodes.peers[0];
     peer.set_mac(mac).unwrap();
@@ -62,15 +64,15 @@ fn wait_for_pings(nodes: &Nodes) {
     }
 }
 
-/// Counts the open incidents that report a failover of static bindings.
+/// Counts the open incidents that report a static binding failover.
 fn failovers(status: &Value) -> usize {
     let incidents = status["incidents"].as_array().into_iter().flatten();
-    let has_followed = |incident: &&Value| {
+    let is_failover = |incident: &&Value| {
         incident["effect"]
             .to_string()
             .contains("its static bindings have")
     };
-    incidents.filter(has_followed).count()
+    incidents.filter(is_failover).count()
 }
 
 /// Waits for one incident for each of the peer's two addresses.
@@ -86,7 +88,7 @@ fn static_rows_follow_a_node_whose_bond_takes_another_mac_and_an_incident_says_s
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     wait_for_pings(&nodes);
-    let old = nodes.peers[0].mac();
+    let old_mac = nodes.peers[0].mac();
 
     let mut stream = nodes.rig.lab.pod_netns(POD).command("ping");
     stream.args([
@@ -114,14 +116,14 @@ fn static_rows_follow_a_node_whose_bond_takes_another_mac_and_an_incident_says_s
     wait_for_failover_incidents(&nodes);
     nodes.wait_for_static_rows();
 
-    fail_over(&mut nodes, old);
+    fail_over(&mut nodes, old_mac);
     nodes.wait_for_static_rows();
     wait_for_pings(&nodes);
     nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
-fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
+fn failover_is_detected_when_first_probe_is_unanswered() {
     let mut nodes = start();
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -138,7 +140,7 @@ fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
         .send_from_outside(&frames, Duration::ZERO)
         .unwrap();
 
-    // One probe sends the claimant three requests.
+    // Each probe sends three ARP requests (EtherType 0x0806) to the new MAC.
     let header = [&NEW_MAC.0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
     eventually("a second probe", || {
         let requests = capture.count(|frame: &[u8]| frame.starts_with(&header));
@@ -153,7 +155,7 @@ fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
 }
 
 #[test]
-fn an_agent_with_an_empty_neighbour_map_keeps_the_rows_that_have_followed_a_failover() {
+fn failover_rows_survive_restart_with_empty_neighbour_map() {
     let mut nodes = start();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -172,7 +174,7 @@ fn an_agent_with_an_empty_neighbour_map_keeps_the_rows_that_have_followed_a_fail
 }
 
 #[test]
-fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
+fn forged_claims_are_ignored_and_probes_are_rate_limited() {
     let nodes = start();
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -211,7 +213,10 @@ fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
     // On a busy machine a reply may take more than one round.
     let probes = capture.count(is_probe) as u64;
     let seconds = started.elapsed().as_secs();
-    assert!(probes <= 3 * (1 + seconds / 2), "{probes} in {seconds} s");
+    assert!(
+        probes <= 3 * (1 + seconds / 2),
+        "{probes} probes in {seconds} s"
+    );
     assert_eq!(lab.static_bindings().unwrap(), rows);
     assert!(lab.ping(POD, ip, PING).unwrap().is_some());
     assert_eq!(failovers(&nodes.rig.status()), 0);

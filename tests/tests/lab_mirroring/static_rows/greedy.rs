@@ -1,4 +1,5 @@
-//! A node's object lists addresses of other hosts.
+//! Tests that a Node object cannot hijack traffic by listing addresses that belong to the gateway
+//! or to other hosts.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -10,21 +11,21 @@ use super::support::Nodes;
 use crate::rig::Rig;
 
 #[test]
-fn a_node_that_lists_the_gateway_and_thousands_of_hosts_takes_none_of_them_away() {
+fn node_object_cannot_claim_other_hosts_addresses() {
     let nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[3]), 2);
-    let listed: Vec<Ipv4Addr> = (20..60)
+    let claimed_ips: Vec<Ipv4Addr> = (20..60)
         .flat_map(|high| (1..=250).map(move |low| Ipv4Addr::new(172, 18, high, low)))
         .collect();
     let mac = Mac([0x02, 0xbb, 0, 0, 0, 1]);
     let mut greedy = node_manifest("greedy", "greedy", mac, GATEWAY_IPV4, GATEWAY_IPV6);
     let addresses = greedy["status"]["addresses"].as_array_mut().unwrap();
     let internal = |ip| json!({"type": "InternalIP", "address": ip});
-    addresses.extend(listed.iter().map(internal));
+    addresses.extend(claimed_ips.iter().map(internal));
     nodes.manifests.write("greedy", &greedy).unwrap();
 
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    let host = IpAddr::V4(listed[7]);
+    let host = IpAddr::V4(claimed_ips[7]);
     nodes.rig.lab.add_external_host(host).unwrap();
     for address in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into(), host] {
         nodes.rig.ping(Network(3), address);

@@ -1,4 +1,5 @@
-//! A node switches to OVN-Kubernetes' own steering and back.
+//! Tests that a node can switch to OVN-Kubernetes' built-in steering and back without losing
+//! connectivity.
 
 use std::{
     net::IpAddr,
@@ -24,7 +25,7 @@ fn wait_for_standing_down(rig: &Rig, wanted: bool) {
     });
 }
 
-/// Waits until `audit` reports exactly these pairs of a network and a kind of row problem.
+/// Waits until `audit` reports exactly the given `(network ID, problem kind)` pairs.
 fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
     let wanted: Vec<_> = wanted
         .iter()
@@ -54,7 +55,7 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
 }
 
 #[test]
-fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour() {
+fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
     let nodes = Nodes::on(Rig::unmanaged(2, &[1]), 1);
     let rig = &nodes.rig;
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
@@ -76,7 +77,7 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         (answered, lost)
     };
     let ((answered, lost), ()) = with_background_task(pings, || {
-        // ovnkube-node starts again with its own gate on.
+        // Simulate ovnkube-node restarting with its own feature gate enabled.
         rig.lab.set_flows(FlowSet::Steering).unwrap();
         wait_for_standing_down(rig, true);
         assert_eq!(rig.our_flows(), Vec::<String>::new());
@@ -88,13 +89,13 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         let nodes_source = nodes.manifests.directory().to_str().unwrap();
         agent = rig.agent(&["--nodes", nodes_source]);
         wait_for_standing_down(rig, true);
-        rig.wait_until_status("rows that are known", |status| {
+        rig.wait_until_status("static rows to sync", |status| {
             status["nodes"]["static_rows"]["synced"] == true
         });
 
         agent.terminate(TIMEOUT).unwrap();
-        let cleaned = rig.run(&["cleanup"]);
-        assert!(cleaned.status.success(), "{cleaned:?}");
+        let cleanup = rig.run(&["cleanup"]);
+        assert!(cleanup.status.success(), "{cleanup:?}");
         wait_for_audit(rig, &[]);
         assert_eq!(nodes.written(), nodes.wanted());
         let insert_row = |id, mac| {
@@ -116,7 +117,7 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         insert_row(2, MAC);
         wait_for_audit(rig, &[]);
 
-        // ovnkube-node restarts with its gate off.
+        // Simulate ovnkube-node restarting with its feature gate disabled.
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
         wait_for_standing_down(rig, false);
         rig.source_learns("172.18.7.8");
@@ -124,5 +125,5 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         assert_eq!(nodes.written(), nodes.wanted());
     });
     assert!(answered > 0);
-    assert_eq!(lost, 0, "of {answered} pings");
+    assert_eq!(lost, 0, "pings were lost ({answered} succeeded)");
 }

@@ -1,4 +1,4 @@
-//! The agent and `cleanup` delete or change only static bindings that neighsteer wrote.
+//! Tests that the agent and `cleanup` only modify or delete static bindings that neighsteer wrote.
 
 use std::{collections::BTreeSet, fs};
 
@@ -19,14 +19,14 @@ fn rows(nodes: &Nodes) -> Vec<StaticBinding> {
     nodes.rig.lab.static_bindings().unwrap()
 }
 
-/// Runs the `ovn-nbctl` command that a message names.
+/// Runs the `ovn-nbctl` command suggested in `message`.
 fn follow_advice(nodes: &Nodes, message: &str) {
     let (_, command) = message.split_once("ovn-nbctl ").unwrap();
     let command = command.split('`').next().unwrap();
     nodes.rig.nbctl(&command.split(' ').collect::<Vec<_>>());
 }
 
-/// Returns the chart's default flags.
+/// Returns the flags that the Helm chart passes by default.
 fn observer_flags(nodes: &Nodes) -> [&str; 6] {
     let manifests = nodes.manifests.directory().to_str().unwrap();
     [
@@ -50,12 +50,12 @@ fn observer(nodes: &Nodes) -> AgentProcess {
 fn wait_until_idle(nodes: &Nodes) {
     eventually("an agent with nothing to write", || {
         let status = nodes.rig.status();
-        let known = &status["nodes"]["static_rows"];
+        let row_status = &status["nodes"]["static_rows"];
         let is_idle = status["settled"] == true
             && status["nodes"]["strategy"].is_string()
-            && known["rows"] == rows(nodes).len()
-            && known["waiting"] == false
-            && known["in_flight"] == 0;
+            && row_status["rows"] == rows(nodes).len()
+            && row_status["waiting"] == false
+            && row_status["in_flight"] == 0;
         if is_idle {
             Ok(())
         } else {
@@ -64,7 +64,7 @@ fn wait_until_idle(nodes: &Nodes) {
     });
 }
 
-fn wait_for_their_gate(nodes: &Nodes, is_on: bool) {
+fn wait_for_upstream_gate(nodes: &Nodes, is_on: bool) {
     nodes
         .rig
         .wait_for_bridge("the expected `standing_down`", |bridge| {
@@ -72,8 +72,8 @@ fn wait_for_their_gate(nodes: &Nodes, is_on: bool) {
         });
 }
 
-/// Inserts rows of node IPs without a mark, as OVN-Kubernetes' gate and earlier releases write
-/// them.
+/// Inserts node IP rows without our ownership mark, as written by OVN-Kubernetes (with its gate on)
+/// and by older releases.
 fn write_unmarked_rows(nodes: &Nodes) {
     for (port, ip, mac) in nodes.wanted() {
         let ip = ip.to_string();
@@ -86,7 +86,7 @@ fn write_unmarked_rows(nodes: &Nodes) {
     }
 }
 
-/// Adds the routes and rows of a masquerade subnet that is not a default one.
+/// Adds routes and static bindings for a non-default masquerade subnet.
 fn add_masquerade_subnet(nodes: &Nodes) {
     for network in nodes.rig.lab.networks() {
         let router = network.gateway_router();
@@ -107,7 +107,8 @@ fn add_masquerade_subnet(nodes: &Nodes) {
     }
 }
 
-/// Writes the state file of a release that marked no rows.
+/// Writes a state file in the format used by older releases, which recorded ports instead of
+/// marking rows.
 fn record_ports(nodes: &Nodes) {
     let ports: Vec<_> = nodes.rig.lab.udns().map(Network::external_port).collect();
     let state =
@@ -118,7 +119,7 @@ fn record_ports(nodes: &Nodes) {
 }
 
 #[test]
-fn an_observer_leaves_the_rows_of_any_masquerade_subnet_and_sends_no_transaction() {
+fn observer_preserves_masquerade_rows_and_never_writes() {
     let nodes = start();
     add_masquerade_subnet(&nodes);
     let before = rows(&nodes);
@@ -135,7 +136,7 @@ fn an_observer_leaves_the_rows_of_any_masquerade_subnet_and_sends_no_transaction
     let log = lab.daemon_log(Daemon::Northbound).unwrap();
     assert!(log.contains("method=\"monitor_cond"), "{log}");
 
-    // The lab itself only sends selects of static bindings.
+    // Ignore the lab's own requests, which only select static bindings.
     let is_from_lab =
         |line: &&str| line.contains("\"select\"") && line.contains("Static_MAC_Binding");
     let is_request = |line: &&str| {
@@ -149,40 +150,41 @@ fn an_observer_leaves_the_rows_of_any_masquerade_subnet_and_sends_no_transaction
         .filter(|line| !is_from_lab(line));
     assert_eq!(sent.collect::<Vec<_>>(), [""; 0]);
 
-    // The routes name the subnet: its rows are not reported either.
+    // The masquerade subnet is detected from the routes, so its rows are not reported as foreign
+    // either.
     let cleanup = nodes.rig.json(&["cleanup", "--dry-run"]);
     assert_eq!(cleanup["static_bindings_deleted"], 0);
     assert_eq!(cleanup["static_bindings_not_ours"], json!([]));
 }
 
 #[test]
-fn an_observer_notices_the_gate_of_ovn_kubernetes_and_leaves_its_rows() {
+fn observer_detects_upstream_gate_and_preserves_its_rows() {
     let nodes = start();
     let lab = &nodes.rig.lab;
     let mut agent = observer(&nodes);
     lab.set_flows(FlowSet::Steering).unwrap();
     write_unmarked_rows(&nodes);
-    let theirs = rows(&nodes);
-    wait_for_their_gate(&nodes, true);
+    let foreign_rows = rows(&nodes);
+    wait_for_upstream_gate(&nodes, true);
     wait_until_idle(&nodes);
-    assert_eq!(rows(&nodes), theirs);
+    assert_eq!(rows(&nodes), foreign_rows);
 
-    // An observer that starts while their gate is on also leaves the rows.
+    // The rows are also preserved if OVN-Kubernetes' gate is already on when the observer starts.
     agent.terminate(TIMEOUT).unwrap();
     let _agent = observer(&nodes);
-    wait_for_their_gate(&nodes, true);
+    wait_for_upstream_gate(&nodes, true);
     let status = nodes.rig.status_command().output().unwrap();
     assert!(status.status.success(), "{status:?}");
-    assert_eq!(rows(&nodes), theirs);
+    assert_eq!(rows(&nodes), foreign_rows);
 
     lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for_their_gate(&nodes, false);
+    wait_for_upstream_gate(&nodes, false);
     wait_until_idle(&nodes);
-    assert_eq!(rows(&nodes), theirs);
+    assert_eq!(rows(&nodes), foreign_rows);
 }
 
 #[test]
-fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() {
+fn rows_overwritten_upstream_are_kept_when_flows_are_missing() {
     let nodes = Nodes::on(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
     let lab = &nodes.rig.lab;
     let mut agent = nodes.agent(&[]);
@@ -196,26 +198,26 @@ fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() 
             .nbctl(&["set", "Static_MAC_Binding", &row.uuid, &mac]);
     }
 
-    let theirs = rows(&nodes);
-    // As after a restart of ovs-vswitchd.
+    let foreign_rows = rows(&nodes);
+    // Clear the flows to simulate an ovs-vswitchd restart.
     lab.ofctl_on("br-ex", &["del-flows"], &[""; 0]).unwrap();
     observer(&nodes).terminate(TIMEOUT).unwrap();
-    assert_eq!(rows(&nodes), theirs);
+    assert_eq!(rows(&nodes), foreign_rows);
 
-    // Name a missing uplink, so that the agent skips the bridge.
+    // Configure a nonexistent uplink so that the agent skips the bridge.
     let uplink = "external_ids:bridge-uplink=gone";
     lab.vsctl(["set", "Bridge", "br-ex", uplink]).unwrap();
     lab.set_flows(FlowSet::Steering).unwrap();
     agent = observer(&nodes);
     assert_eq!(nodes.rig.status()["groups"], json!([]));
-    wait_for_their_gate(&nodes, true);
+    wait_for_upstream_gate(&nodes, true);
     agent.terminate(TIMEOUT).unwrap();
     assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 0);
-    assert_eq!(rows(&nodes), theirs);
+    assert_eq!(rows(&nodes), foreign_rows);
 }
 
 #[test]
-fn after_a_reboot_an_observer_and_cleanup_delete_our_rows_and_no_others() {
+fn only_our_rows_are_deleted_after_reboot() {
     let nodes = start();
     let port = Network(1).external_port();
     nodes
@@ -223,11 +225,11 @@ fn after_a_reboot_an_observer_and_cleanup_delete_our_rows_and_no_others() {
         .lab
         .insert_static_binding(&port, "172.18.9.9", OTHER_MAC)
         .unwrap();
-    let theirs = nodes.written();
+    let foreign_rows = nodes.written();
 
     for by_cleanup in [false, true] {
         let mut agent = nodes.agent(&[]);
-        nodes.wait_for_rows(&(&nodes.wanted() | &theirs));
+        nodes.wait_for_rows(&(&nodes.wanted() | &foreign_rows));
         agent.kill().unwrap();
         nodes.forget_state();
         let _observer = if by_cleanup {
@@ -236,17 +238,17 @@ fn after_a_reboot_an_observer_and_cleanup_delete_our_rows_and_no_others() {
         } else {
             Some(nodes.rig.agent(&[]))
         };
-        nodes.wait_for_rows(&theirs);
+        nodes.wait_for_rows(&foreign_rows);
     }
 
-    let left = &nodes.rig.json(&["cleanup"])["static_bindings_not_ours"];
-    follow_advice(&nodes, left[0]["command"].as_str().unwrap());
+    let remaining = &nodes.rig.json(&["cleanup"])["static_bindings_not_ours"];
+    follow_advice(&nodes, remaining[0]["command"].as_str().unwrap());
     assert_eq!(nodes.written(), BTreeSet::new());
     nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
-fn a_foreign_row_that_is_in_the_way_is_reported_and_stays() {
+fn conflicting_foreign_row_is_reported_and_kept() {
     let nodes = start();
     let port = Network(2).external_port();
     let ip = nodes.peers[0].ipv4();
@@ -274,7 +276,7 @@ fn a_foreign_row_that_is_in_the_way_is_reported_and_stays() {
 }
 
 #[test]
-fn rows_of_an_earlier_release_get_the_mark_and_its_record_ends() {
+fn upgrade_marks_legacy_rows_and_clears_recorded_ports() {
     let nodes = start();
     write_unmarked_rows(&nodes);
     record_ports(&nodes);
@@ -296,7 +298,7 @@ fn rows_of_an_earlier_release_get_the_mark_and_its_record_ends() {
 }
 
 #[test]
-fn rows_of_an_earlier_release_are_deleted_once_the_bridge_has_flows_again() {
+fn legacy_rows_are_deleted_once_flows_are_restored() {
     let nodes = Nodes::on(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
     let lab = &nodes.rig.lab;
     write_unmarked_rows(&nodes);
@@ -319,15 +321,15 @@ fn rows_of_an_earlier_release_are_deleted_once_the_bridge_has_flows_again() {
 }
 
 #[test]
-fn unmarked_rows_are_deleted_only_if_an_earlier_release_recorded_their_ports() {
+fn unmarked_rows_are_deleted_only_on_recorded_ports() {
     let nodes = start();
     add_masquerade_subnet(&nodes);
-    let theirs = rows(&nodes);
+    let foreign_rows = rows(&nodes);
     write_unmarked_rows(&nodes);
-    let deleted = || nodes.rig.json(&["cleanup"])["static_bindings_deleted"].clone();
+    let run_cleanup = || nodes.rig.json(&["cleanup"])["static_bindings_deleted"].clone();
 
-    // A reboot has removed the record.
-    assert_eq!(deleted(), 0);
+    // No ports are recorded, as would be the case after a reboot.
+    assert_eq!(run_cleanup(), 0);
     let checks = nodes.rig.json(&["doctor"]);
     let check = checks
         .as_array()
@@ -349,15 +351,15 @@ fn unmarked_rows_are_deleted_only_if_an_earlier_release_recorded_their_ports() {
     // With its gate on, OVN-Kubernetes may have written the rows.
     nodes.rig.lab.set_flows(FlowSet::Steering).unwrap();
     record_ports(&nodes);
-    assert_eq!(deleted(), 0);
+    assert_eq!(run_cleanup(), 0);
 
     nodes.rig.lab.set_flows(FlowSet::Legacy).unwrap();
     record_ports(&nodes);
-    assert_eq!(deleted(), 12);
-    assert_eq!(rows(&nodes), theirs);
+    assert_eq!(run_cleanup(), 12);
+    assert_eq!(rows(&nodes), foreign_rows);
 
     write_unmarked_rows(&nodes);
     record_ports(&nodes);
     let _agent = observer(&nodes);
-    assert_eq!(rows(&nodes), theirs);
+    assert_eq!(rows(&nodes), foreign_rows);
 }

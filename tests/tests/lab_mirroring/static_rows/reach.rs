@@ -1,4 +1,5 @@
-//! Pods reach other nodes without an ARP request or NS.
+//! Tests that static bindings let pods reach other nodes without ARP or NDP, and how the agent
+//! behaves when node data is missing, invalid or over the row limit.
 
 use std::{
     fs,
@@ -8,28 +9,28 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{BRIDGE, Lab, Network, OvnVersion};
 
-use super::support::{Nodes, PAST_THE_BOUND, claiming};
+use super::support::{Nodes, ZERO_ROW_LIMIT, with_addresses};
 use crate::rig::{PING, Rig, eventually, is_request};
 
 const UDNS: u16 = 70;
 const POD: Network = Network(UDNS);
 
-/// Sends one ping from the last UDN's pod to each address; none may be lost, and none of the node's
-/// routers may send requests for it.
+/// Pings each address once from the pod on the last UDN. Asserts that every ping succeeds without
+/// any router having to resolve the address.
 fn assert_reachable(nodes: &Nodes, addresses: &[IpAddr]) {
     nodes.rig.lab.sync().unwrap();
     for address in addresses {
         let capture = nodes.rig.lab.capture_outside().unwrap();
         nodes.rig.ping(POD, *address);
         let requests = capture.count(|frame| is_request(frame, *address));
-        assert_eq!(requests, 0, "the router resolved {address} by itself");
+        assert_eq!(requests, 0, "unexpected ARP/NDP request for {address}");
     }
 }
 
 fn start() -> Nodes {
     let rig = Rig::build(Lab::builder(), UDNS, &[UDNS]);
-    // The host has the routers' MAC. It would probe a node 5 s after it has answered that node's
-    // request.
+    // The host shares its MAC with the routers, and would normally probe a node 5 s after replying
+    // to it. Delay that probe so that it is not mistaken for a router's request.
     let delay = format!("/proc/sys/net/ipv6/neigh/{BRIDGE}/delay_first_probe_time");
     rig.lab
         .node_netns()
@@ -57,30 +58,31 @@ fn static_rows_track_node_mac_changes_and_removal() {
     nodes.wait_for_static_rows();
     assert_reachable(&nodes, &nodes.peers[0].addresses());
 
-    let gone = nodes.peers.pop().unwrap();
-    nodes.manifests.remove(&gone.name()).unwrap();
-    gone.remove().unwrap();
+    let removed_peer = nodes.peers.pop().unwrap();
+    nodes.manifests.remove(&removed_peer.name()).unwrap();
+    removed_peer.remove().unwrap();
     nodes.wait_for_static_rows();
     assert_reachable(&nodes, &peer_addresses(&nodes));
     nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
-fn past_the_bound_nodes_are_mirrored_like_other_neighbours_and_status_says_so() {
+fn nodes_are_mirrored_when_row_limit_is_exceeded() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
     let nodes = Nodes::on(Rig::build(builder, UDNS, &[UDNS]), 3);
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     agent.terminate(PING).unwrap();
 
-    let mut agent = nodes.agent(&PAST_THE_BOUND);
-    let why = nodes.rig.wait_for_status("no static bindings", |status| {
+    let mut agent = nodes.agent(&ZERO_ROW_LIMIT);
+    let reason = nodes.rig.wait_for_status("no static bindings", |status| {
         let nodes = &status["nodes"];
         let rows = &nodes["static_rows"];
-        let asked = nodes["strategy"] == "asked" && rows["synced"] == true && rows["ours"] == 0;
-        asked.then(|| nodes["why"].to_string())
+        let has_fallen_back =
+            nodes["strategy"] == "asked" && rows["synced"] == true && rows["ours"] == 0;
+        has_fallen_back.then(|| nodes["why"].to_string())
     });
-    assert!(why.contains("beyond the bound of 0"), "{why}");
+    assert!(reason.contains("beyond the bound of 0"), "{reason}");
     assert!(nodes.written().is_empty(), "{:?}", nodes.written());
 
     nodes.rig.lab.sync().unwrap();
@@ -100,7 +102,7 @@ fn past_the_bound_nodes_are_mirrored_like_other_neighbours_and_status_says_so() 
 }
 
 #[test]
-fn without_node_data_the_agent_steers_and_mirrors_and_deletes_no_row() {
+fn agent_works_and_keeps_rows_without_node_data() {
     let nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[3]), 2);
     let agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -120,9 +122,10 @@ fn without_node_data_the_agent_steers_and_mirrors_and_deletes_no_row() {
         .rig
         .wait_until_status("steering without nodes", |status| {
             let source = &status["nodes"]["source"];
-            let waits = source["synced"] == false && source["last_error"].is_string();
-            let steers = status["settled"] == true && status["mirror"]["br-ex"]["synced"] == true;
-            waits && steers
+            let is_waiting = source["synced"] == false && source["last_error"].is_string();
+            let is_steering =
+                status["settled"] == true && status["mirror"]["br-ex"]["synced"] == true;
+            is_waiting && is_steering
         });
     assert!(
         nodes
@@ -146,7 +149,7 @@ current-context: c
 ";
 
 #[test]
-fn a_node_with_a_malformed_annotation_keeps_its_rows_and_the_others_go_on() {
+fn malformed_annotation_keeps_rows_and_does_not_block_others() {
     let mut nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[]), 2);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -174,7 +177,7 @@ fn a_node_with_a_malformed_annotation_keeps_its_rows_and_the_others_go_on() {
 }
 
 #[test]
-fn a_node_that_the_source_has_learnt_is_not_reported_as_missing_on_followers() {
+fn learnt_node_is_not_reported_missing_on_followers() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
     let nodes = Nodes::on(Rig::build(builder, 2, &[]), 1);
     let node_ip = nodes.peers[0].ipv4().to_string();
@@ -183,7 +186,7 @@ fn a_node_that_the_source_has_learnt_is_not_reported_as_missing_on_followers() {
         nodes.rig.run(&["bindings", "--state-dir", &directory])
     };
 
-    for (flags, is_static) in [(&[][..], true), (&PAST_THE_BOUND, false)] {
+    for (flags, is_static) in [(&[][..], true), (&ZERO_ROW_LIMIT, false)] {
         let _agent = nodes.agent(flags);
         if is_static {
             nodes.wait_for_static_rows();
@@ -195,7 +198,7 @@ fn a_node_that_the_source_has_learnt_is_not_reported_as_missing_on_followers() {
             "172.18.7.8"
         };
         nodes.rig.source_learns(neighbour);
-        eventually("followers that lack nothing", || {
+        eventually("followers to have all bindings", || {
             let output = bindings();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             let line = text.lines().find(|line| line.starts_with(&node_ip));
@@ -208,7 +211,7 @@ fn a_node_that_the_source_has_learnt_is_not_reported_as_missing_on_followers() {
 }
 
 #[test]
-fn a_node_that_claims_our_chassis_or_addresses_of_others_takes_nobodys_rows_away() {
+fn imposter_node_cannot_displace_existing_rows() {
     let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[]), 2);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -220,14 +223,16 @@ fn a_node_that_claims_our_chassis_or_addresses_of_others_takes_nobodys_rows_away
     imposter["metadata"]["annotations"]["k8s.ovn.org/node-chassis-id"] = chassis.into();
     nodes.manifests.write("aaa", &imposter).unwrap();
     let broadcast = nodes.peers[1].manifest_with(NEW_MAC);
-    let mut broadcast = claiming(broadcast, &["172.18.255.255", "172.18.0.3"]);
+    let mut broadcast = with_addresses(broadcast, &["172.18.255.255", "172.18.0.3"]);
     broadcast["metadata"]["name"] = "bbb".into();
     nodes.manifests.write("bbb", &broadcast).unwrap();
-    nodes.rig.wait_until_status("warnings of both", |status| {
-        let warnings = status["nodes"]["warnings"].to_string();
-        let both = ["the chassis of this node", "172.18.255.255"];
-        both.iter().all(|part| warnings.contains(part))
-    });
+    nodes
+        .rig
+        .wait_until_status("warnings about both nodes", |status| {
+            let warnings = status["nodes"]["warnings"].to_string();
+            let fragments = ["the chassis of this node", "172.18.255.255"];
+            fragments.iter().all(|part| warnings.contains(part))
+        });
     nodes.wait_for_static_rows();
     nodes.assert_masquerade_rows_unchanged();
 }

@@ -1,4 +1,4 @@
-//! The northbound server restarts while nodes change.
+//! Tests that node changes are not lost when the northbound server crashes or restarts.
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{Daemon, Lab, Network};
@@ -7,7 +7,7 @@ use super::support::Nodes;
 use crate::rig::Rig;
 
 #[test]
-fn nodes_that_change_around_a_restart_of_the_northbound_server_are_written_when_it_is_back() {
+fn node_changes_survive_northbound_restart() {
     let mut nodes = Nodes::on(Rig::build(Lab::builder(), 6, &[]), 4);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -16,15 +16,15 @@ fn nodes_that_change_around_a_restart_of_the_northbound_server_are_written_when_
         change_mac(&mut nodes, 0, round);
         nodes.rig.lab.kill_daemon(Daemon::Northbound).unwrap();
         change_mac(&mut nodes, 1, round);
-        let gone = nodes.peers.pop().unwrap();
-        nodes.manifests.remove(&gone.name()).unwrap();
+        let removed_peer = nodes.peers.pop().unwrap();
+        nodes.manifests.remove(&removed_peer.name()).unwrap();
         nodes.rig.lab.start_daemon(Daemon::Northbound).unwrap();
         change_mac(&mut nodes, 0, round + 10);
         nodes.wait_for_static_rows();
         nodes.assert_masquerade_rows_unchanged();
         // Restore the removed node.
-        nodes.manifests.put(&gone).unwrap();
-        nodes.peers.push(gone);
+        nodes.manifests.put(&removed_peer).unwrap();
+        nodes.peers.push(removed_peer);
         nodes.rig.lab.restart_daemon(Daemon::Northbound).unwrap();
         nodes.wait_for_static_rows();
     }
@@ -33,30 +33,29 @@ fn nodes_that_change_around_a_restart_of_the_northbound_server_are_written_when_
 }
 
 #[test]
-fn a_node_that_joins_while_the_northbound_server_is_away_is_reached_by_the_mirror_until_then() {
+fn node_joining_during_northbound_outage_is_mirrored() {
     let mut nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[3]), 1);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     nodes.rig.lab.kill_daemon(Daemon::Northbound).unwrap();
-    let new = nodes.rig.lab.add_peer_node(2).unwrap();
-    nodes.manifests.put(&new).unwrap();
+    let new_peer = nodes.rig.lab.add_peer_node(2).unwrap();
+    nodes.manifests.put(&new_peer).unwrap();
     nodes.rig.wait_until_status("the new node", |status| {
         let is_down = status["databases"]["OVN_Northbound"]["connected"] == false;
         is_down && status["nodes"]["source"]["nodes"]["known"] == 3
     });
-    for address in new.addresses() {
+    for address in new_peer.addresses() {
         nodes.rig.ping(Network(3), address);
         nodes.rig.wait_until_known_to_all(address);
     }
     nodes.rig.lab.start_daemon(Daemon::Northbound).unwrap();
-    nodes.peers.push(new);
+    nodes.peers.push(new_peer);
     nodes.wait_for_static_rows();
 }
 
-fn change_mac(nodes: &mut Nodes, peer: u8, last: u8) {
-    let changed = &mut nodes.peers[usize::from(peer)];
-    changed
-        .set_mac(Mac([0x02, 0xee, 0, 0, peer, last]))
+fn change_mac(nodes: &mut Nodes, peer: u8, last_octet: u8) {
+    let node = &mut nodes.peers[usize::from(peer)];
+    node.set_mac(Mac([0x02, 0xee, 0, 0, peer, last_octet]))
         .unwrap();
-    nodes.manifests.put(changed).unwrap();
+    nodes.manifests.put(node).unwrap();
 }

@@ -1,4 +1,5 @@
-//! A rig with other nodes on the wire.
+//! Shared fixture for the static binding tests. It extends a rig with peer nodes on the same
+//! network and their Node manifests.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -8,8 +9,8 @@ use serde_json::{Value, json};
 
 use crate::rig::{Rig, STEER, eventually};
 
-/// Flags with which an OVN before 25.03 gets no static bindings.
-pub const PAST_THE_BOUND: [&str; 2] = ["--node-static-rows", "0"];
+/// Flags that set the row limit to zero, which disables static bindings on OVN older than 25.03.
+pub const ZERO_ROW_LIMIT: [&str; 2] = ["--node-static-rows", "0"];
 
 /// The port, address and MAC of a static binding.
 pub type Binding = (String, IpAddr, Mac);
@@ -23,7 +24,8 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Adds `peers` nodes and their manifests to a rig. The host has resolved the first node.
+    /// Adds `peers` nodes and their manifests to a rig. The first peer is also added to the host's
+    /// neighbour table.
     pub fn on(rig: Rig, peers: u8) -> Self {
         let masquerade = rig.lab.masquerade_bindings().unwrap();
         Self {
@@ -32,8 +34,7 @@ impl Nodes {
         }
     }
 
-    /// Works like [`Nodes::on`], but without OVN-Kubernetes' static bindings of the masquerade
-    /// addresses.
+    /// Like [`Nodes::on`], but without OVN-Kubernetes' masquerade bindings.
     pub fn on_bare(rig: Rig, peers: u8) -> Self {
         let manifests = rig.lab.manifests().unwrap();
         let peers = (1..=peers)
@@ -56,7 +57,7 @@ impl Nodes {
         }
     }
 
-    /// Returns the flags of an agent that steers, mirrors and reads the manifests, plus
+    /// Returns the agent flags for steering, mirroring and reading the manifests, followed by
     /// `extra_flags`.
     pub fn flags<'a>(&'a self, extra_flags: &[&'a str]) -> Vec<&'a str> {
         let nodes = self.manifests.directory().to_str().unwrap();
@@ -80,7 +81,7 @@ impl Nodes {
         bindings
     }
 
-    /// Reads the static bindings, except those of the masquerade addresses.
+    /// Reads the static bindings, excluding masquerade addresses.
     pub fn written(&self) -> BTreeSet<Binding> {
         self.rig
             .lab
@@ -111,7 +112,7 @@ impl Nodes {
 
     /// Waits until [`Nodes::written`] equals `wanted`.
     pub fn wait_for_rows(&self, wanted: &BTreeSet<Binding>) {
-        eventually("the static bindings of all node IPs", || {
+        eventually("static bindings for all node IPs", || {
             let written = self.written();
             if written == *wanted {
                 return Ok(());
@@ -127,15 +128,15 @@ impl Nodes {
         });
     }
 
-    /// Removes the state file, as a reboot does.
+    /// Removes the state file to simulate a reboot.
     pub fn forget_state(&self) {
         let state = self.rig.lab.state_directory().join("state.json");
-        let _never_written = std::fs::remove_file(state);
+        let _may_not_exist = std::fs::remove_file(state);
     }
 
     /// Asserts that OVN-Kubernetes' masquerade rows are unchanged.
     pub fn assert_masquerade_rows_unchanged(&self) {
-        let theirs: Vec<_> = self
+        let actual: Vec<_> = self
             .rig
             .lab
             .static_bindings()
@@ -143,20 +144,20 @@ impl Nodes {
             .into_iter()
             .filter(StaticBinding::is_masquerade)
             .collect();
-        assert_eq!(theirs, self.masquerade);
+        assert_eq!(actual, self.masquerade);
     }
 }
 
 /// Replaces the addresses of a Node object.
-pub fn claiming(mut manifest: Value, addresses: &[&str]) -> Value {
+pub fn with_addresses(mut manifest: Value, addresses: &[&str]) -> Value {
     let annotation = &mut manifest["metadata"]["annotations"]["k8s.ovn.org/l3-gateway-config"];
     let mut config: Value = serde_json::from_str(annotation.as_str().unwrap()).unwrap();
     let networks = addresses.iter().map(|ip| format!("{ip}/16"));
     config["default"]["ip-addresses"] = networks.collect();
     *annotation = config.to_string().into();
-    let listed = addresses
+    let entries = addresses
         .iter()
         .map(|ip| json!({"type": "InternalIP", "address": ip}));
-    manifest["status"]["addresses"] = listed.collect();
+    manifest["status"]["addresses"] = entries.collect();
     manifest
 }

@@ -1,4 +1,5 @@
-//! Node IPs at an uplink, where one UDN is the source.
+//! Tests static bindings for node IPs on a named uplink bridge, where one of the UDN routers acts
+//! as the source.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ fn expected_bindings(networks: &[u16], nodes: &[(&PeerNode, Mac)]) -> BTreeSet<B
 }
 
 fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Binding>) {
-    eventually("the static bindings at the uplink", || {
+    eventually("the static bindings on the uplink", || {
         let written = nodes.written();
         if written == *wanted {
             Ok(())
@@ -54,18 +55,22 @@ fn node_addresses(nodes: &Nodes) -> Vec<String> {
 }
 
 #[test]
-fn a_follower_that_becomes_the_source_keeps_its_rows_right_and_gets_no_new_one() {
+fn promoted_follower_has_rows_updated_but_not_added() {
     let rig = Rig::build(Lab::builder(), 4, &[]);
     rig.lab.move_to_named_uplink(&[2, 3, 4]).unwrap();
-    // At the uplink nodes have other MACs than on the default network, where this test has none.
+    // Nodes use different MACs on the uplink and on the default network. This test does not publish
+    // any peers on the default network.
     let mut nodes = Nodes::on_bare(rig, 0);
     let first = nodes.rig.lab.add_peer_node(1).unwrap();
     let second = nodes.rig.lab.add_peer_node(2).unwrap();
     let first_mac = Mac([0x02, 0xee, 0, 0, 0, 1]);
     let changed_mac = Mac([0x02, 0xee, 0, 0, 0, 2]);
     let second_mac = Mac([0x02, 0xee, 0, 0, 0, 3]);
-    let own = uplink_manifest(NODE, UPLINK_BRIDGE, BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
-    nodes.manifests.write(&format!("up.{NODE}"), &own).unwrap();
+    let own_manifest = uplink_manifest(NODE, UPLINK_BRIDGE, BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
+    nodes
+        .manifests
+        .write(&format!("up.{NODE}"), &own_manifest)
+        .unwrap();
     publish(&nodes, &first, first_mac);
     nodes
         .rig

@@ -1,4 +1,5 @@
-//! On OVN 23.03 a static binding that is left for a deleted port stops northd.
+//! Tests that static bindings are cleaned up when a UDN is removed or recreated. On OVN 23.03, a
+//! binding left behind for a deleted port stalls northd.
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{AgentProcess, Daemon, Lab, Network, OvnVersion};
@@ -23,12 +24,12 @@ fn start(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
 /// must process every removal.
 fn assert_northd_survives_removals(before: impl Fn(&Lab, Network)) {
     let (mut nodes, _agent) = start(OvnVersion::V23_03, UDNS);
-    for (id, last) in (1..UDNS).zip(1u8..) {
-        let mac = Mac([0x02, 0xdd, 0, 0, 0, last]);
+    for (id, last_octet) in (1..UDNS).zip(1u8..) {
+        let mac = Mac([0x02, 0xdd, 0, 0, 0, last_octet]);
         nodes.peers[0].set_mac(mac).unwrap();
         nodes.manifests.put(&nodes.peers[0]).unwrap();
         before(&nodes.rig.lab, Network(id));
-        // Waits until northd and ovn-controller have followed.
+        // This blocks until northd and ovn-controller have processed the removal.
         nodes.rig.lab.remove_udn(id).unwrap();
     }
     nodes.rig.lab.add_udn(UDNS + 1).unwrap();
@@ -37,12 +38,12 @@ fn assert_northd_survives_removals(before: impl Fn(&Lab, Network)) {
 }
 
 #[test]
-fn northd_keeps_working_if_a_router_is_deleted_before_its_static_rows() {
+fn northd_survives_router_deleted_before_its_rows() {
     assert_northd_survives_removals(|_, _| {});
 }
 
 #[test]
-fn northd_keeps_working_if_a_routers_static_rows_are_deleted_first() {
+fn northd_survives_rows_deleted_before_their_router() {
     assert_northd_survives_removals(|lab, network| {
         let port = network.external_port();
         lab.delete_static_bindings(&port).unwrap();
@@ -50,7 +51,7 @@ fn northd_keeps_working_if_a_routers_static_rows_are_deleted_first() {
 }
 
 #[test]
-fn rows_of_a_udn_removed_while_the_agent_was_down_are_deleted_at_its_restart() {
+fn orphaned_rows_are_deleted_on_agent_restart() {
     let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
     agent.kill().unwrap();
     nodes.rig.lab.remove_udn(2).unwrap();
@@ -60,7 +61,7 @@ fn rows_of_a_udn_removed_while_the_agent_was_down_are_deleted_at_its_restart() {
 }
 
 #[test]
-fn rows_of_a_removed_udn_are_deleted_even_without_the_state_file() {
+fn orphaned_rows_are_deleted_without_state_file() {
     let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
     for by_cleanup in [false, true] {
         agent.kill().unwrap();
@@ -79,37 +80,37 @@ fn rows_of_a_removed_udn_are_deleted_even_without_the_state_file() {
     }
 }
 
-/// What the agent does while a UDN is deleted and recreated.
+/// The state of the agent while a UDN is deleted and recreated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Meanwhile {
-    Runs,
-    Hangs,
-    IsKilled,
+enum AgentState {
+    Running,
+    Stopped,
+    Killed,
 }
 
 /// Recreates a UDN under the same name before northd has seen the deletion. northd must keep
 /// working, and the new router must get its rows.
-fn assert_northd_survives_recreation(meanwhile: Meanwhile) {
+fn assert_northd_survives_recreation(agent_state: AgentState) {
     let (mut nodes, mut agent) = start(OvnVersion::V23_03, 4);
-    for (id, last) in [(2, 1), (3, 2)] {
+    for (id, last_octet) in [(2, 1), (3, 2)] {
         let lab = &nodes.rig.lab;
-        let former = rows_at(&nodes, id);
+        let rows_before = rows_for_network(&nodes, id);
         lab.signal_daemon(Daemon::Northd, Signal::SIGSTOP).unwrap();
-        match meanwhile {
-            Meanwhile::Runs => {}
-            Meanwhile::Hangs => agent.signal(Signal::SIGSTOP).unwrap(),
-            Meanwhile::IsKilled => agent.kill().unwrap(),
+        match agent_state {
+            AgentState::Running => {}
+            AgentState::Stopped => agent.signal(Signal::SIGSTOP).unwrap(),
+            AgentState::Killed => agent.kill().unwrap(),
         }
         lab.recreate_udn(id).unwrap();
-        if meanwhile == Meanwhile::Runs {
+        if agent_state == AgentState::Running {
             // The recreated port has no rows yet, while all other ports get the new MAC.
-            let mac = Mac([0x02, 0xee, 0, 0, 0, last]);
+            let mac = Mac([0x02, 0xee, 0, 0, 0, last_octet]);
             nodes.peers[0].set_mac(mac).unwrap();
             nodes.manifests.put(&nodes.peers[0]).unwrap();
             let port = Network(id).external_port();
             let mut others = nodes.wanted();
             others.retain(|(row_port, ..)| *row_port != port);
-            eventually("all rows but those of the new router", || {
+            eventually("rows on every router except the new one", || {
                 let written = nodes.written();
                 if written == others {
                     Ok(())
@@ -118,14 +119,14 @@ fn assert_northd_survives_recreation(meanwhile: Meanwhile) {
                 }
             });
         } else {
-            assert_eq!(rows_at(&nodes, id), former);
+            assert_eq!(rows_for_network(&nodes, id), rows_before);
         }
         let lab = &nodes.rig.lab;
         lab.signal_daemon(Daemon::Northd, Signal::SIGCONT).unwrap();
-        match meanwhile {
-            Meanwhile::Runs => {}
-            Meanwhile::Hangs => agent.signal(Signal::SIGCONT).unwrap(),
-            Meanwhile::IsKilled => agent = nodes.agent(&[]),
+        match agent_state {
+            AgentState::Running => {}
+            AgentState::Stopped => agent.signal(Signal::SIGCONT).unwrap(),
+            AgentState::Killed => agent = nodes.agent(&[]),
         }
         nodes.rig.lab.sync().unwrap();
         nodes.wait_for_static_rows();
@@ -133,7 +134,7 @@ fn assert_northd_survives_recreation(meanwhile: Meanwhile) {
     }
 }
 
-fn rows_at(nodes: &Nodes, id: u16) -> Vec<Binding> {
+fn rows_for_network(nodes: &Nodes, id: u16) -> Vec<Binding> {
     let port = Network(id).external_port();
     nodes
         .written()
@@ -143,22 +144,22 @@ fn rows_at(nodes: &Nodes, id: u16) -> Vec<Binding> {
 }
 
 #[test]
-fn a_udn_recreated_before_northd_saw_its_deletion_does_not_stop_northd() {
-    assert_northd_survives_recreation(Meanwhile::Runs);
+fn northd_survives_udn_recreation() {
+    assert_northd_survives_recreation(AgentState::Running);
 }
 
 #[test]
-fn a_udn_recreated_while_the_agent_hung_does_not_stop_northd_for_good() {
-    assert_northd_survives_recreation(Meanwhile::Hangs);
+fn northd_recovers_from_udn_recreation_during_agent_hang() {
+    assert_northd_survives_recreation(AgentState::Stopped);
 }
 
 #[test]
-fn a_udn_recreated_while_the_agent_was_dead_does_not_stop_northd_for_good() {
-    assert_northd_survives_recreation(Meanwhile::IsKilled);
+fn northd_recovers_from_udn_recreation_while_agent_is_down() {
+    assert_northd_survives_recreation(AgentState::Killed);
 }
 
 #[test]
-fn rows_that_are_kept_over_a_reboot_stop_no_northd_when_their_port_goes() {
+fn rows_kept_across_reboot_do_not_stall_northd() {
     let (mut nodes, mut agent) = start(OvnVersion::V23_03, 5);
     let mut recreated_ports = Vec::new();
     for (removed, recreated) in [(2, 3), (4, 5)] {
@@ -168,27 +169,27 @@ fn rows_that_are_kept_over_a_reboot_stop_no_northd_when_their_port_goes() {
         let rows = nodes.written().len();
         nodes
             .rig
-            .wait_until_status("rows that are watched", |status| {
+            .wait_until_status("static rows to sync", |status| {
                 let rows_status = &status["nodes"]["static_rows"];
-                let known = rows_status["synced"] == true && rows_status["ours"] == rows;
-                known && status["nodes"]["lock"] == "held"
+                let synced = rows_status["synced"] == true && rows_status["ours"] == rows;
+                synced && status["nodes"]["lock"] == "held"
             });
-        // Waits until northd has followed.
+        // This blocks until northd has processed the removal.
         nodes.rig.lab.remove_udn(removed).unwrap();
         nodes.rig.lab.recreate_udn(recreated).unwrap();
         nodes.rig.lab.sync().unwrap();
-        // The agent has no source of nodes: it does not know the rows for the new router.
+        // Without node data, the agent cannot write rows for the new router.
         recreated_ports.push(Network(recreated).external_port());
         let mut wanted = nodes.wanted();
         wanted.retain(|(port, ..)| !recreated_ports.contains(port));
-        // northd may have followed before the agent knows of the new router.
+        // northd may catch up before the agent has seen the new router.
         nodes.wait_for_rows(&wanted);
         nodes.rig.lab.sync().unwrap();
     }
 }
 
 #[test]
-fn a_cleanup_that_keeps_rows_deletes_those_of_ports_that_are_gone() {
+fn cleanup_with_keep_rows_still_deletes_orphaned_rows() {
     let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
     agent.kill().unwrap();
     nodes.rig.lab.remove_udn(2).unwrap();

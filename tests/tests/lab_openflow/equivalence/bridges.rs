@@ -1,4 +1,5 @@
-//! Test bridges in every configuration, with the planned flows installed.
+//! Fixtures for the equivalence tests. Creates a bridge for each configuration, installs the
+//! planned flows, and traces frames to see which ports receive them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,19 +21,19 @@ use neighsteer_tests::{
 use super::manager;
 
 pub const GATEWAY_VLAN: u16 = 5;
-/// The max number of secondary localnet ports on a default network's bridge.
-const SECONDARY: u16 = 3;
+/// Maximum number of secondary localnet ports on the default network's bridge.
+const MAX_SECONDARY_PORTS: u16 = 3;
 
-/// What is installed on a bridge.
+/// The set of flows to install on a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flows {
-    /// Our complete set of flows, on a bridge that had none.
+    /// Our complete flow set, installed on an empty bridge.
     Complete,
-    /// Our flows over those that OVN-Kubernetes has today.
+    /// Our flows, layered on top of OVN-Kubernetes' current flows.
     Overlay,
     /// Only OVN-Kubernetes' current flows.
-    Today,
-    /// Our plan's complete flows, with the gate off.
+    Upstream,
+    /// Our complete flow set, planned with the feature gate off.
     GateOff,
 }
 
@@ -43,7 +44,8 @@ pub struct Bridge {
     pub group: BridgeGroup,
 }
 
-/// The number of copies of a frame for each port name. LOCAL has the bridge's name.
+/// Maps each port name to the number of copies it receives. The LOCAL port is listed under the
+/// bridge's name.
 pub type Receivers = BTreeMap<Arc<str>, usize>;
 
 fn ofport(number: u16) -> OfPort {
@@ -117,7 +119,7 @@ impl Bridge {
             .collect()
     }
 
-    /// Counts the copies that all followers receive.
+    /// Returns the total number of copies delivered to followers.
     pub fn copies_to_followers(&self, receivers: &Receivers) -> usize {
         self.group
             .followers
@@ -126,8 +128,9 @@ impl Bridge {
             .sum()
     }
 
-    /// Returns one copy each for the source, the host and the ingress ports, except `in_port`.
-    pub fn everybody_but_followers(&self, in_port: OfPort) -> Receivers {
+    /// Returns the expected receivers for a flooded frame: the source, the host and every ingress
+    /// port except `in_port`, with one copy each.
+    pub fn all_except_followers(&self, in_port: OfPort) -> Receivers {
         let followers: Vec<OfPort> = self
             .group
             .followers
@@ -142,7 +145,8 @@ impl Bridge {
         others.map(|(name, _)| (name, 1)).chain([local]).collect()
     }
 
-    /// Returns one copy each for the source and the host.
+    /// Returns the expected receivers for a steered frame: the source and the host, with one copy
+    /// each.
     pub fn source_and_host(&self) -> Receivers {
         let source = Arc::clone(&self.group.source.patch_port);
         [(source, 1), (Arc::clone(&self.group.bridge), 1)].into()
@@ -154,39 +158,42 @@ impl Bridge {
             Flows::Complete => (on, Install::Complete),
             Flows::Overlay => (on, Install::Overlay),
             Flows::GateOff => (Gates::default(), Install::Complete),
-            Flows::Today => return None,
+            Flows::Upstream => return None,
         };
         Some(plan::plan(&self.group, gates, install))
     }
 }
 
-/// Returns the default network's bridge with 0 to 3 secondary localnet ports, and an uplink's
-/// bridge, each with and without a gateway VLAN.
-pub fn every_kind(flows: Flows) -> Vec<Bridge> {
-    let set = match flows {
+/// Returns every bridge configuration: the default network's bridge with 0 to 3 secondary localnet
+/// ports, and an uplink bridge. Each appears with and without a gateway VLAN.
+pub fn all_configurations(flows: Flows) -> Vec<Bridge> {
+    let prefix = match flows {
         Flows::Complete => "all",
         Flows::Overlay => "over",
-        Flows::Today => "old",
+        Flows::Upstream => "old",
         Flows::GateOff => "off",
     };
     let mut bridges = Vec::new();
     for (vlan, suffix) in [(false, ""), (true, "v")] {
-        for secondary in 0..=SECONDARY {
-            let name = format!("{set}{secondary}{suffix}");
+        for secondary in 0..=MAX_SECONDARY_PORTS {
+            let name = format!("{prefix}{secondary}{suffix}");
             bridges.push(Bridge::new(&name, flows, None, vlan, secondary));
         }
-        let name = format!("{set}up{suffix}");
+        let name = format!("{prefix}up{suffix}");
         bridges.push(Bridge::new(&name, flows, Some("amber"), vlan, 0));
     }
     bridges
 }
 
-/// Returns every kind of bridge with our flows, both complete and as an overlay.
-pub fn ours() -> Vec<Bridge> {
-    [Flows::Complete, Flows::Overlay].map(every_kind).concat()
+/// Returns every bridge configuration twice: once with our complete flow set and once with our
+/// overlay.
+pub fn steered_bridges() -> Vec<Bridge> {
+    [Flows::Complete, Flows::Overlay]
+        .map(all_configurations)
+        .concat()
 }
 
-/// A switch with bridges, and a connection for traces.
+/// A running switch with the test bridges, and a control connection for tracing frames.
 pub struct Lab {
     pub bridges: Vec<Bridge>,
     switch: DummySwitch,
@@ -216,7 +223,10 @@ impl Lab {
             .add_bridge(name, &BRIDGE_MAC.to_string())
             .unwrap();
         let ports = bridge.ports();
-        let ports: Vec<(&str, u16)> = ports.iter().map(|port| (&*port.0, port.1.get())).collect();
+        let ports: Vec<(&str, u16)> = ports
+            .iter()
+            .map(|(port, number)| (&**port, number.get()))
+            .collect();
         self.switch.add_ports(name, &ports).unwrap();
         if let Some(vlan) = bridge.group.gateway_vlan {
             let tag = format!("tag={vlan}");
@@ -224,15 +234,15 @@ impl Lab {
         }
         // Delete the bridge's default `NORMAL` flow.
         self.switch.ofctl(&["del-flows"], name, &[]).unwrap();
-        if matches!(bridge.flows, Flows::Overlay | Flows::Today) {
-            self.put_todays_flows(bridge).await;
+        if matches!(bridge.flows, Flows::Overlay | Flows::Upstream) {
+            self.install_upstream_flows(bridge).await;
         }
         if let Some(plan) = bridge.plan() {
             self.apply_plan(&plan).await;
         }
     }
 
-    async fn put_todays_flows(&mut self, bridge: &Bridge) {
+    async fn install_upstream_flows(&mut self, bridge: &Bridge) {
         let name = bridge.name();
         // Use ovs-ofctl, because our client cannot write conntrack actions.
         let file = self.switch.run_directory().join(format!("{name}.flows"));
@@ -257,7 +267,7 @@ impl Lab {
             .unwrap();
     }
 
-    /// Applies a plan as the agent does, with the same client.
+    /// Applies a plan using the same steps and client as the agent.
     async fn apply_plan(&mut self, plan: &BridgePlan) {
         let client = Switch::new(self.switch.run_directory());
         let installed = client.dump_flows(&plan.bridge, None).await.unwrap();
@@ -285,7 +295,7 @@ impl Lab {
         );
         let foreign = installed
             .iter()
-            .any(|ours| ours.flow.cookie == Cookie(0xdef_f105));
+            .any(|entry| entry.flow.cookie == Cookie(0xdef_f105));
         assert_eq!(plan::manager_flows(&installed).is_some(), foreign);
     }
 
@@ -315,7 +325,7 @@ impl Lab {
             .unwrap();
     }
 
-    /// Flushes the learnt FDB entries. Static entries stay.
+    /// Flushes learnt FDB entries, leaving static entries in place.
     pub async fn flush_fdb(&mut self, bridge: &Bridge) {
         let flushed = self.session.call("fdb/flush", &[bridge.name()]).await;
         flushed.unwrap();
@@ -329,12 +339,12 @@ impl Lab {
 /// Counts the output ports in a trace's datapath actions. Skips text in parentheses, which holds
 /// the arguments of other actions.
 fn receivers(bridge: &Bridge, text: &str) -> Receivers {
-    let mut known: Receivers = bridge
+    let mut copies_by_port: Receivers = bridge
         .ports()
         .into_iter()
         .map(|(name, _)| (name, 0))
         .collect();
-    known.insert(Arc::clone(&bridge.group.bridge), 0);
+    copies_by_port.insert(Arc::clone(&bridge.group.bridge), 0);
     let lines = text.lines();
 
     for actions in lines.filter_map(|line| line.trim().strip_prefix("Datapath actions: ")) {
@@ -349,11 +359,11 @@ fn receivers(bridge: &Bridge, text: &str) -> Receivers {
             }
         }
         for action in top_level.split(',') {
-            if let Some(copies) = known.get_mut(action.trim_matches('"')) {
+            if let Some(copies) = copies_by_port.get_mut(action.trim_matches('"')) {
                 *copies += 1;
             }
         }
     }
-    known.retain(|_, copies| *copies > 0);
-    known
+    copies_by_port.retain(|_, copies| *copies > 0);
+    copies_by_port
 }

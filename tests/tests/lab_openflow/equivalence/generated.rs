@@ -1,4 +1,5 @@
-//! Traces generated frames from every ingress port of every bridge.
+//! Traces randomly generated frames from every ingress port on every test bridge. Checks that the
+//! classifier agrees with the switch, and that each frame reaches the expected ports.
 
 use neighsteer_common::{Bytes, Decision, Policy, classify};
 use neighsteer_tests::{
@@ -12,16 +13,16 @@ use proptest::{
 };
 
 use super::{
-    bridges::{Bridge, Flows, Lab, Receivers, ours},
+    bridges::{Bridge, Flows, Lab, Receivers, steered_bridges},
     ingress,
 };
 
-/// How many generated frames are traced on each bridge.
+/// Number of generated frames to trace per bridge.
 const FRAMES: usize = 250;
 
-/// Returns the VLAN IDs of the outer and the inner tag, or 0 for a missing tag. A switch forwards
-/// by the outer tag.
-fn vlans_of(frame: &[u8]) -> [u16; 2] {
+/// Returns the `[outer, inner]` VLAN IDs, using 0 for a missing tag. The switch forwards based on
+/// the outer tag.
+fn vlan_ids(frame: &[u8]) -> [u16; 2] {
     let tag_at = |at: usize| match frame.get(at..at + 4) {
         Some([0x81, 0x00, high, low] | [0x88, 0xa8, high, low]) => {
             Some(u16::from_be_bytes([*high, *low]) & 0x0fff)
@@ -41,7 +42,7 @@ fn expected_receivers(
     port: neighsteer::ids::OfPort,
     frame: &[u8],
 ) -> Option<Receivers> {
-    let [vlan, inner] = vlans_of(frame);
+    let [vlan, inner] = vlan_ids(frame);
     let gateway = bridge.group.gateway_vlan;
     let source = bridge.group.source.patch_port.clone();
     match decision {
@@ -49,20 +50,20 @@ fn expected_receivers(
             let mut receivers = bridge.source_and_host();
             let from_shared = frame.get(6..12) == Some(&BRIDGE_MAC.0);
             if gateway.is_none() && vlan != 0 && from_shared {
-                // This VLAN has no static entry, so the switch learns the shared MAC on the ingress
-                // port, and the host gets no copy.
+                // There is no static FDB entry in this VLAN, so the switch learns the shared MAC on
+                // the ingress port and the frame never reaches the host.
                 receivers.remove(&bridge.group.bridge);
             } else if gateway.is_none() && vlan != 0 {
-                receivers = bridge.everybody_but_followers(port);
+                receivers = bridge.all_except_followers(port);
                 receivers.insert(source, 2);
             }
             Some(receivers)
         }
         Decision::Flood => {
-            let mut receivers = bridge.everybody_but_followers(port);
+            let mut receivers = bridge.all_except_followers(port);
             if gateway.is_some_and(|id| id != vlan || inner != 0) {
-                // The host's port is in the gateway's VLAN only, and no flood brings two tags to
-                // it.
+                // The host port is only a member of the gateway VLAN, and double-tagged frames are
+                // never flooded to it.
                 receivers.remove(&bridge.group.bridge);
             }
             Some(receivers)
@@ -91,14 +92,14 @@ fn next_case(
 }
 
 #[derive(Debug, Default)]
-struct Count {
+struct Stats {
     traced: usize,
     steered: usize,
     flooded: usize,
-    read_differently: usize,
+    parser_mismatches: usize,
 }
 
-impl Count {
+impl Stats {
     async fn check(
         &mut self,
         lab: &mut Lab,
@@ -121,11 +122,12 @@ impl Count {
         let (trace, receivers) = lab.trace(bridge, port, &wire).await;
         let context = || format!("{case:?} on {}\n{}", bridge.name(), trace.raw);
         self.traced += 1;
-        // `ofproto/trace` parses like the userspace datapath, and the classifier like the kernel.
+        // `ofproto/trace` uses the userspace parser while the classifier follows the kernel's, so
+        // only compare them when both parsers agree.
         if kernel == userspace {
             assert_eq!(decision, userspace, "{}", context());
         } else {
-            self.read_differently += 1;
+            self.parser_mismatches += 1;
         }
         let steered = trace.priority() == Some(52);
         assert_eq!(steered, userspace.is_steered(), "{}", context());
@@ -137,7 +139,8 @@ impl Count {
         if let Some(mut expected_receivers) = expected_receivers(bridge, userspace, port, &wire) {
             self.flooded += usize::from(!steered);
             if trace.priority() == Some(12) {
-                // NS for the node: the manager's flow gives the source two copies.
+                // An NS for the node hits the manager's flow, which delivers two copies to the
+                // source.
                 expected_receivers.insert(bridge.group.source.patch_port.clone(), 2);
             }
             assert_eq!(receivers, expected_receivers, "{}", context());
@@ -146,11 +149,11 @@ impl Count {
 }
 
 #[tokio::test]
-async fn decisions_agree_with_the_switch_on_generated_frames_and_receivers_with_the_design() {
+async fn generated_frames_match_classifier_and_expected_receivers() {
     let mut runner = TestRunner::default();
     let strategy = generate::case();
-    let mut count = Count::default();
-    let Some(mut lab) = Lab::start(ours()).await else {
+    let mut stats = Stats::default();
+    let Some(mut lab) = Lab::start(steered_bridges()).await else {
         return;
     };
     for bridge in lab.bridges.clone() {
@@ -158,11 +161,11 @@ async fn decisions_agree_with_the_switch_on_generated_frames_and_receivers_with_
         for index in 0..FRAMES {
             let (_, port) = ports[index % ports.len()];
             let case = next_case(&mut runner, &strategy, &bridge);
-            count.check(&mut lab, &bridge, port, &case).await;
+            stats.check(&mut lab, &bridge, port, &case).await;
         }
     }
-    println!("{count:?}");
-    assert!(count.steered > count.traced / 20, "{count:?}");
-    assert!(count.flooded > count.traced / 20, "{count:?}");
-    assert!(count.read_differently < count.traced / 10, "{count:?}");
+    println!("{stats:?}");
+    assert!(stats.steered > stats.traced / 20, "{stats:?}");
+    assert!(stats.flooded > stats.traced / 20, "{stats:?}");
+    assert!(stats.parser_mismatches < stats.traced / 10, "{stats:?}");
 }

@@ -1,11 +1,11 @@
-//! The flows of ovnkube-node that affect ARP and NDP. They are written independently of the plan,
-//! with the older order of outputs that deployed nodes have.
+//! Reproduces the ovnkube-node flows that affect ARP and NDP. They are written independently of our
+//! planner, and use the older output order found on deployed nodes.
 
 use neighsteer::{ids::OfPort, topology::BridgeGroup};
 
 const COOKIE: &str = "cookie=0xdeff105";
 
-/// Returns the flows in the syntax of ovs-ofctl.
+/// Returns the flows in ovs-ofctl syntax.
 pub fn flows(group: &BridgeGroup) -> Vec<String> {
     let mac = group.bridge_mac;
     let uplink = group.uplink.ofport;
@@ -31,9 +31,9 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
         add(format!("priority=9,in_port={patch},actions=drop"));
     }
 
-    let all = outputs(&patches);
+    let all_outputs = outputs(&patches);
     add(format!(
-        "priority=10,{vlan}dl_dst={mac},actions={all}NORMAL"
+        "priority=10,{vlan}dl_dst={mac},actions={all_outputs}NORMAL"
     ));
     let user_defined: Vec<OfPort> = patches
         .iter()
@@ -56,7 +56,7 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
             "dl_dst=33:33:00:00:00:01,icmp6,icmpv6_type=136",
         ] {
             add(format!(
-                "priority=11,in_port={uplink},{vlan}{kind},actions={all}NORMAL"
+                "priority=11,in_port={uplink},{vlan}{kind},actions={all_outputs}NORMAL"
             ));
         }
     }

@@ -1,5 +1,5 @@
-//! The design's flows on real bridges of every kind: decisions and `ofproto/trace` agree, and each
-//! frame reaches exactly the receivers that the design names.
+//! Tests the planned flows on real bridges in every configuration. The classifier must agree with
+//! `ofproto/trace`, and each frame must reach exactly the ports that the design specifies.
 
 mod bridges;
 mod generated;
@@ -13,12 +13,12 @@ use neighsteer_tests::frames::{
     Ndp, Tag, ethernet::multicast_mac, ndp,
 };
 
-use bridges::{Bridge, Flows, GATEWAY_VLAN, Lab, every_kind, ours};
+use bridges::{Bridge, Flows, GATEWAY_VLAN, Lab, all_configurations, steered_bridges};
 
-/// The max time for the switch to process a frame.
+/// How long to wait for the switch to process a frame.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Encodes a frame, with the tag of the bridge's gateway VLAN if there is one.
+/// Encodes a frame, tagging it with the bridge's gateway VLAN if there is one.
 fn wire_bytes(bridge: &Bridge, frame: &EthernetFrame) -> Vec<u8> {
     let mut frame = frame.clone();
     frame
@@ -109,8 +109,8 @@ fn ingress(bridge: &Bridge) -> Vec<(String, OfPort)> {
 }
 
 #[tokio::test]
-async fn unicast_from_outside_reaches_source_and_host_alone() {
-    let Some(mut lab) = Lab::start(ours()).await else {
+async fn inbound_unicast_reaches_only_source_and_host() {
+    let Some(mut lab) = Lab::start(steered_bridges()).await else {
         return;
     };
     for bridge in lab.bridges.clone() {
@@ -126,40 +126,41 @@ async fn unicast_from_outside_reaches_source_and_host_alone() {
 }
 
 #[tokio::test]
-async fn broadcast_and_multicast_from_outside_reach_everybody_but_followers() {
-    let Some(mut lab) = Lab::start(ours()).await else {
+async fn inbound_broadcast_and_multicast_skip_followers() {
+    let Some(mut lab) = Lab::start(steered_bridges()).await else {
         return;
     };
     for bridge in lab.bridges.clone() {
         let is_default_bridge = bridge.group.source.network.is_none();
         for (_, port) in ingress(&bridge) {
-            for (what, frame) in announcements() {
+            for (label, frame) in announcements() {
                 let (trace, receivers) =
                     lab.trace(&bridge, port, &wire_bytes(&bridge, &frame)).await;
-                let mut expected = bridge.everybody_but_followers(port);
+                let mut expected = bridge.all_except_followers(port);
                 let is_uplink = port == bridge.group.uplink.ofport;
-                let mut priority = match what {
+                let mut priority = match label {
                     "announcement" | "probe" | "who has the node" if is_uplink => 16,
                     "announcement" | "probe" | "who has the node" | "unsolicited NA" => 13,
                     _ => 0,
                 };
-                if (bridge.flows, what, is_default_bridge)
+                if (bridge.flows, label, is_default_bridge)
                     == (Flows::Overlay, "NS for the node", true)
                 {
-                    // This flow of the manager is not shadowed, and gives the source two copies.
+                    // Our overlay does not shadow this manager flow, which delivers two copies to
+                    // the source.
                     priority = 12;
                     expected.insert(bridge.group.source.patch_port.clone(), 2);
                 }
-                assert_eq!(trace.priority(), Some(priority), "{what}: {}", trace.raw);
-                assert_eq!(receivers, expected, "{what}: {}", trace.raw);
+                assert_eq!(trace.priority(), Some(priority), "{label}: {}", trace.raw);
+                assert_eq!(receivers, expected, "{label}: {}", trace.raw);
             }
         }
     }
 }
 
 #[tokio::test]
-async fn without_ours_todays_flows_bring_every_follower_a_copy() {
-    let Some(mut lab) = Lab::start(every_kind(Flows::Today)).await else {
+async fn upstream_flows_copy_frames_to_every_follower() {
+    let Some(mut lab) = Lab::start(all_configurations(Flows::Upstream)).await else {
         return;
     };
     for bridge in lab.bridges.clone() {
@@ -181,8 +182,8 @@ async fn without_ours_todays_flows_bring_every_follower_a_copy() {
 }
 
 #[tokio::test]
-async fn with_the_gate_off_the_complete_set_does_what_todays_flows_do() {
-    let Some(mut lab) = Lab::start(every_kind(Flows::GateOff)).await else {
+async fn complete_flows_match_upstream_when_gate_is_off() {
+    let Some(mut lab) = Lab::start(all_configurations(Flows::GateOff)).await else {
         return;
     };
     for bridge in lab.bridges.clone() {
@@ -194,7 +195,7 @@ async fn with_the_gate_off_the_complete_set_does_what_todays_flows_do() {
             .iter()
             .map(|router| (router.patch_port.clone(), 1))
             .collect();
-        // The switch sees the shared address come from a router.
+        // First, let the switch see the shared MAC arrive on a router's port.
         let request = Arp::request(BRIDGE_MAC, NODE_IP, HOST_IP).frame(BROADCAST);
         let follower_port = bridge.group.followers[0].ofport;
         lab.trace(&bridge, follower_port, &wire_bytes(&bridge, &request))
@@ -210,7 +211,7 @@ async fn with_the_gate_off_the_complete_set_does_what_todays_flows_do() {
         let (trace, receivers) = lab
             .trace(&bridge, port, &wire_bytes(&bridge, &announcement))
             .await;
-        let mut expected = bridge.everybody_but_followers(port);
+        let mut expected = bridge.all_except_followers(port);
         expected.extend(followers.clone());
         assert_eq!(receivers, expected, "{}", trace.raw);
 
@@ -219,9 +220,9 @@ async fn with_the_gate_off_the_complete_set_does_what_todays_flows_do() {
             .trace(&bridge, port, &wire_bytes(&bridge, &request))
             .await;
         if bridge.group.source.network.is_none() {
-            // The flow for the node's addresses gives the default network's router two copies, and
-            // the other routers none.
-            expected = bridge.everybody_but_followers(port);
+            // The flow matching the node's addresses sends two copies to the default network's
+            // router and none to the other routers.
+            expected = bridge.all_except_followers(port);
             expected.insert(source, 2);
         }
         assert_eq!(receivers, expected, "{}", trace.raw);
@@ -229,8 +230,8 @@ async fn with_the_gate_off_the_complete_set_does_what_todays_flows_do() {
 }
 
 #[tokio::test]
-async fn a_followers_broadcast_request_reaches_no_other_follower() {
-    let Some(mut lab) = Lab::start(ours()).await else {
+async fn follower_broadcast_does_not_reach_other_followers() {
+    let Some(mut lab) = Lab::start(steered_bridges()).await else {
         return;
     };
     for bridge in lab.bridges.clone() {
@@ -250,7 +251,7 @@ async fn a_followers_broadcast_request_reaches_no_other_follower() {
                     .trace(&bridge, follower.ofport, &wire_bytes(&bridge, frame))
                     .await;
                 assert_eq!(trace.priority(), Some(14), "{}", trace.raw);
-                let expected = bridge.everybody_but_followers(follower.ofport);
+                let expected = bridge.all_except_followers(follower.ofport);
                 assert_eq!(receivers, expected, "{}", trace.raw);
                 let forged = EthernetFrame {
                     source: HOST_MAC,
@@ -266,11 +267,12 @@ async fn a_followers_broadcast_request_reaches_no_other_follower() {
     }
 }
 
-/// The static entry is in VLAN 0, so that `NORMAL` floods the frame's VLAN: the source gets a
-/// second copy (whose integration bridge drops it), and the secondary localnets see it.
+/// The static FDB entry is in VLAN 0, so `NORMAL` floods the frame within its own VLAN. As a
+/// result, the frame reaches the secondary localnet ports, and the source receives a second copy,
+/// which the integration bridge drops.
 #[tokio::test]
-async fn a_tagged_unicast_frame_without_a_gateway_vlan_is_steered_and_floods_its_vlan() {
-    let Some(mut lab) = Lab::start(ours()).await else {
+async fn tagged_unicast_is_steered_and_flooded_without_gateway_vlan() {
+    let Some(mut lab) = Lab::start(steered_bridges()).await else {
         return;
     };
     for bridge in lab.bridges.clone() {
@@ -283,7 +285,7 @@ async fn a_tagged_unicast_frame_without_a_gateway_vlan_is_steered_and_floods_its
                     continue;
                 }
                 assert_eq!(trace.priority(), Some(52), "{}", trace.raw);
-                let mut expected = bridge.everybody_but_followers(port);
+                let mut expected = bridge.all_except_followers(port);
                 expected.insert(bridge.group.source.patch_port.clone(), 2);
                 assert_eq!(receivers, expected, "{}", trace.raw);
             }
@@ -292,8 +294,8 @@ async fn a_tagged_unicast_frame_without_a_gateway_vlan_is_steered_and_floods_its
 }
 
 #[tokio::test]
-async fn the_sender_of_a_steered_frame_is_learned_at_the_port_that_it_came_in_by() {
-    let Some(mut lab) = Lab::start(ours()).await else {
+async fn steered_frame_sender_is_learned_on_ingress_port() {
+    let Some(mut lab) = Lab::start(steered_bridges()).await else {
         return;
     };
     for bridge in lab.bridges.clone() {
@@ -313,7 +315,10 @@ async fn the_sender_of_a_steered_frame_is_learned_at_the_port_that_it_came_in_by
                         assert_eq!(location, (Some(Port::Number(port)), vlan, false));
                         break;
                     }
-                    assert!(Instant::now() < deadline, "{sender} in {entries:?}");
+                    assert!(
+                        Instant::now() < deadline,
+                        "{sender} not found in {entries:?}"
+                    );
                     tokio::task::yield_now().await;
                 }
             }

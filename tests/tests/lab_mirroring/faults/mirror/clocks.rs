@@ -1,4 +1,5 @@
-//! Mirroring with a wrong node clock, and after a long downtime of the agent.
+//! Tests that mirroring copes with a skewed or stepped node clock, and that it catches up after the
+//! agent has been down for a long time.
 
 use neighsteer::mirror::ClockState;
 use neighsteer_tests::{mirroring::follower_port, southbound::now};
@@ -9,7 +10,7 @@ const FOLLOWERS: usize = 5;
 const MINUTE: i64 = 60_000;
 
 #[tokio::test]
-async fn a_node_an_hour_ahead_writes_no_future_timestamp_and_reports_the_skew() {
+async fn fast_clock_is_reported_and_writes_no_future_timestamps() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1"]).await;
     mirror.converge().await;
@@ -19,8 +20,10 @@ async fn a_node_an_hour_ahead_writes_no_future_timestamp_and_reports_the_skew() 
         ClockState::Ahead(ms) => (ms - HOUR).abs() < MINUTE,
         _ => false,
     };
-    mirror.run_until("a clock that is ahead", is_ahead).await;
-    // Until the clock is right again, the source's row counts as expired.
+    mirror
+        .run_until("clock skew to be reported", is_ahead)
+        .await;
+    // The source's row looks expired until the clock is corrected.
     mirror.step_clock(-HOUR);
     let rows = mirror.converge().await;
     for row in follower_rows(&rows, FOLLOWERS, "10.0.0.2") {
@@ -29,7 +32,7 @@ async fn a_node_an_hour_ahead_writes_no_future_timestamp_and_reports_the_skew() 
 }
 
 #[tokio::test]
-async fn a_node_an_hour_behind_writes_rows_that_live_as_long_as_the_sources() {
+async fn slow_clock_does_not_shorten_row_lifetime() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1"]).await;
     mirror.converge().await;
@@ -56,7 +59,7 @@ async fn a_node_an_hour_behind_writes_rows_that_live_as_long_as_the_sources() {
 }
 
 #[tokio::test]
-async fn a_clock_that_steps_there_and_back_rewrites_only_the_rows_that_change() {
+async fn clock_steps_do_not_rewrite_unchanged_rows() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
@@ -65,17 +68,17 @@ async fn a_clock_that_steps_there_and_back_rewrites_only_the_rows_that_change() 
     for (step, ms) in [MINUTE, -MINUTE - HOUR, HOUR].into_iter().enumerate() {
         mirror.step_clock(ms);
         let mac = format!("02:00:00:00:00:7{step}");
-        let began = now();
+        let start_ms = now();
         mirror.write(&[relearn("10.0.0.1", &mac)]).await;
         let rows = mirror.converge().await;
         let changed = follower_rows(&rows, FOLLOWERS, "10.0.0.1");
         assert_eq!(changed.len(), FOLLOWERS);
         for row in changed {
-            assert!((began..=now()).contains(&row.timestamp), "{row:?}");
+            assert!((start_ms..=now()).contains(&row.timestamp), "{row:?}");
         }
         // Wait for more than one periodic comparison.
-        let comparisons = std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
-        mirror.run_for(comparisons).await;
+        let two_intervals = std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
+        mirror.run_for(two_intervals).await;
     }
 
     let rows = mirror.converge().await;
@@ -87,30 +90,30 @@ async fn a_clock_that_steps_there_and_back_rewrites_only_the_rows_that_change() 
 }
 
 #[tokio::test]
-async fn an_agent_catches_up_after_a_downtime_longer_than_the_rows_lifetime() {
+async fn agent_catches_up_after_rows_expire_during_downtime() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]).await;
     mirror.converge().await;
     // While the agent is down, the followers' rows expire. One neighbour is removed, one changes
     // its MAC, and one is added.
-    let mut meanwhile: Vec<_> = ["10.0.0.1", "10.0.0.2"]
+    let mut offline_changes: Vec<_> = ["10.0.0.1", "10.0.0.2"]
         .into_iter()
         .flat_map(|ip| (1..=FOLLOWERS).map(move |number| delete(&follower_port(number), ip)))
         .collect();
-    meanwhile.push(delete("rtoe-GR_node", "10.0.0.1"));
-    meanwhile.push(relearn("10.0.0.3", "02:00:00:00:00:33"));
-    mirror.write(&meanwhile).await;
+    offline_changes.push(delete("rtoe-GR_node", "10.0.0.1"));
+    offline_changes.push(relearn("10.0.0.3", "02:00:00:00:00:33"));
+    mirror.write(&offline_changes).await;
     mirror.learn(&["10.0.0.4"]).await;
     mirror.restart_mirror().await;
     let rows = mirror.converge().await;
 
-    for (ip, wanted) in [
+    for (ip, expected) in [
         ("10.0.0.1", 0),
         ("10.0.0.2", 5),
         ("10.0.0.3", 5),
         ("10.0.0.4", 5),
     ] {
-        assert_eq!(follower_rows(&rows, FOLLOWERS, ip).len(), wanted, "{ip}");
+        assert_eq!(follower_rows(&rows, FOLLOWERS, ip).len(), expected, "{ip}");
     }
     let writes = mirror.status().counters.writes.total();
     assert_eq!(writes, 15, "only rows that differ are written");

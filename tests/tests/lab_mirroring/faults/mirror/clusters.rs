@@ -1,4 +1,4 @@
-//! Mirroring during leader changes in a southbound cluster of three servers.
+//! Tests that mirroring survives leader changes in a three-server southbound cluster.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ async fn learn_many(mirror: &MirrorOnServer<Cluster>, round: u8) {
     mirror.learn(&ips).await;
 }
 
-/// Asserts that every follower has the neighbours of the first `rounds` rounds.
+/// Asserts that every neighbour learned in the first `rounds` rounds is mirrored to all followers.
 async fn assert_all_mirrored(mirror: &mut MirrorOnServer<Cluster>, rounds: u8) {
     let rows = mirror.converge().await;
     for round in 0..rounds {
@@ -36,7 +36,7 @@ async fn assert_all_mirrored(mirror: &mut MirrorOnServer<Cluster>, rounds: u8) {
 }
 
 #[tokio::test]
-async fn when_the_leader_is_killed_amid_writes_the_next_one_gets_the_rest() {
+async fn writes_resume_after_leader_is_killed() {
     let mut mirror = start().await;
     learn_many(&mirror, 0).await;
     mirror.run_for(Duration::from_millis(10)).await;
@@ -45,7 +45,7 @@ async fn when_the_leader_is_killed_amid_writes_the_next_one_gets_the_rest() {
     mirror
         .run_until("lost connection", |mirror| mirror.lost > 0)
         .await;
-    mirror.follow_the_leader().await;
+    mirror.reconnect_to_leader().await;
     learn_many(&mirror, 1).await;
     mirror
         .write(&[relearn("10.0.0.3", "02:00:00:00:00:33")])
@@ -59,7 +59,7 @@ async fn when_the_leader_is_killed_amid_writes_the_next_one_gets_the_rest() {
 }
 
 #[tokio::test]
-async fn when_the_lead_moves_amid_writes_nothing_is_lost_or_written_twice() {
+async fn leadership_transfer_does_not_lose_or_duplicate_rows() {
     let mut mirror = start().await;
     for round in 0..3 {
         learn_many(&mirror, round).await;
@@ -69,7 +69,7 @@ async fn when_the_lead_moves_amid_writes_nothing_is_lost_or_written_twice() {
         mirror
             .run_until("lost connection", |mirror| mirror.lost > lost)
             .await;
-        mirror.follow_the_leader().await;
+        mirror.reconnect_to_leader().await;
         mirror
             .run_until("connection to the next leader", |mirror| {
                 mirror.status().synced

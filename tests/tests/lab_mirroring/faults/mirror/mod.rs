@@ -1,4 +1,5 @@
-//! The mirror in its default mode, with followers that keep using every neighbour.
+//! Fault injection tests for the mirror, and the fixture they share. The mirror runs in its default
+//! mode, and every follower is treated as actively using every neighbour.
 
 mod clocks;
 mod clusters;
@@ -36,7 +37,7 @@ use neighsteer_tests::{
 
 use crate::faults::on_server::{self, Part, Subject};
 
-/// The rows' age threshold, in seconds.
+/// MAC binding age threshold, in seconds.
 pub const AGE: &str = "300";
 /// One hour in milliseconds.
 pub const HOUR: i64 = 3_600_000;
@@ -54,12 +55,12 @@ pub fn settings() -> Settings {
 
 /// The mirror under test, with its routers, settings and clock.
 pub struct Mirror {
-    /// The source's datapath, followed by those of the followers.
+    /// Router datapaths. The source is at index 0, and the rest are followers.
     pub datapaths: Vec<Uuid>,
     pub group: BridgeGroup,
     pub mirroring: Mirroring,
     pub settings: Settings,
-    /// How many ms the node's clock is ahead.
+    /// Offset added to the node's clock, in milliseconds.
     shift: Arc<AtomicI64>,
 }
 
@@ -73,7 +74,7 @@ impl MirrorOnServer {
         MirrorOnServer::on(server, remotes, followers).await
     }
 
-    /// Replaces the mirror with a new one, as after a crash of the agent.
+    /// Replaces the mirror with a fresh one to simulate an agent crash.
     pub async fn restart_mirror(&mut self) {
         self.mirroring = self.another_mirror(None).await;
     }
@@ -104,7 +105,7 @@ impl<S> MirrorOnServer<S> {
         mirroring(lock, remotes, &self.group, &self.shift, self.settings).await
     }
 
-    /// Inserts the source's rows for `ips`, with the current time.
+    /// Simulates the source learning `ips` by inserting a freshly timestamped row for each.
     pub async fn learn(&self, ips: &[&str]) {
         let datapath = self.datapaths[0];
         let rows: Vec<Operation> = ips
@@ -120,7 +121,7 @@ impl Mirror {
         self.mirroring.status().unwrap()
     }
 
-    /// Passes the current group to the mirror.
+    /// Notifies the mirror of changes to `self.group`.
     pub fn regroup(&mut self) {
         self.mirroring.regroup(&self.group);
     }
@@ -191,8 +192,8 @@ impl Subject for Mirror {
             }
         }
         // The server and the test share a clock, so no timestamp may be in the future.
-        let ahead = rows.iter().find(|row| row.timestamp > now() + 1_000);
-        assert_eq!(ahead, None);
+        let future_row = rows.iter().find(|row| row.timestamp > now() + 1_000);
+        assert_eq!(future_row, None);
     }
 
     fn describe(&self) -> String {
@@ -223,7 +224,7 @@ async fn mirroring(
         .unwrap()
 }
 
-/// Builds an operation that deletes the row of `port` for `ip`.
+/// Builds an operation that deletes the binding for `ip` on `port`.
 pub fn delete(port: &str, ip: &str) -> Operation {
     Operation::delete(MAC_BINDING)
         .filter(Clause::equal("logical_port", port))
@@ -231,7 +232,8 @@ pub fn delete(port: &str, ip: &str) -> Operation {
         .into()
 }
 
-/// Builds an operation that gives the source's row for `ip` a new MAC and the current time.
+/// Builds an operation that sets a new MAC on the source's row for `ip` and refreshes its
+/// timestamp.
 pub fn relearn(ip: &str, mac: &str) -> Operation {
     Operation::update(MAC_BINDING)
         .filter(Clause::equal("logical_port", SOURCE))

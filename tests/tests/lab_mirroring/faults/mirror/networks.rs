@@ -1,4 +1,5 @@
-//! Mirroring over a network that drops packets or resets connections. Needs root.
+//! Tests that mirroring recovers when the network drops packets or resets connections. Requires
+//! root.
 
 use neighsteer_tests::{cable::Cable, database::DatabaseServer, mirroring::Mirroring};
 
@@ -6,7 +7,7 @@ use super::{MirrorOnServer, follower_rows, relearn};
 
 const FOLLOWERS: usize = 20;
 
-/// Runs a test in the namespace at the agent's end.
+/// Runs `test` in the client's network namespace, with the server at the other end of a `Cable`.
 fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
     let cable = Cable::new().unwrap();
     let builder = DatabaseServer::builder(DatabaseServer::SOUTHBOUND);
@@ -34,7 +35,7 @@ fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
 }
 
 #[test]
-fn changes_during_a_silent_network_outage_are_mirrored_afterwards() {
+fn changes_during_network_outage_are_mirrored_afterwards() {
     run_across_cable(async |mut mirror, cable| {
         mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
         mirror.converge().await;
@@ -44,7 +45,7 @@ fn changes_during_a_silent_network_outage_are_mirrored_afterwards() {
             .await;
         mirror.learn(&["10.0.0.3"]).await;
         mirror
-            .run_until("probe without an answer", |mirror| mirror.lost > 0)
+            .run_until("the probe to time out", |mirror| mirror.lost > 0)
             .await;
         cable.reconnect().unwrap();
         let rows = mirror.converge().await;
@@ -56,7 +57,7 @@ fn changes_during_a_silent_network_outage_are_mirrored_afterwards() {
 }
 
 #[test]
-fn connections_that_are_reset_amid_writes_cost_nothing() {
+fn connection_resets_do_not_lose_writes() {
     run_across_cable(async |mut mirror, cable| {
         for round in 0..3 {
             let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();

@@ -1,4 +1,4 @@
-//! Other clients write and delete rows while the mirror runs.
+//! Tests that the mirror converges while other clients insert, update and delete rows.
 
 use std::time::{Duration, Instant};
 
@@ -14,32 +14,35 @@ use neighsteer_tests::{
 use super::{MirrorOnServer, delete, follower_rows, relearn};
 
 #[tokio::test]
-async fn followers_rows_that_are_deleted_under_a_live_source_come_back() {
+async fn deleted_follower_rows_are_restored() {
     const FOLLOWERS: usize = 20;
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1"]).await;
     mirror.converge().await;
-    let all: Vec<_> = (1..=FOLLOWERS)
+    let deletions: Vec<_> = (1..=FOLLOWERS)
         .map(|number| delete(&follower_port(number), "10.0.0.1"))
         .collect();
-    mirror.write(&all).await;
+    mirror.write(&deletions).await;
     let rows = mirror.converge().await;
     assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.0.1").len(), FOLLOWERS);
 }
 
 #[tokio::test]
-async fn a_datapath_deleted_between_plan_and_commit_fails_only_its_own_rows() {
+async fn deleted_datapath_does_not_block_other_followers() {
     const FOLLOWERS: usize = 30;
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    // northd deletes a router's datapath with its port; the agent has not received the update yet.
-    let gone = mirror.datapaths[7];
-    let datapath = Operation::delete("Datapath_Binding").by_uuid(gone).into();
+    // Simulate northd deleting a router's datapath along with its port. The agent has not seen the
+    // update yet.
+    let deleted_uuid = mirror.datapaths[7];
+    let datapath = Operation::delete("Datapath_Binding")
+        .by_uuid(deleted_uuid)
+        .into();
     mirror.write(&[datapath]).await;
     mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
     let has_refusals =
         |mirror: &MirrorOnServer| mirror.status().counters.errors.missing_reference >= 2;
     mirror
-        .run_until("refusal of the bad rows", has_refusals)
+        .run_until("the invalid rows to be rejected", has_refusals)
         .await;
 
     let deadline = Instant::now() + Duration::from_secs(120);
@@ -55,7 +58,7 @@ async fn a_datapath_deleted_between_plan_and_commit_fails_only_its_own_rows() {
         }
     }
 
-    // Then the update arrives, and nothing is left to do.
+    // Once the update arrives, there is nothing left to write.
     let port = follower_port(7);
     mirror
         .group
@@ -66,7 +69,7 @@ async fn a_datapath_deleted_between_plan_and_commit_fails_only_its_own_rows() {
 }
 
 #[tokio::test]
-async fn a_row_that_another_client_writes_first_is_no_harm() {
+async fn concurrent_inserts_are_tolerated() {
     const FOLLOWERS: usize = 10;
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     // Another client inserts the same rows concurrently, half of them with a wrong MAC.
@@ -80,7 +83,7 @@ async fn a_row_that_another_client_writes_first_is_no_harm() {
                 } else {
                     "02:00:00:00:00:66"
                 };
-                // The server refuses the later insert, so an error is expected.
+                // The server rejects whichever insert loses the race, so ignore errors.
                 let _ = writer
                     .transact(&[row(&follower_port(number), *datapath, ip, mac, now())])
                     .await;
@@ -103,7 +106,7 @@ fn row(port: &str, datapath: Uuid, ip: &str, mac: &str, timestamp: i64) -> Opera
         .into()
 }
 
-/// Returns a random operation on a row of the source, a follower or an unrelated router.
+/// Returns a random operation on a row belonging to the source, a follower or an unrelated router.
 fn random_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation {
     let member = random.usize(..datapaths.len());
     let member = if random.bool() { 0 } else { member };
@@ -113,7 +116,7 @@ fn random_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation
         (number, _) => follower_port(number),
     };
     let ip = match random.u8(..12) {
-        // One address in two spellings.
+        // Two spellings of the same address.
         10 => "fd00::1".to_owned(),
         11 => "FD00:0:0::1".to_owned(),
         number => format!("10.0.0.{number}"),
@@ -132,7 +135,7 @@ fn random_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation
     }
 }
 
-/// Sends random operations, and returns how many the server refused.
+/// Sends random operations and returns how many the server rejected.
 async fn run_random_operations(
     client: Client,
     datapaths: Vec<Uuid>,
@@ -149,7 +152,7 @@ async fn run_random_operations(
 }
 
 #[tokio::test]
-async fn after_ten_thousand_operations_of_another_client_all_is_as_computed_from_the_rows() {
+async fn mirror_converges_after_random_concurrent_writes() {
     const OPERATIONS: usize = 10_000;
     let mut mirror = MirrorOnServer::start(20).await;
     let seed = neighsteer_tests::seed::seed();
@@ -162,29 +165,30 @@ async fn after_ten_thousand_operations_of_another_client_all_is_as_computed_from
     );
     mirror.write(&[foreign_row]).await;
     let client = southbound::writer(mirror.server.remote()).await.unwrap();
-    let others = tokio::spawn(run_random_operations(
+    let other_client = tokio::spawn(run_random_operations(
         client,
         mirror.datapaths.clone(),
         OPERATIONS,
         seed,
     ));
 
-    while !others.is_finished() {
+    while !other_client.is_finished() {
         mirror.run_for(Duration::from_millis(20)).await;
     }
-    println!("{} of {OPERATIONS} refused", others.await.unwrap());
-    // Unreadable rows of the source are not mirrored, so they do not count.
+    println!("{} of {OPERATIONS} refused", other_client.await.unwrap());
+    // Source rows with a malformed MAC are never mirrored, so remove them before checking.
     let sources = mirror.rows().await;
-    let unreadable: Vec<_> = sources
+    let delete_malformed: Vec<_> = sources
         .iter()
         .filter(|row| &*row.port == SOURCE && row.mac.is_none())
         .map(|row| Operation::delete(MAC_BINDING).by_uuid(row.uuid).into())
         .collect();
-    if !unreadable.is_empty() {
-        mirror.write(&unreadable).await;
+    if !delete_malformed.is_empty() {
+        mirror.write(&delete_malformed).await;
     }
 
-    // Two spellings of one address are two rows of the source; the newer one counts.
+    // Each spelling of an address has its own source row, and the newer one wins. Remove the
+    // duplicates before checking.
     mirror.write(&[delete(SOURCE, "FD00:0:0::1")]).await;
     let duplicates: Vec<_> = (1..=20)
         .map(|number| delete(&follower_port(number), "FD00:0:0::1"))

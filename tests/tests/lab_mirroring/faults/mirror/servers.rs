@@ -1,4 +1,4 @@
-//! The server crashes, hangs or changes its schema while the mirror runs.
+//! Tests that the mirror recovers when the southbound server crashes, hangs or converts its schema.
 
 use std::{process::Command, time::Duration};
 
@@ -14,7 +14,7 @@ use super::{MirrorOnServer, delete, follower_rows, relearn};
 const FOLLOWERS: usize = 50;
 
 #[tokio::test]
-async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_what_is_missing_and_no_more() {
+async fn only_missing_rows_are_written_after_server_crash() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     for round in 0..5 {
         let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();
@@ -29,9 +29,9 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_what_is_missing
             .await;
         mirror.start_again().await;
         let rows = mirror.converge().await;
-        let wanted = (round as usize + 1) * 20 * FOLLOWERS;
+        let expected = (round as usize + 1) * 20 * FOLLOWERS;
         let mirrored = rows.iter().filter(|row| &*row.port != SOURCE).count();
-        assert_eq!(mirrored, wanted);
+        assert_eq!(mirrored, expected);
     }
 
     let written = mirror.status().counters.writes.total();
@@ -51,7 +51,7 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_what_is_missing
 }
 
 #[tokio::test]
-async fn a_server_that_hangs_past_the_probe_gets_the_newest_state_when_it_goes_on() {
+async fn latest_state_is_written_after_server_hang() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
@@ -62,7 +62,7 @@ async fn a_server_that_hangs_past_the_probe_gets_the_newest_state_when_it_goes_o
     mirror.server.pause().unwrap();
     let lost = mirror.lost;
     mirror
-        .run_until("probe without an answer", |mirror| mirror.lost > lost)
+        .run_until("the probe to time out", |mirror| mirror.lost > lost)
         .await;
     mirror.server.resume().unwrap();
     mirror
@@ -75,7 +75,7 @@ async fn a_server_that_hangs_past_the_probe_gets_the_newest_state_when_it_goes_o
 }
 
 #[tokio::test]
-async fn writes_planned_before_a_disconnect_do_not_undo_later_changes() {
+async fn stale_writes_do_not_undo_changes_after_reconnect() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
@@ -100,7 +100,7 @@ async fn writes_planned_before_a_disconnect_do_not_undo_later_changes() {
 }
 
 #[tokio::test]
-async fn the_mirror_survives_a_schema_conversion() {
+async fn mirror_survives_schema_conversion() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1"]).await;
     mirror.converge().await;
@@ -122,7 +122,7 @@ async fn the_mirror_survives_a_schema_conversion() {
     assert!(output.status.success(), "{output:?}");
 
     let lost = |mirror: &MirrorOnServer| mirror.lost > 0;
-    mirror.run_until("end of the monitor", lost).await;
+    mirror.run_until("the monitor to be cancelled", lost).await;
     mirror.writer = southbound::writer(mirror.server.remote()).await.unwrap();
     mirror.learn(&["10.0.0.2"]).await;
     let rows = mirror.converge().await;
@@ -130,7 +130,7 @@ async fn the_mirror_survives_a_schema_conversion() {
 }
 
 #[tokio::test]
-async fn a_follower_added_while_the_server_is_down_gets_its_rows_after_the_restart() {
+async fn follower_added_during_outage_is_populated_after_restart() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     let ips: Vec<String> = (0..30).map(|ip| format!("10.0.0.{ip}")).collect();
     let ips: Vec<&str> = ips.iter().map(String::as_str).collect();

@@ -1,4 +1,5 @@
-//! Two agents for one chassis.
+//! Tests two agents mirroring for the same chassis, with and without an OVSDB lock to coordinate
+//! them.
 
 use neighsteer::ovsdb::LockState;
 use neighsteer_tests::mirroring::{BRIDGE, Mirroring};
@@ -14,7 +15,7 @@ fn written(mirroring: &Mirroring) -> u64 {
 }
 
 #[tokio::test]
-async fn of_two_agents_one_writes_and_the_other_takes_over_when_it_is_gone() {
+async fn standby_agent_takes_over_when_lock_holder_exits() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.mirroring = mirror.another_mirror(Some(LOCK)).await;
     mirror
@@ -51,7 +52,7 @@ async fn of_two_agents_one_writes_and_the_other_takes_over_when_it_is_gone() {
 }
 
 #[tokio::test]
-async fn two_agents_that_know_nothing_of_each_other_end_with_the_same_rows() {
+async fn uncoordinated_agents_converge_on_same_rows() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     let (stop, second) = run_in_background(mirror.another_mirror(None).await);
     for round in 0..10 {
@@ -67,8 +68,8 @@ async fn two_agents_that_know_nothing_of_each_other_end_with_the_same_rows() {
     // Once the rows are correct, neither agent writes again.
     let written = mirror.status().counters.writes.total();
     let (stop, second) = run_in_background(mirror.another_mirror(None).await);
-    let comparisons = std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
-    mirror.run_for(comparisons).await;
+    let two_intervals = std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
+    mirror.run_for(two_intervals).await;
     stop.send(()).unwrap();
     let second = second.await.unwrap();
     assert_eq!(mirror.status().counters.writes.total(), written);

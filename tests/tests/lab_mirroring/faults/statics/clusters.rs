@@ -1,4 +1,5 @@
-//! Static bindings during leader changes in a northbound cluster of three servers.
+//! Tests that the static binding writer survives leader changes in a three-server northbound
+//! cluster.
 
 use neighsteer::ovsdb::LockState;
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer};
@@ -15,7 +16,7 @@ async fn start() -> StaticsOnServer<Cluster> {
 }
 
 #[tokio::test]
-async fn when_the_leader_is_killed_amid_writes_one_of_two_agents_finishes_them() {
+async fn lock_holder_finishes_writes_after_leader_is_killed() {
     let mut agent = start().await;
     agent.plan();
     agent.run_until_committed(2).await;
@@ -27,9 +28,9 @@ async fn when_the_leader_is_killed_amid_writes_one_of_two_agents_finishes_them()
         .run_until("lost connection", |agent| agent.lost > 0)
         .await;
 
-    // The agent that reaches the new leader first gets the lock.
+    // Whichever agent reaches the new leader first acquires the lock.
     agent
-        .run_until("answer about the lock", |agent| {
+        .run_until("the lock reply", |agent| {
             agent.status().synced && agent.lock() != LockState::Unknown
         })
         .await;
@@ -42,7 +43,7 @@ async fn when_the_leader_is_killed_amid_writes_one_of_two_agents_finishes_them()
     agent
         .run_until("lock", |agent| agent.lock() == LockState::Held)
         .await;
-    agent.follow_the_leader().await;
+    agent.reconnect_to_leader().await;
     agent.set_mac(1, 1);
     agent.converge().await;
     assert_ne!(second.rows.lock_state(), LockState::Held);
@@ -54,15 +55,15 @@ async fn when_the_leader_is_killed_amid_writes_one_of_two_agents_finishes_them()
     agent
         .run_until("lock", |agent| agent.lock() == LockState::Held)
         .await;
-    let written = agent.status().counters.writes;
+    let before = agent.status().counters.writes;
     agent.converge().await;
-    let now = agent.status().counters.writes;
-    assert_eq!(now.inserted, written.inserted);
-    assert_eq!(now.updated - written.updated, FOLLOWERS as u64);
+    let after = agent.status().counters.writes;
+    assert_eq!(after.inserted, before.inserted);
+    assert_eq!(after.updated - before.updated, FOLLOWERS as u64);
 }
 
 #[tokio::test]
-async fn when_the_lead_moves_amid_writes_nothing_is_lost_or_written_twice() {
+async fn leadership_transfer_does_not_lose_or_duplicate_rows() {
     let mut agent = start().await;
     agent.plan();
     for round in 1..=3 {
@@ -73,7 +74,7 @@ async fn when_the_lead_moves_amid_writes_nothing_is_lost_or_written_twice() {
         agent
             .run_until("lost connection", |agent| agent.lost > lost)
             .await;
-        agent.follow_the_leader().await;
+        agent.reconnect_to_leader().await;
         agent
             .run_until("connection to the next leader", |agent| {
                 agent.status().synced

@@ -1,4 +1,5 @@
-//! Changes are batched into few transactions, because each makes northd recompute everything.
+//! Tests that static binding changes are batched into as few transactions as possible. This matters
+//! because every transaction triggers a full recompute in northd.
 
 use neighsteer::{agent::databases::STATIC_MAC_BINDING, statics::RowWrite, writer::RowChange as _};
 use neighsteer_tests::static_rows::StaticWriter;
@@ -6,7 +7,7 @@ use neighsteer_tests::static_rows::StaticWriter;
 use super::{LOCK, StaticsOnServer, changes, long_windows, mac, node_ip, settings};
 
 #[tokio::test]
-async fn a_node_that_flaps_costs_one_transaction_a_window_and_none_when_it_ends_as_it_began() {
+async fn flaps_within_one_window_write_only_the_net_change() {
     const FOLLOWERS: usize = 20;
     let mut agent = StaticsOnServer::start_with(FOLLOWERS, 10, long_windows()).await;
     agent.plan();
@@ -33,7 +34,7 @@ async fn a_node_that_flaps_costs_one_transaction_a_window_and_none_when_it_ends_
     assert_eq!(transactions.len(), committed + 1);
 
     let last = transactions.last().unwrap();
-    // Each row is deleted and inserted.
+    // Each row is deleted and reinserted.
     assert_eq!(changes(last, STATIC_MAC_BINDING).count(), 2 * FOLLOWERS);
     assert_eq!(
         agent.status().counters.transactions,
@@ -42,7 +43,7 @@ async fn a_node_that_flaps_costs_one_transaction_a_window_and_none_when_it_ends_
 }
 
 #[tokio::test]
-async fn a_node_that_never_ceases_to_flap_costs_one_transaction_a_window() {
+async fn continuous_flapping_commits_at_most_once_per_window() {
     let mut agent = StaticsOnServer::start(20, 10).await;
     agent.plan();
     agent.finish().await;
@@ -62,12 +63,12 @@ async fn a_node_that_never_ceases_to_flap_costs_one_transaction_a_window() {
     assert_eq!(in_history as u64, transactions);
     assert!(
         (1..=windows).contains(&transactions),
-        "{transactions} in {windows}"
+        "{transactions} transactions in {windows} windows"
     );
 }
 
 #[tokio::test]
-async fn a_start_against_twenty_thousand_right_rows_writes_none_and_a_new_mac_only_its_own() {
+async fn existing_correct_rows_are_never_rewritten() {
     const FOLLOWERS: usize = 50;
     const NODES: u16 = 400;
     let settings = neighsteer::statics::Settings {

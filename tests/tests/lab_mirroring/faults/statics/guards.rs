@@ -1,5 +1,5 @@
-//! Router ports that are deleted between plan and commit. On OVN 23.03, a static binding for a
-//! deleted port stops northd.
+//! Tests the guards that abort a transaction if a router port is deleted between planning and
+//! commit. On OVN 23.03, a static binding that refers to a deleted port stalls northd.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ const FOLLOWERS: usize = 12;
 const NODES: u16 = 40;
 
 #[tokio::test]
-async fn a_router_deleted_between_plan_and_commit_gets_no_row_and_blocks_no_other() {
+async fn router_deleted_before_commit_is_skipped() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.delete_router(3).await;
     agent.delete_router(7).await;
     let expected = (FOLLOWERS - 2) * usize::from(NODES);
     agent
-        .run_until("rows of the others", |agent| {
+        .run_until("rows on the remaining routers", |agent| {
             agent.status().counters.writes.inserted == expected as u64
         })
         .await;
@@ -43,28 +43,28 @@ async fn a_router_deleted_between_plan_and_commit_gets_no_row_and_blocks_no_othe
 }
 
 #[tokio::test]
-async fn a_router_deleted_amid_writes_loses_its_rows_at_once() {
+async fn rows_are_removed_promptly_when_router_is_deleted() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
-    // Each transaction has rows of all routers.
+    // Every transaction includes rows for all routers.
     agent.run_until_committed(2).await;
     agent.delete_router(5).await;
     let was_refused = |agent: &StaticsOnServer| agent.status().counters.errors.guard_failed > 0;
-    agent.run_until("refusal", was_refused).await;
+    agent.run_until("a guard failure", was_refused).await;
     agent.report_router_loss(5);
     let rows = agent.converge().await;
     let port = Arc::clone(&agent.gateways[5].port);
-    assert_eq!(agent.rows_of_port(&rows, &port), Vec::<&_>::new());
+    assert_eq!(agent.rows_on_port(&rows, &port), Vec::<&_>::new());
     assert!(
         agent.history().inserted_for(&port) > 4,
-        "the port must have had some of our rows"
+        "expected the agent to have inserted rows for this port"
     );
     assert!(agent.status().counters.urgent_transactions > 0);
     agent.finish().await;
 }
 
 #[tokio::test]
-async fn a_router_that_is_recreated_under_its_name_gets_its_rows_once_that_is_known() {
+async fn recreated_router_is_populated_after_replanning() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.delete_router(2).await;
@@ -75,7 +75,7 @@ async fn a_router_that_is_recreated_under_its_name_gets_its_rows_once_that_is_kn
     };
     agent.write(&northbound::add(&recreated)).await;
     let was_refused = |agent: &StaticsOnServer| agent.status().barred_ports == 1;
-    agent.run_until("refusal", was_refused).await;
+    agent.run_until("a guard failure", was_refused).await;
     agent.targets[2].port_row = Some(recreated.port_row);
     agent.gateways[2] = recreated;
     agent.plan();
@@ -83,7 +83,7 @@ async fn a_router_that_is_recreated_under_its_name_gets_its_rows_once_that_is_kn
 }
 
 #[tokio::test]
-async fn a_batch_inserts_nothing_if_a_guarded_port_is_deleted_recreated_or_renamed() {
+async fn batch_aborts_if_port_is_deleted_recreated_or_renamed() {
     let agent = StaticsOnServer::start(2, 1).await;
     let batch = |gateways: &[&Gateway], port_row: Option<Uuid>| Batch {
         id: BatchId(0),

@@ -1,4 +1,5 @@
-//! The transactions that a server has committed.
+//! Reads an ovsdb-server's transaction log, so that tests can check every commit rather than just
+//! the final state.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use neighsteer::agent::databases::STATIC_MAC_BINDING;
 use neighsteer_tests::{database::DatabaseServer, northbound::Gateway};
 use serde_json::Value;
 
-/// All of a server's transactions.
+/// Every transaction that a server has committed.
 pub struct History(Vec<Value>);
 
 /// Reads the server's transaction log.
@@ -14,7 +15,8 @@ pub fn history(server: &DatabaseServer) -> History {
     History(server.history().unwrap())
 }
 
-/// Returns the UUID and changed columns of each changed row in `table`. A deleted row has `null`.
+/// Returns the UUID and modified columns for each row that changed in `table`. Deleted rows are
+/// represented as `null`.
 pub fn changes<'a>(
     transaction: &'a Value,
     table: &str,
@@ -45,7 +47,7 @@ impl History {
             .count()
     }
 
-    /// Asserts that no row was ever inserted for a gateway router whose port was not there.
+    /// Asserts that rows were only ever inserted for gateway router ports that existed at the time.
     pub fn check_ports(&self, gateways: &[Gateway]) {
         let mut port_names: BTreeMap<&str, &str> = BTreeMap::new();
         for transaction in &self.0 {
@@ -62,7 +64,7 @@ impl History {
                 };
                 if gateways.iter().any(|gateway| &*gateway.port == port) {
                     let port_exists = port_names.values().any(|name| *name == port);
-                    assert!(port_exists, "a row for {port}, which is gone: {row}");
+                    assert!(port_exists, "row inserted for missing port {port}: {row}");
                 }
             }
         }

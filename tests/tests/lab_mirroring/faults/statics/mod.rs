@@ -1,4 +1,5 @@
-//! Fault tests for static bindings. They also check that no row is inserted for a deleted port.
+//! Fault injection tests for the static binding writer, and the fixture they share. The tests also
+//! verify that rows are never inserted for a deleted port.
 
 mod clusters;
 mod gathering;
@@ -37,7 +38,8 @@ use self::history::{History, changes, history};
 use crate::faults::on_server::{self, Part, Subject};
 
 pub const LOCK: &str = "neighsteer_static_test";
-/// A gateway router's port on another chassis, and one of hybrid overlay.
+/// Ports the agent does not manage: a gateway router port on another chassis and a hybrid overlay
+/// port.
 const FOREIGN_PORTS: [&str; 2] = ["rtoe-GR_net1_elsewhere", "rtos-node"];
 
 /// Returns settings with small transactions and short retry delays, to keep the tests fast.
@@ -52,7 +54,8 @@ pub fn settings() -> Settings {
     }
 }
 
-/// Returns settings for a test whose steps must fit into one window, even on a busy machine.
+/// Returns settings with a batching window long enough to span several test steps, even on a busy
+/// machine.
 pub fn long_windows() -> Settings {
     Settings {
         gather_ms: 2_000,
@@ -85,7 +88,7 @@ pub struct Statics {
     pub mode: Mode,
     pub settings: Settings,
     pub statics: StaticWriter,
-    /// The writer's state directory, which records the ports.
+    /// The state directory where the writer records its ports.
     pub state: TempDir,
     /// The initial foreign rows, which must not change.
     foreign: BTreeMap<Uuid, StaticRow>,
@@ -110,7 +113,7 @@ impl StaticsOnServer {
         history(&self.server)
     }
 
-    /// Waits for the wanted rows, and checks that no row was ever inserted for a missing port.
+    /// Waits for convergence, then checks that no row was ever inserted for a missing port.
     pub async fn finish(&mut self) {
         self.converge().await;
         self.history().check_ports(&self.gateways);
@@ -180,7 +183,7 @@ impl<S> StaticsOnServer<S> {
 
     /// Starts a second writer for the same chassis.
     pub async fn another_writer(&self, state: &TempDir) -> StaticWriter {
-        let mut another = StaticWriter::start(
+        let mut second_writer = StaticWriter::start(
             LOCK,
             self.readers.clone(),
             state.path(),
@@ -188,10 +191,10 @@ impl<S> StaticsOnServer<S> {
         )
         .await
         .unwrap();
-        another
+        second_writer
             .rows
             .plan(self.targets.clone(), Some(&self.wanted()), self.mode);
-        another
+        second_writer
     }
 
     /// Deletes a gateway router from the database without notifying the writer.
@@ -200,8 +203,9 @@ impl<S> StaticsOnServer<S> {
             .await;
     }
 
-    /// Waits until a transaction is due. The writer handles no updates once it has a deadline.
-    pub async fn until_due(&mut self) {
+    /// Waits until a transaction is due. The writer is not polled once it has a deadline, so it
+    /// will not see later updates.
+    pub async fn wait_until_due(&mut self) {
         let due = |agent: &Self| agent.statics.rows.next_deadline();
         self.run_until("deadline", |agent| due(agent).is_some())
             .await;
@@ -218,7 +222,7 @@ impl<S> StaticsOnServer<S> {
 }
 
 impl Statics {
-    /// Returns the wanted bindings of all nodes.
+    /// Returns the desired bindings for all nodes.
     fn wanted(&self) -> WantedBindings {
         let bindings = self.nodes.iter();
         let bridge = BridgeBindings {
@@ -233,7 +237,7 @@ impl Statics {
         }
     }
 
-    /// Passes the current desired state to the static bindings.
+    /// Passes the current desired state to the writer.
     pub fn plan(&mut self) {
         let remembered = self.statics.rows.remembered();
         let mut targets = self.targets.clone();
@@ -244,13 +248,13 @@ impl Statics {
         self.statics.rows.plan(targets, Some(&wanted), self.mode);
     }
 
-    /// Changes a node's MAC and plans again.
+    /// Changes a node's MAC and replans.
     pub fn set_mac(&mut self, node: u16, version: u8) {
         self.nodes.insert(node_ip(node), mac(node, version));
         self.plan();
     }
 
-    /// Reports to the static bindings that a gateway router is gone.
+    /// Notifies the writer that a gateway router has been deleted.
     pub fn report_router_loss(&mut self, gateway: usize) {
         let target = &mut self.targets[gateway];
         target.port_row = None;
@@ -267,8 +271,8 @@ impl Statics {
         self.statics.rows.lock_state()
     }
 
-    /// Returns the rows of `port`, without the initial foreign rows.
-    pub fn rows_of_port<'a>(&self, rows: &'a [StaticRow], port: &str) -> Vec<&'a StaticRow> {
+    /// Returns the rows on `port`, excluding the initial foreign rows.
+    pub fn rows_on_port<'a>(&self, rows: &'a [StaticRow], port: &str) -> Vec<&'a StaticRow> {
         rows.iter()
             .filter(|row| &*row.port == port)
             .filter(|row| !self.foreign.contains_key(&row.uuid))
@@ -342,7 +346,7 @@ impl Subject for Statics {
         }
         let mut found = BTreeSet::new();
         for row in &ours {
-            // A row that the test's client has written stays, and takes the place of ours.
+            // Rows written by the test's client are preserved and take precedence over ours.
             if row.owner == Owner::Foreign {
                 expected.retain(|(port, ip, _)| (port, Some(*ip)) != (&row.port, row.ip));
             }
@@ -350,7 +354,10 @@ impl Subject for Statics {
         for row in ours.into_iter().filter(|row| row.owner == Owner::Ours) {
             assert!(row.override_dynamic_mac, "{row:?}");
             let binding = (row.port, row.ip.unwrap(), row.mac.unwrap());
-            assert!(found.insert(binding.clone()), "twice: {binding:?}");
+            assert!(
+                found.insert(binding.clone()),
+                "duplicate binding: {binding:?}"
+            );
         }
         assert_eq!(found.len(), expected.len());
         assert_eq!(found, expected);

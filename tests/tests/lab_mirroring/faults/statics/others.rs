@@ -1,4 +1,5 @@
-//! Other clients write static bindings on our ports while the writer runs.
+//! Tests that the writer converges while other clients modify static bindings on the ports it
+//! manages.
 
 use std::time::Duration;
 
@@ -14,14 +15,14 @@ use super::{StaticsOnServer, long_windows, mac, node_ip};
 const FOREIGN_MAC: &str = "02:66:66:66:66:66";
 
 #[tokio::test]
-async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone() {
+async fn conflicting_insert_affects_only_one_row() {
     const FOLLOWERS: usize = 5;
     const NODES: u16 = 40;
     let mut agent = StaticsOnServer::start_with(FOLLOWERS, NODES, long_windows()).await;
     agent.plan();
 
-    // The static bindings get no update before the transaction is built.
-    agent.until_due().await;
+    // Make sure the writer builds its transaction before it sees the conflicting insert.
+    agent.wait_until_due().await;
     let port = &agent.gateways[2].port;
     let ip = node_ip(2).to_string();
     let theirs = northbound::insert(port, &ip, FOREIGN_MAC, false);
@@ -33,7 +34,7 @@ async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone(
     assert_eq!(agent.status().in_flight, 1);
 
     agent
-        .run_until("refusal", |agent| {
+        .run_until("a duplicate index error", |agent| {
             agent.status().counters.errors.duplicate_index > 0
         })
         .await;
@@ -54,27 +55,27 @@ async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone(
 }
 
 #[tokio::test]
-async fn a_row_that_another_client_takes_over_right_before_its_deletion_stays() {
+async fn row_taken_over_just_before_deletion_is_kept() {
     let mut agent = StaticsOnServer::start(2, 10).await;
     agent.plan();
     agent.finish().await;
     // Take the row over as OVN-Kubernetes does: in place, with the same MAC in lower case.
-    let taken = Operation::update(STATIC_MAC_BINDING)
+    let takeover = Operation::update(STATIC_MAC_BINDING)
         .filter(Clause::equal("ip", &*node_ip(10).to_string()))
         .set("mac", mac(10, 0).to_string());
-    agent.write(&[taken.into()]).await;
+    agent.write(&[takeover.into()]).await;
     agent.mode = Mode::Withdraw;
     agent.plan();
     agent.statics.rows.pump();
     assert_eq!(agent.status().in_flight, 1);
     let rows = agent.converge().await;
-    let left = rows.iter().filter(|row| row.ip == Some(node_ip(10)));
-    assert_eq!(left.count(), 2);
+    let remaining = rows.iter().filter(|row| row.ip == Some(node_ip(10)));
+    assert_eq!(remaining.count(), 2);
     assert_eq!(agent.status().counters.errors.rows_missed, 2);
 }
 
-/// Returns a random operation on one of our ports. Its address is a node's, a former node's, or
-/// invalid.
+/// Returns a random operation on one of our ports. The address may belong to a current or former
+/// node, or be invalid.
 fn random_operation(random: &mut fastrand::Rng, followers: usize, nodes: u16) -> Operation {
     let port = follower_port(random.usize(1..=followers));
     let node = random.u16(1..=nodes + 3);
@@ -106,7 +107,7 @@ fn random_operation(random: &mut fastrand::Rng, followers: usize, nodes: u16) ->
     }
 }
 
-/// Sends random operations, and returns how many the server refused.
+/// Sends random operations and returns how many the server rejected.
 async fn run_random_operations(
     client: Client,
     operations: usize,
@@ -124,14 +125,14 @@ async fn run_random_operations(
 }
 
 #[tokio::test]
-async fn after_ten_thousand_operations_of_another_client_and_every_mode_all_is_as_recomputed() {
+async fn writer_converges_after_random_writes_and_mode_changes() {
     const OPERATIONS: usize = 10_000;
     const FOLLOWERS: usize = 10;
     const NODES: u16 = 20;
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     let seed = neighsteer_tests::seed::seed();
     let client = northbound::writer(agent.server.remote()).await.unwrap();
-    let others = tokio::spawn(run_random_operations(
+    let other_client = tokio::spawn(run_random_operations(
         client, OPERATIONS, FOLLOWERS, NODES, seed,
     ));
     let modes = [Mode::Write, Mode::Retain, Mode::Withdraw];
@@ -140,12 +141,12 @@ async fn after_ten_thousand_operations_of_another_client_and_every_mode_all_is_a
         agent.mode = *mode;
         agent.plan();
         agent.run_for(Duration::from_millis(300)).await;
-        if others.is_finished() {
+        if other_client.is_finished() {
             break;
         }
     }
 
-    println!("{} of {OPERATIONS} refused", others.await.unwrap());
+    println!("{} of {OPERATIONS} refused", other_client.await.unwrap());
     for mode in [Mode::Withdraw, Mode::Write] {
         agent.mode = mode;
         agent.plan();
@@ -155,7 +156,7 @@ async fn after_ten_thousand_operations_of_another_client_and_every_mode_all_is_a
 }
 
 #[tokio::test]
-async fn modes_that_change_amid_writes_end_with_the_rows_of_the_last_one() {
+async fn last_mode_wins_when_mode_changes_during_writes() {
     let mut agent = StaticsOnServer::start(10, 60).await;
     for mode in [
         Mode::Write,
@@ -175,7 +176,7 @@ async fn modes_that_change_amid_writes_end_with_the_rows_of_the_last_one() {
     agent.finish().await;
     agent.mode = Mode::Retain;
     agent.plan();
-    // In this mode, existing rows are corrected and none is inserted.
+    // `Retain` corrects existing rows but never inserts new ones.
     let deletion = Operation::delete(STATIC_MAC_BINDING)
         .filter(Clause::equal("logical_port", &*follower_port(1)))
         .filter(Clause::equal("ip", &*node_ip(1).to_string()));

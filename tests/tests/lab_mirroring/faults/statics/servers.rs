@@ -1,4 +1,4 @@
-//! The server crashes or hangs while static bindings are written.
+//! Tests that the static binding writer recovers when the northbound server crashes or hangs.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use super::{StaticsOnServer, node_ip};
 
 const FOLLOWERS: usize = 20;
 const NODES: u16 = 100;
-/// The number of transactions that all rows need, at 100 rows each.
+/// Transactions needed to write all rows, at 100 rows per transaction.
 const CHUNKS: u64 = 20;
 
 #[tokio::test]
-async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_the_rest_and_no_row_twice() {
+async fn only_missing_rows_are_written_after_server_crash() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     let mut committed = 0;
     // Kill the server at a different point of the plan in each round.
     for chunks in [1, 4, 8] {
         agent.run_until_committed(committed + chunks).await;
-        // Also vary how far the next transaction has got.
+        // Also vary how far the next transaction has progressed.
         agent.run_for(Duration::from_millis(chunks)).await;
         agent.server.kill().unwrap();
         let lost = agent.lost;
@@ -47,13 +47,13 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_the_rest_and_no
 }
 
 #[tokio::test]
-async fn a_server_that_hangs_past_the_probe_amid_writes_gets_the_newest_state_when_it_goes_on() {
+async fn latest_state_is_written_after_server_hang() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.run_until_committed(CHUNKS / 4).await;
     agent.server.pause().unwrap();
     agent
-        .run_until("probe without an answer", |agent| agent.lost > 0)
+        .run_until("the probe to time out", |agent| agent.lost > 0)
         .await;
     // Change a node whose rows are written and a node whose rows are pending. Remove a third.
     agent.set_mac(2, 1);
@@ -65,7 +65,7 @@ async fn a_server_that_hangs_past_the_probe_amid_writes_gets_the_newest_state_wh
 }
 
 #[tokio::test]
-async fn after_a_server_outage_only_the_net_changes_of_nodes_are_written() {
+async fn only_net_changes_are_written_after_outage() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.converge().await;
@@ -104,7 +104,7 @@ async fn after_a_server_outage_only_the_net_changes_of_nodes_are_written() {
 }
 
 #[tokio::test]
-async fn a_follower_that_leaves_and_comes_back_while_the_server_hangs_is_not_filled_again() {
+async fn follower_rejoining_during_server_hang_is_not_rewritten() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.converge().await;

@@ -1,9 +1,10 @@
-//! The writer needs no state directory, because the rows themselves show that they are ours.
+//! Tests that the writer works without a state directory. It can do so because ownership is marked
+//! in the rows themselves.
 
 use super::StaticsOnServer;
 
 #[tokio::test]
-async fn rows_are_inserted_and_deleted_without_a_state_directory() {
+async fn writer_works_without_state_directory() {
     let mut agent = StaticsOnServer::start(5, 20).await;
     std::fs::remove_dir_all(agent.state.path()).unwrap();
     agent.plan();

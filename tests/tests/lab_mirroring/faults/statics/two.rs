@@ -1,4 +1,5 @@
-//! Two agents for one chassis.
+//! Tests that the OVSDB lock allows only one agent at a time to write static bindings for a
+//! chassis.
 
 use neighsteer::ovsdb::LockState;
 
@@ -9,7 +10,7 @@ const FOLLOWERS: usize = 10;
 const NODES: u16 = 60;
 
 #[tokio::test]
-async fn of_two_agents_one_writes_and_the_other_takes_over_with_nothing_to_write() {
+async fn standby_agent_takes_over_without_rewriting_rows() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent
@@ -42,7 +43,7 @@ async fn of_two_agents_one_writes_and_the_other_takes_over_with_nothing_to_write
 }
 
 #[tokio::test]
-async fn an_agent_whose_lock_is_stolen_amid_writes_commits_nothing_until_it_is_back() {
+async fn agent_stops_writing_while_lock_is_stolen() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.run_until_committed(1).await;
@@ -55,7 +56,9 @@ async fn an_agent_whose_lock_is_stolen_amid_writes_commits_nothing_until_it_is_b
         .spawn()
         .unwrap();
     agent
-        .run_until("theft", |agent| agent.lock() == LockState::Stolen)
+        .run_until("the lock to be stolen", |agent| {
+            agent.lock() == LockState::Stolen
+        })
         .await;
     agent.set_mac(1, 1);
     let committed = agent.history().static_row_transactions().len();
