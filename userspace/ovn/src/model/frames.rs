@@ -8,6 +8,12 @@ const TYPE_VLAN: u16 = 0x8100;
 const TYPE_ARP: u16 = 0x0806;
 const TYPE_IPV6: u16 = 0x86dd;
 const PROTOCOL_ICMPV6: u8 = 58;
+const ARP_REQUEST: u8 = 1;
+const ARP_REPLY: u8 = 2;
+const NDP_HOP_LIMIT: u8 = 255;
+const FLAG_OVERRIDE: u8 = 0x20;
+const FLAG_SOLICITED: u8 = 0x40;
+const ROUTER_ADVERTISEMENT: u8 = 134;
 const NEIGHBOR_SOLICITATION: u8 = 135;
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 const OPTION_SOURCE_MAC: u8 = 1;
@@ -140,9 +146,9 @@ impl Neighbour {
     fn arp(self, from: Ipv4Addr, to: Ipv4Addr) -> Vec<u8> {
         let is_request = self.message == Message::ArpRequest;
         let (operation, target, destination) = if is_request {
-            (1, Mac([0; 6]), Mac::BROADCAST)
+            (ARP_REQUEST, Mac([0; 6]), Mac::BROADCAST)
         } else {
-            (2, self.node_mac, self.node_mac)
+            (ARP_REPLY, self.node_mac, self.node_mac)
         };
         let mut frame = self.header(destination, TYPE_ARP);
         // Hardware type (Ethernet), protocol type (IPv4), address lengths and opcode.
@@ -164,15 +170,19 @@ impl Neighbour {
                 (group.into(), body)
             }
             Message::RouterAdvertisement => {
+                let mut body = vec![ROUTER_ADVERTISEMENT, 0, 0, 0];
                 // Hop limit 64, no flags, a lifetime of 1,800 s, no timers.
-                let mut body = vec![134, 0, 0, 0, 64, 0, 0x07, 0x08, 0, 0, 0, 0, 0, 0, 0, 0];
+                body.extend([64, 0, 0x07, 0x08, 0, 0, 0, 0, 0, 0, 0, 0]);
                 body.extend([OPTION_SOURCE_MAC, 1]);
                 body.extend(self.mac.0);
                 (to, body)
             }
             _ => {
-                // Always set Override (0x20). Unicast NAs also set Solicited (0x40).
-                let flags = if to == ALL_NODES { 0x20 } else { 0x60 };
+                let flags = if to == ALL_NODES {
+                    FLAG_OVERRIDE
+                } else {
+                    FLAG_OVERRIDE | FLAG_SOLICITED
+                };
                 let body = self.ndp_message(NEIGHBOR_ADVERTISEMENT, flags, from, OPTION_TARGET_MAC);
                 (to, body)
             }
@@ -181,14 +191,16 @@ impl Neighbour {
     }
 
     fn icmpv6(self, from: Ipv6Addr, destination: Ipv6Addr, body: Vec<u8>) -> Vec<u8> {
+        // A multicast group maps to 33:33 followed by the last four bytes of its address.
         let mac = match destination.octets() {
             [0xff, .., a, b, c, d] => Mac([0x33, 0x33, a, b, c, d]),
             _ => self.node_mac,
         };
         let mut frame = self.header(mac, TYPE_IPV6);
+        // IP version 6, with a zero traffic class and flow label.
         frame.extend([0x60, 0, 0, 0]);
         frame.extend(u16::try_from(body.len()).unwrap_or_default().to_be_bytes());
-        frame.extend([PROTOCOL_ICMPV6, 255]);
+        frame.extend([PROTOCOL_ICMPV6, NDP_HOP_LIMIT]);
         frame.extend(from.octets());
         frame.extend(destination.octets());
         frame.extend(with_checksum(body, from, destination));
@@ -223,9 +235,8 @@ fn with_checksum(mut body: Vec<u8>, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
     let length = u32::try_from(body.len()).unwrap_or_default();
     // No padding is needed because message lengths are always a multiple of eight.
     let bytes = [&from.octets()[..], &to.octets(), &body].concat();
-    let words = bytes
-        .as_chunks()
-        .0
+    let (pairs, _) = bytes.as_chunks();
+    let words = pairs
         .iter()
         .map(|pair| u32::from(u16::from_be_bytes(*pair)));
     let mut sum = words.sum::<u32>() + length + u32::from(PROTOCOL_ICMPV6);

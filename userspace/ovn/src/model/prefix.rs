@@ -15,7 +15,8 @@ impl Prefix {
     /// Whether the network is a single address.
     #[must_use]
     pub fn is_host(self) -> bool {
-        self.length == bits(self.address).1
+        let (_, width) = bits(self.address);
+        self.length == width
     }
 
     /// Returns this prefix with the host bits cleared.
@@ -89,7 +90,10 @@ impl FromStr for Prefix {
             };
             let address = address.parse().ok()?;
             let (_, width) = bits(address);
-            let length = length.map_or(Some(width), |length| length.parse().ok())?;
+            let length = match length {
+                Some(length) => length.parse().ok()?,
+                None => width,
+            };
             if length <= width {
                 Some(Self { address, length })
             } else {

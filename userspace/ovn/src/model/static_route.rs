@@ -25,7 +25,7 @@ pub(crate) struct Route {
 impl Route {
     /// Parses a row, assuming the main routing table and no BFD. Returns `None` if the next hop is
     /// invalid, since northd ignores such routes.
-    pub(crate) fn of(row: &StaticRoute) -> Option<Self> {
+    pub(crate) fn parse(row: &StaticRoute) -> Option<Self> {
         let next_hop = match &*row.next_hop {
             "" | "discard" => None,
             text => {

@@ -114,7 +114,7 @@ pub fn unrequested<'a>(
 #[serde(tag = "disagreement", rename_all = "kebab-case")]
 pub enum Disagreement {
     /// The frame should be steered, but did not match a steering flow.
-    #[error("the classifier says {decision}, and {}", taken_by(*priority, *none_installed))]
+    #[error("the classifier says {decision}, and {}", describe_matched_flow(*priority, *none_installed))]
     NotSteered {
         /// The classifier's decision.
         decision: &'static str,
@@ -141,7 +141,7 @@ pub enum Disagreement {
     NotSeenBySource,
 }
 
-fn taken_by(priority: Option<u16>, none_installed: bool) -> String {
+fn describe_matched_flow(priority: Option<u16>, none_installed: bool) -> String {
     match priority {
         _ if none_installed => "the bridge has no steering flow".to_owned(),
         Some(priority) => format!("a flow of priority {priority} takes the frame"),
@@ -174,8 +174,10 @@ pub fn disagreements(
 ) -> Vec<Disagreement> {
     let group = frame.group;
     let decision = frame.decision;
-    let mut ingress = group.ingress_ports();
-    if !ingress.any(|port| frame.in_port == Port::Number(port.ofport)) {
+    if !group
+        .ingress_ports()
+        .any(|port| frame.in_port == Port::Number(port.ofport))
+    {
         return Vec::new();
     }
 

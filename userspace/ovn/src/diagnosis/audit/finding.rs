@@ -27,7 +27,7 @@ pub enum Finding {
     #[error("not steered: no flow of priority 52 is installed")]
     NotSteered,
     /// A flow required by the design is not installed.
-    #[error("missing flow: {}", brief(flow))]
+    #[error("missing flow: {}", short_flow(flow))]
     MissingFlow {
         /// The flow.
         flow: Flow,
@@ -36,7 +36,7 @@ pub enum Finding {
     #[error(
         "wrong source: the flow outputs to {} instead of {wanted} and NORMAL: {}",
         list(outputs),
-        brief(flow)
+        short_flow(flow)
     )]
     WrongSource {
         /// The installed flow.
@@ -48,7 +48,7 @@ pub enum Finding {
         wanted: Arc<str>,
     },
     /// A planned non-steering flow is installed with the wrong actions.
-    #[error("wrong actions: {wanted} is expected of {}", brief(flow))]
+    #[error("wrong actions: {wanted} is expected of {}", short_flow(flow))]
     OtherActions {
         /// The installed flow.
         flow: Flow,
@@ -58,8 +58,8 @@ pub enum Finding {
     /// A steering flow is completely shadowed by a higher-priority flow.
     #[error(
         "no frame reaches the steering flow {}: it is below {}",
-        brief(flow),
-        brief(by)
+        short_flow(flow),
+        short_flow(by)
     )]
     Shadowed {
         /// The steering flow.
@@ -68,7 +68,7 @@ pub enum Finding {
         by: Flow,
     },
     /// One of our flows is no longer needed, for example because its port or service was removed.
-    #[error("stray flow: {}", brief(flow))]
+    #[error("stray flow: {}", short_flow(flow))]
     StrayFlow {
         /// The installed flow.
         flow: Flow,
@@ -192,8 +192,8 @@ pub enum Finding {
 #[error(
     "fan-out to {routers} gateway routers of {} from {}; flow: {}",
     list(traffic),
-    senders(in_ports),
-    brief(flow)
+    format_in_ports(in_ports),
+    short_flow(flow)
 )]
 pub struct FanOut {
     /// The flow.
@@ -267,7 +267,7 @@ pub struct Lookups {
 
 /// Formats a list of ingress ports. Multiple patch ports are collapsed into one item, since their
 /// names are long and one follower represents all the others.
-fn senders(ports: &BTreeSet<Arc<str>>) -> String {
+fn format_in_ports(ports: &BTreeSet<Arc<str>>) -> String {
     let (patches, mut others): (Vec<_>, Vec<_>) = ports
         .iter()
         .map(|port| &**port)
@@ -281,7 +281,7 @@ fn senders(ports: &BTreeSet<Arc<str>>) -> String {
 }
 
 /// Formats a flow, truncating long action lists.
-fn brief(flow: &Flow) -> String {
+fn short_flow(flow: &Flow) -> String {
     const MAX_ACTIONS_LEN: usize = 60;
     let comma = if flow.matches.is_empty() { "" } else { ", " };
     let is_output = |action: &Action| matches!(action, Action::Output(Port::Number(_)));

@@ -93,15 +93,15 @@ pub fn audit(
     findings.extend(shadowed);
     if steered {
         let mut checked = lookups.clone();
-        checked.retain(|cost| !(needs_floods && cost.frame.is_multicast() && cost.source));
+        checked.retain(|trace| !(needs_floods && trace.frame.is_multicast() && trace.source));
         let receivers = rules::receivers(&checked, &findings);
         findings.extend(receivers);
     }
 
-    let truncated = lookups.iter().filter(|cost| cost.over_limit);
-    findings.extend(truncated.map(|cost| Finding::LookupLimit {
-        frame: cost.frame,
-        lookups: cost.lookups,
+    let truncated = lookups.iter().filter(|trace| trace.over_limit);
+    findings.extend(truncated.map(|trace| Finding::LookupLimit {
+        frame: trace.frame,
+        lookups: trace.lookups,
     }));
     BridgeAudit {
         bridge: Arc::clone(&group.bridge),
@@ -116,11 +116,10 @@ pub fn audit(
 #[must_use]
 pub fn left_out(topology: &Topology, rows: &Rows) -> Vec<BridgeAudit> {
     let is_bridge = |name: &str| rows.bridges.values().any(|bridge| *bridge.name == *name);
-    let skipped = topology
+    topology
         .skipped
         .iter()
-        .filter(|skipped| is_bridge(&skipped.object));
-    skipped
+        .filter(|skipped| is_bridge(&skipped.object))
         .map(|skipped| BridgeAudit {
             bridge: Arc::clone(&skipped.object),
             steered: false,
@@ -180,18 +179,13 @@ pub fn resolver_lease(observed: &Observed) -> Option<bool> {
 #[must_use]
 pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
     let mut probes = Vec::new();
-    let address = |is_v4| {
-        group
-            .node_addresses
-            .iter()
-            .find(|address| address.is_ipv4() == is_v4)
-    };
-    if let Some(&node) = address(true) {
+    let addresses = &group.node_addresses;
+    if let Some(&node) = addresses.iter().find(|ip| ip.is_ipv4()) {
         let ip = neighbour_of(node);
         probes.push((TrafficKind::UnicastArp, Message::ArpReply, ip, node));
         probes.push((TrafficKind::BroadcastArp, Message::ArpRequest, ip, ip));
     }
-    if let Some(&node) = address(false) {
+    if let Some(&node) = addresses.iter().find(|ip| ip.is_ipv6()) {
         let ip = neighbour_of(node);
         let message = Message::NeighborAdvertisement;
         probes.push((TrafficKind::UnicastNa, message, ip, node));

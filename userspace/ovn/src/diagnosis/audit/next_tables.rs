@@ -4,6 +4,26 @@ use std::collections::BTreeSet;
 
 use crate::openflow::{Action, ExtraAction, Flow};
 
+// Nicira action subtypes.
+const RESUBMIT: u16 = 1;
+const REG_MOVE: u16 = 6;
+const REG_LOAD: u16 = 7;
+const NOTE: u16 = 8;
+const RESUBMIT_TABLE: u16 = 14;
+const LEARN: u16 = 16;
+const DEC_TTL: u16 = 18;
+const CONTROLLER: u16 = 20;
+const REG_LOAD2: u16 = 33;
+const CT: u16 = 35;
+const CONTROLLER2: u16 = 37;
+const CLONE: u16 = 42;
+const CT_CLEAR: u16 = 43;
+const RESUBMIT_TABLE_CT: u16 = 44;
+const CHECK_PKT_LARGER: u16 = 49;
+
+/// Means "the current table" in `resubmit`, and "do not recirculate" in `ct`.
+const NO_TABLE: u8 = 0xff;
+
 /// Returns the tables this flow can send frames to, or `None` if it has an unknown action, which
 /// could lead to any table.
 pub(super) fn next_tables(flow: &Flow) -> Option<BTreeSet<u8>> {
@@ -31,16 +51,16 @@ pub(super) fn action_name(text: &str, current_table: u8) -> String {
         .get(..4)
         .and_then(|subtype| u16::from_str_radix(subtype, 16).ok())
     {
-        Some(1 | 14 | 44) => "resubmit",
-        Some(6) => "move",
-        Some(7 | 33) => "load",
-        Some(8) => "note",
-        Some(16) => "learn",
-        Some(20 | 37) => "controller",
-        Some(35) => "ct",
-        Some(42) => "clone",
-        Some(43) => return "ct_clear".to_owned(),
-        Some(49) => "check_pkt_larger",
+        Some(RESUBMIT | RESUBMIT_TABLE | RESUBMIT_TABLE_CT) => "resubmit",
+        Some(REG_MOVE) => "move",
+        Some(REG_LOAD | REG_LOAD2) => "load",
+        Some(NOTE) => "note",
+        Some(LEARN) => "learn",
+        Some(CONTROLLER | CONTROLLER2) => "controller",
+        Some(CT) => "ct",
+        Some(CLONE) => "clone",
+        Some(CT_CLEAR) => return "ct_clear".to_owned(),
+        Some(CHECK_PKT_LARGER) => "check_pkt_larger",
         _ => "extension",
     };
     match nicira_next_table(hex, current_table).flatten() {
@@ -86,18 +106,16 @@ fn next_table(text: &str, current_table: u8) -> Option<Option<u8>> {
 fn nicira_next_table(hex: &str, current_table: u8) -> Option<Option<u8>> {
     let table = |offset: usize| u8::from_str_radix(hex.get(offset..offset + 2)?, 16).ok();
     match u16::from_str_radix(hex.get(..4)?, 16).ok()? {
-        // resubmit
-        1 => Some(Some(current_table)),
-        // resubmit to a table, and its conntrack variant. The table follows the 2-byte port.
-        14 | 44 => {
-            Some(Some(table(8)?).map(|table| if table == 0xff { current_table } else { table }))
-        }
-        // ct. The table follows the flags (2 bytes) and zone (6 bytes), and 0xff means no
-        // recirculation.
-        35 => Some(table(20).filter(|table| *table != 0xff)),
-        // move, load, note, learn, dec_ttl, controller, the newer load and controller, ct_clear,
-        // check_pkt_larger
-        6 | 7 | 8 | 16 | 18 | 20 | 33 | 37 | 43 | 49 => Some(None),
+        RESUBMIT => Some(Some(current_table)),
+        // The table follows the 2-byte port.
+        RESUBMIT_TABLE | RESUBMIT_TABLE_CT => match table(8)? {
+            NO_TABLE => Some(Some(current_table)),
+            table => Some(Some(table)),
+        },
+        // The table follows the flags (2 bytes) and zone (6 bytes).
+        CT => Some(table(20).filter(|table| *table != NO_TABLE)),
+        REG_MOVE | REG_LOAD | NOTE | LEARN | DEC_TTL | CONTROLLER | REG_LOAD2 | CONTROLLER2
+        | CT_CLEAR | CHECK_PKT_LARGER => Some(None),
         _ => None,
     }
 }

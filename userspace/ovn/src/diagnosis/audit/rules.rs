@@ -256,9 +256,7 @@ pub(super) fn shadowed(
     let flows = || observed.flows.iter().map(|installed| &installed.flow);
     let mut findings = Vec::new();
     for wanted in plan.flows.iter().filter(|flow| is_steering(flow)) {
-        let Some(flow) = flows()
-            .filter(|flow| is_steering(flow) && flow.matches == wanted.matches)
-            .next()
+        let Some(flow) = flows().find(|flow| is_steering(flow) && flow.matches == wanted.matches)
         else {
             continue;
         };
@@ -304,12 +302,20 @@ pub(super) fn receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Findin
     };
     lookups
         .iter()
-        .filter(|cost| !cost.over_limit && (!cost.source || cost.routers > 1))
-        .filter(|cost| !findings.iter().any(|finding| explains(finding, cost.frame)))
-        .map(|cost| Finding::WrongReceivers {
-            frame: cost.frame,
-            is_seen: cost.source,
-            followers: cost.routers.saturating_sub(cost.source.into()),
+        .filter(|trace| !trace.over_limit && (!trace.source || trace.routers > 1))
+        .filter(|trace| {
+            !findings
+                .iter()
+                .any(|finding| explains(finding, trace.frame))
+        })
+        .map(|trace| Finding::WrongReceivers {
+            frame: trace.frame,
+            is_seen: trace.source,
+            followers: if trace.source {
+                trace.routers.saturating_sub(1)
+            } else {
+                trace.routers
+            },
         })
         .collect()
 }

@@ -39,7 +39,10 @@ impl TrafficKind {
     /// Whether this kind of traffic is broadcast or multicast.
     #[must_use]
     pub const fn is_multicast(self) -> bool {
-        self as u8 >= Self::BroadcastArp as u8
+        !matches!(
+            self,
+            Self::UnicastArp | Self::UnicastNs | Self::UnicastNa | Self::UnicastRa
+        )
     }
 
     pub(super) const fn is_arp(self) -> bool {

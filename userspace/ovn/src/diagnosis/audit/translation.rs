@@ -121,7 +121,10 @@ impl Translation {
             } else if let Some(current) = open.last_mut()
                 && let Some(visit) = translation.visits.get_mut(current.visit)
             {
-                lookups += usize::from(current.parse_line(visit, column, trimmed));
+                let is_lookup = current.parse_line(visit, column, trimmed);
+                if is_lookup {
+                    lookups += 1;
+                }
             }
         }
         translation.lookups = translation.lookups.max(lookups);
@@ -151,20 +154,20 @@ impl Translation {
     #[must_use]
     pub fn with_names(mut self, names: &PortNames, datapath: &DatapathPorts) -> Self {
         for visit in &mut self.visits {
-            let named = |port: &str| names.printed(&visit.bridge, port);
+            let port_name = |port: &str| names.printed(&visit.bridge, port);
             if let Some(port) = &mut visit.in_port
-                && let Some(name) = named(port)
+                && let Some(name) = port_name(port)
             {
                 *port = name.to_string();
             }
             for step in &mut visit.steps {
                 let fields = step.matched.split(',').map(|field| {
-                    let name = field.strip_prefix("in_port=").and_then(named);
+                    let name = field.strip_prefix("in_port=").and_then(port_name);
                     name.map_or_else(|| field.to_owned(), |name| format!("in_port={name}"))
                 });
                 step.matched = fields.collect::<Vec<_>>().join(",");
                 for action in &mut step.actions {
-                    if let Some(name) = action.strip_prefix("output:").and_then(named) {
+                    if let Some(name) = action.strip_prefix("output:").and_then(port_name) {
                         *action = format!("output:{name}");
                     }
                 }
@@ -219,7 +222,8 @@ impl OpenSection {
     fn parse_line(&mut self, visit: &mut Visit, column: usize, text: &str) -> bool {
         if let Some(step) = parse_lookup(text) {
             // Table numbers are padded to two digits.
-            let indent = column.saturating_sub(usize::from(step.table < 10));
+            let padding = if step.table < 10 { 1 } else { 0 };
+            let indent = column.saturating_sub(padding);
             if self.indent.is_none() {
                 self.indent = Some(indent);
                 visit.in_port = in_port(&step.matched);
@@ -245,7 +249,9 @@ impl OpenSection {
         if let Some(step) = owner.and_then(|index| visit.steps.get_mut(index)) {
             step.actions.push(text.to_owned());
         }
-        visit.to_controller += usize::from(text.starts_with("controller("));
+        if text.starts_with("controller(") {
+            visit.to_controller += 1;
+        }
         false
     }
 }

@@ -81,7 +81,7 @@ pub(crate) struct Answer {
 impl Answers {
     /// Returns answers from the neighbour itself, plus answers from remote hosts reached through
     /// any of `macs`.
-    pub(crate) fn of<'a>(
+    pub(crate) fn for_neighbour<'a>(
         &'a self,
         address: IpAddr,
         macs: impl IntoIterator<Item = Mac> + 'a,

@@ -35,11 +35,15 @@ impl Deref for Claim {
 impl Claim {
     /// Creates a claim for a newly tracked MAC. `before` is the time of the previous reading. If
     /// the MAC was already active then, at most one reply is treated as new.
-    pub(super) fn of(sender: &SenderCounts, before: Option<Millis>) -> Self {
+    pub(super) fn new(sender: &SenderCounts, before: Option<Millis>) -> Self {
         let is_old = before.is_some_and(|before| sender.first < before);
         let [requests, mut replies, announcements] = sender.frames;
         if is_old {
-            replies = u64::from(sender.last_answer >= before);
+            let has_new_reply = sender
+                .last_answer
+                .zip(before)
+                .is_some_and(|(reply, before)| reply >= before);
+            replies = if has_new_reply { 1 } else { 0 };
         }
         let announced = if announcements > 0 {
             Some(sender.last)
@@ -64,7 +68,7 @@ impl Claim {
         self.has_left
     }
 
-    /// The number of new replies in the current reading. Reset to 0 by `Neighbour::follow`.
+    /// The number of new replies in the current reading. Reset to 0 by `Neighbour::detect_changes`.
     pub(crate) const fn new_replies(&self) -> u64 {
         let [_, replies, _] = self.new;
         replies

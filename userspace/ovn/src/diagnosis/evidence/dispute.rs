@@ -61,8 +61,12 @@ impl Dispute {
         if now.since(request.before) < REPLY_TIMEOUT_MS {
             return false;
         }
-        let has_replied =
-            |claim: &Claim| claim.last_answer.max(claim.announced) >= Some(request.after);
+        let has_replied = |claim: &Claim| {
+            claim
+                .last_answer
+                .max(claim.announced)
+                .is_some_and(|at| at >= request.after)
+        };
         let present: BTreeSet<_> = claims
             .iter()
             .filter(|claim| {
@@ -71,7 +75,10 @@ impl Dispute {
             .map(|claim| claim.mac)
             .collect();
         // At most one host may remain active, or none at all if the request went unanswered.
-        self.is_repaired |= present.len() <= usize::from(claims.iter().any(has_replied));
+        let is_answered = claims.iter().any(has_replied);
+        if present.is_empty() || (is_answered && present.len() == 1) {
+            self.is_repaired = true;
+        }
         true
     }
 }

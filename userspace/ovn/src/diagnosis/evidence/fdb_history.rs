@@ -37,11 +37,19 @@ pub struct Forwarding {
     /// Whether the latest FDB read listed the entries. If not, `last.ports` is carried over from an
     /// earlier read.
     is_listed: bool,
-    /// Active MACs that are absent from the table, as `(since, [has_sent, had_sent])`. The flags
-    /// record whether the MAC has sent a frame since it went missing, as of the latest and the
-    /// previous listing respectively.
-    missing: BTreeMap<FdbKey, (Millis, [bool; 2])>,
+    /// Active MACs that are absent from the table.
+    missing: BTreeMap<FdbKey, Absence>,
     moving: BTreeMap<FdbKey, Moves>,
+}
+
+/// Tracks one MAC that is missing from the table.
+#[derive(Clone, Copy, Debug)]
+struct Absence {
+    since: Millis,
+    /// Whether the MAC has sent a frame since it went missing.
+    has_sent: bool,
+    /// The value of `has_sent` at the previous listing.
+    had_sent: bool,
 }
 
 /// Tracks how one MAC moves between ports.
@@ -81,12 +89,15 @@ impl Forwarding {
             for (key, last) in switched.filter(|(key, _)| !ports.contains_key(key)) {
                 if missing.len() < MAX_TRACKED {
                     let known = self.missing.get(&key);
-                    let (since, [had_sent, _]) = known.copied().unwrap_or((now, [false; 2]));
-                    let (_, [has_sent, _]) =
-                        missing.entry(key).or_insert((since, [false, had_sent]));
+                    let since = known.map_or(now, |known| known.since);
+                    let absence = missing.entry(key).or_insert(Absence {
+                        since,
+                        has_sent: false,
+                        had_sent: known.is_some_and(|known| known.has_sent),
+                    });
                     // After a table flush, a MAC is expected to be missing until it next sends a
                     // frame.
-                    *has_sent |= last > since;
+                    absence.has_sent |= last > since;
                 }
             }
             self.missing = missing;
@@ -108,7 +119,9 @@ impl Forwarding {
         if self.moving.len() < MAX_TRACKED || self.moving.contains_key(&key) {
             let moves = self.moving.entry(key).or_default();
             moves.ports.extend(ports.map(Arc::clone));
-            moves.reads += usize::from(moves.last != now);
+            if moves.last != now {
+                moves.reads += 1;
+            }
             moves.last = now;
         }
     }
@@ -166,7 +179,7 @@ impl Forwarding {
     pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
         self.missing
             .iter()
-            .filter(|(_, (_, [_, had_sent]))| *had_sent)
+            .filter(|(_, absence)| absence.had_sent)
             .map(|(key, _)| *key)
     }
 

@@ -73,7 +73,7 @@ impl NeighborTable {
         for claimed in claimed.filter(|sender| before.is_none_or(|before| sender.last >= before)) {
             self.vlans.insert(claimed.place.vlan);
             let neighbour = self.neighbours.entry(claimed.place).or_default();
-            let [requests, replies, announcements] = neighbour.note(&claimed, before);
+            let [requests, replies, announcements] = neighbour.record_sender(&claimed, before);
             match claimed.port {
                 Some(_) => replies_in += replies,
                 None => requests_out += requests,
@@ -97,7 +97,7 @@ impl NeighborTable {
                     before
                 };
                 let replies = self.requests.settle(place, &neighbour.claims, now);
-                neighbour.follow(replies, before, now);
+                neighbour.detect_changes(replies, before, now);
             }
         }
 
@@ -258,7 +258,7 @@ impl NeighborTable {
     }
 
     /// The lowest value of [`solicited`](Self::solicited) in the last three readings.
-    pub(crate) fn solicited_lately(&self) -> u64 {
+    pub(crate) fn sustained_solicited_rate(&self) -> u64 {
         self.solicited_before
             .into_iter()
             .fold(self.solicited, u64::min)

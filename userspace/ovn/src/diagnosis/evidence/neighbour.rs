@@ -54,10 +54,12 @@ pub struct Neighbour {
     /// The last reading in which the MAC changed. A newly seen address is also treated as a change,
     /// except in the table's first reading.
     pub changed: Option<Millis>,
-    /// The last MAC to send a request or announcement, followed by the last MAC to reply. These can
-    /// differ on a multi-port host, such as a `balance-alb` bond.
-    senders: [Option<Mac>; 2],
-    /// The MAC that `senders` last changed to, and the time of that reading.
+    /// The last MAC to send a request or announcement.
+    last_announcer: Option<Mac>,
+    /// The last MAC to reply. This can differ from `last_announcer` on a multi-port host, such as a
+    /// `balance-alb` bond.
+    last_replier: Option<Mac>,
+    /// The MAC that either field above last changed to, and the time of that reading.
     last_move: Option<(Mac, Millis)>,
     /// When the MAC changed during the last [`DISPUTE_MS`]. A reading that reveals a duplicate
     /// address adds at least one entry.
@@ -140,9 +142,11 @@ impl Neighbour {
         {
             self.note_broadcast(after, last);
         }
-        if let Some(dispute) = &mut self.dispute {
-            self.broadcast
-                .take_if(|request| dispute.check_repair(&self.claims, *request, now));
+        if let Some(dispute) = &mut self.dispute
+            && let Some(request) = self.broadcast
+            && dispute.check_repair(&self.claims, request, now)
+        {
+            self.broadcast = None;
         }
     }
 
@@ -239,7 +243,8 @@ impl Neighbour {
         let mut macs = self.sharing_macs(now);
         if let Some((replier, requesters)) = self.requesters(now) {
             let overlaps_replier = |claim: &Claim| {
-                Some(claim.first) < replier.last_answer && claim.last > replier.first
+                replier.last_answer.is_some_and(|reply| claim.first < reply)
+                    && claim.last > replier.first
             };
             // A lone requester must overlap with the replier. If it appeared after the last reply
             // it may have taken over the address, and if it went silent before the first it may
@@ -334,7 +339,11 @@ impl Neighbour {
 
     /// Records one sender's counters. Returns the new `[requests, replies, announcements]` since
     /// the previous reading at `before`.
-    pub(crate) fn note(&mut self, sender: &SenderCounts, before: Option<Millis>) -> [u64; 3] {
+    pub(crate) fn record_sender(
+        &mut self,
+        sender: &SenderCounts,
+        before: Option<Millis>,
+    ) -> [u64; 3] {
         // Don't double-count a frame that arrived on one port and was forwarded to the uplink.
         let is_forwarded = |claim: &&mut Claim| {
             (claim.mac == sender.mac && claim.port.is_some() && sender.port.is_none())
@@ -352,24 +361,25 @@ impl Neighbour {
             return claim.update(sender);
         }
         if self.claims.len() < MAX_CLAIMS {
-            self.claims.push(Claim::of(sender, before));
+            self.claims.push(Claim::new(sender, before));
         } else if let Some(oldest) = self.claims.iter_mut().min_by_key(|claim| claim.last)
             && oldest.last <= sender.last
         {
-            *oldest = Claim::of(sender, before);
+            *oldest = Claim::new(sender, before);
         }
         sender.frames
     }
 
     /// Detects MAC changes, load sharing and disputes since the previous reading at `before`. Also
     /// sorts `claims` and resets their new-frame counters.
-    pub(crate) fn follow(&mut self, replies: Replies, before: Option<Millis>, now: Millis) {
+    pub(crate) fn detect_changes(&mut self, replies: Replies, before: Option<Millis>, now: Millis) {
         let previous = self.mac();
         self.claims
             .sort_by_key(|claim| Reverse((claim.last, claim.first)));
         let senders = self.macs(|claim| claim.new != [0; 3]);
         let announcers = self.macs(|claim| claim.new[ANNOUNCEMENTS] > 0);
-        let [previous_announcer, previous_replier] = self.senders;
+        let previous_announcer = self.last_announcer;
+        let previous_replier = self.last_replier;
 
         // Requests from routers that share the address do not conflict with each other.
         let mut shared_macs = self.sharing_macs(now);
@@ -416,12 +426,11 @@ impl Neighbour {
             Replies::Unsolicited => is_duplicate = self.has_two_answers(before),
         }
 
-        let both = [unsolicited, reply_changes];
-        let mac_changes = unsolicited
-            .count
-            .max(reply_changes.count)
-            .max(usize::from(is_duplicate));
-        let overlaps = both
+        let mut mac_changes = unsolicited.count.max(reply_changes.count);
+        if is_duplicate {
+            mac_changes = mac_changes.max(1);
+        }
+        let overlaps = [unsolicited, reply_changes]
             .iter()
             .filter(|changes| changes.is_overlap)
             .map(|changes| changes.count)
@@ -462,8 +471,11 @@ impl Neighbour {
             return Changes::default();
         };
         let other = senders.find(|claim| claim.mac != last.mac);
-        let [announcer, replier] = &mut self.senders;
-        let slot = if is_reply { replier } else { announcer };
+        let slot = if is_reply {
+            &mut self.last_replier
+        } else {
+            &mut self.last_announcer
+        };
         let previous = slot.replace(last.mac);
 
         // In a failover, the old host stops before the new one starts.

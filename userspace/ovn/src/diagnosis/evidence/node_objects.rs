@@ -33,7 +33,7 @@ pub(crate) struct NodeObjects {
 }
 
 impl NodeObjects {
-    pub(crate) fn of(inventory: &Inventory, own: Option<&Arc<str>>, group: &BridgeGroup) -> Self {
+    pub(crate) fn new(inventory: &Inventory, own: Option<&Arc<str>>, group: &BridgeGroup) -> Self {
         let object = |name: &Arc<str>, mac: Mac, networks: &[Prefix]| NodeObject {
             name: Arc::clone(name),
             mac,
@@ -78,7 +78,7 @@ impl NodeObjects {
     }
 
     /// Formats a MAC for a message, with the node's name if another node has that MAC.
-    pub(crate) fn named(&self, mac: Mac) -> String {
+    pub(crate) fn describe_mac(&self, mac: Mac) -> String {
         match self.others.iter().find(|node| node.mac == mac) {
             Some(node) => format!("{mac} (node {})", node.name),
             None => mac.to_string(),

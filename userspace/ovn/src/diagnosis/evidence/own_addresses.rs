@@ -38,7 +38,7 @@ pub struct OwnAddresses {
     pub(crate) objects: NodeObjects,
     /// When the host, a follower or the Node object started to disagree with the source router
     /// about the MAC or addresses.
-    pub(crate) disagreed: Option<Millis>,
+    pub(crate) disagreed_since: Option<Millis>,
 }
 
 impl OwnAddresses {
@@ -61,13 +61,13 @@ impl OwnAddresses {
         self.macs.extend(macs.map(|mac| (mac, now)));
 
         self.objects = nodes
-            .map(|(inventory, name)| NodeObjects::of(inventory, name, group))
+            .map(|(inventory, name)| NodeObjects::new(inventory, name, group))
             .unwrap_or_default();
         let disagrees = !disagreements(group, gateway, &self.objects).is_empty();
         if disagrees {
-            self.disagreed.get_or_insert(now);
+            self.disagreed_since.get_or_insert(now);
         } else {
-            self.disagreed = None;
+            self.disagreed_since = None;
         }
     }
 
@@ -106,7 +106,7 @@ impl OwnAddresses {
                 matches!(role, Role::Node | Role::Host)
                     && !self.is_own_mac(claim.mac)
                     && now.since(claim.last) < BINDING_AGE_MS
-                    && !own.any(|own| own.announced > Some(claim.last))
+                    && !own.any(|own| own.announced.is_some_and(|at| at > claim.last))
             });
             Some((address, recent.or(previous)?.clone()))
         });

@@ -132,12 +132,22 @@ impl RequestTable {
             })
             .map(|counts| (counts.target.address, (counts.requests, counts.last)))
             .collect();
-        let is_next_hop = |address| gateway.role(address) == Role::NextHop;
-        let last_reply = |address| {
-            let vlan = gateway.vlan();
-            neighbors.get(VlanAddress { vlan, address })?.last_reply()
-        };
+        self.add_requests(counts, neighbors, gateway);
+        self.expire_targets(neighbors, gateway, bindings, now);
 
+        let unanswered = self.targets.values().filter_map(|target| target.unanswered);
+        if unanswered.filter(|series| series.max_rows == 0).count() > Self::MAX_UNANSWERED {
+            self.last_sweep = Some(now);
+        }
+    }
+
+    /// Adds the requests sent since the last reading to each address's series.
+    fn add_requests(
+        &mut self,
+        counts: BTreeMap<IpAddr, (u64, Millis)>,
+        neighbors: &NeighborTable,
+        gateway: &Gateway,
+    ) {
         for (&address, &(requests, last)) in &counts {
             // Skip the first reading, since the age of its requests is unknown.
             let Some(last_counts) = &self.last_counts else {
@@ -149,13 +159,14 @@ impl RequestTable {
                 // The eBPF program evicted the address in the meantime, resetting its counter.
                 _ => requests,
             };
-            let has_room = self.targets.len() < MAX_TARGETS || is_next_hop(address);
+            let has_room =
+                self.targets.len() < MAX_TARGETS || gateway.role(address) == Role::NextHop;
             if !has_room && !self.targets.contains_key(&address) {
                 continue;
             }
             let target = self.targets.entry(address).or_default();
             target.last = last;
-            if last_reply(address).is_some_and(|reply| reply >= last) {
+            if last_reply(neighbors, gateway, address).is_some_and(|reply| reply >= last) {
                 target.answered = Some(Series::extended(target.answered, new, last));
                 target.unlearnt = Some(Series::extended(target.unlearnt, new, last));
                 target.unmirrored = Some(Series::extended(target.unmirrored, new, last));
@@ -164,19 +175,29 @@ impl RequestTable {
             }
         }
         self.last_counts = Some(counts);
+    }
 
+    /// Closes any series that a reply or a new row has ended, and drops idle addresses.
+    fn expire_targets(
+        &mut self,
+        neighbors: &NeighborTable,
+        gateway: &Gateway,
+        bindings: Option<Bindings<'_>>,
+        now: Millis,
+    ) {
         let unread_routers = bindings.map_or(0, Bindings::routers_not_read);
         let index = bindings.map(Bindings::index);
         let probes = std::mem::take(&mut self.probes);
         self.targets.retain(|&address, target| {
             let rows = index.as_ref().map(|index| index.macs(address).len());
-            let reply = last_reply(address);
-            let is_probe_answered = probes
-                .get(&address)
-                .is_some_and(|started_at| reply >= Some(*started_at));
-            target
-                .unanswered
-                .take_if(|series| is_probe_answered || reply >= Some(series.since));
+            let reply = last_reply(neighbors, gateway, address);
+            let has_reply_since = |start: Millis| reply.is_some_and(|reply| reply >= start);
+            let is_probe_answered = probes.get(&address).copied().is_some_and(has_reply_since);
+            if let Some(series) = target.unanswered
+                && (is_probe_answered || has_reply_since(series.since))
+            {
+                target.unanswered = None;
+            }
 
             // Any frame proves that a next hop is back, and the routers may learn their rows from
             // one of its requests.
@@ -186,9 +207,9 @@ impl RequestTable {
             });
             let has_sent = neighbour.is_some_and(|neighbour| neighbour.last() > target.last);
             let is_idle = now.since(target.last) >= BUFFER_TIMEOUT_MS;
-            target
-                .unanswered
-                .take_if(|series| is_idle && has_sent && series.max_rows == 0);
+            if is_idle && has_sent && target.unanswered.is_some_and(|series| series.max_rows == 0) {
+                target.unanswered = None;
+            }
 
             if let Some(series) = &mut target.unanswered {
                 // If any monitored router has a row, assume the unmonitored ones may have one too.
@@ -203,24 +224,21 @@ impl RequestTable {
             }
             let source_timestamp = index
                 .as_ref()
-                .and_then(|index| index.source_learnt(address));
+                .and_then(|index| index.source_timestamp(address));
             if rows != Some(1) || source_timestamp.is_none() {
                 target.unmirrored = None;
             }
 
             let timeout = match rows {
-                _ if !is_next_hop(address) || target.unanswered.is_none() => BUFFER_TIMEOUT_MS,
+                _ if gateway.role(address) != Role::NextHop || target.unanswered.is_none() => {
+                    BUFFER_TIMEOUT_MS
+                }
                 Some(0) if has_sent => BUFFER_TIMEOUT_MS,
                 Some(0) => BINDING_AGE_MS,
                 _ => PROBE_TIMEOUT_MS,
             };
             now.since(target.last) < timeout
         });
-
-        let unanswered = self.targets.values().filter_map(|target| target.unanswered);
-        if unanswered.filter(|series| series.max_rows == 0).count() > Self::MAX_UNANSWERED {
-            self.last_sweep = Some(now);
-        }
     }
 
     /// Whether requests for an address have gone unanswered for at least `RETRY_MS`.
@@ -239,7 +257,8 @@ impl RequestTable {
 
     /// When the last request for an address was sent.
     pub(crate) fn last_request(&self, address: IpAddr) -> Option<Millis> {
-        Some(self.last_counts.as_ref()?.get(&address)?.1)
+        let (_, sent_at) = self.last_counts.as_ref()?.get(&address)?;
+        Some(*sent_at)
     }
 
     pub(crate) fn target(&self, address: IpAddr) -> Option<&Target> {
@@ -251,4 +270,10 @@ impl RequestTable {
             .iter()
             .map(|(address, target)| (*address, target))
     }
+}
+
+/// When `address` last sent a reply or an announcement on the routers' VLAN.
+fn last_reply(neighbors: &NeighborTable, gateway: &Gateway, address: IpAddr) -> Option<Millis> {
+    let vlan = gateway.vlan();
+    neighbors.get(VlanAddress { vlan, address })?.last_reply()
 }

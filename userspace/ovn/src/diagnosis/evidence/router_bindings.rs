@@ -80,7 +80,7 @@ impl BindingTable {
     pub fn of_group<'a>(&'a self, group: &'a BridgeGroup) -> Option<Bindings<'a>> {
         let has_source = self.ports.contains(&group.source.external_port);
         if has_source {
-            Some(Bindings::of(Origin::Table(self, group)))
+            Some(Bindings::new(Origin::Table(self, group)))
         } else {
             None
         }
@@ -113,12 +113,12 @@ enum Origin<'a> {
 
 impl<'a> From<&'a Mirror> for Bindings<'a> {
     fn from(mirror: &'a Mirror) -> Self {
-        Self::of(Origin::Mirror(mirror))
+        Self::new(Origin::Mirror(mirror))
     }
 }
 
 impl<'a> Bindings<'a> {
-    const fn of(origin: Origin<'a>) -> Self {
+    const fn new(origin: Origin<'a>) -> Self {
         Self {
             origin,
             redirects: &[],
@@ -231,7 +231,7 @@ impl<'a> BindingIndex<'a> {
     }
 
     /// Returns the timestamp of the source row for `address`, if any, in ms since the epoch.
-    pub(crate) fn source_learnt(&self, address: IpAddr) -> Option<i64> {
+    pub(crate) fn source_timestamp(&self, address: IpAddr) -> Option<i64> {
         self.rows.of_source(address).map(|(_, timestamp)| timestamp)
     }
 }

@@ -17,9 +17,15 @@ use crate::{base::time::Millis, ids::Mac, model::topology::BridgeGroup};
 /// MAC and address within this many ms.
 const REFLECTION_MS: u64 = 1_000;
 
-/// Identifies a sender: whether its frames are outgoing, the claimed address and MAC, and whether
-/// the Ethernet source differs from that MAC.
-type Key = (bool, VlanAddress, Mac, bool);
+/// Identifies a sender. Incoming senders sort first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SenderKey {
+    is_outgoing: bool,
+    place: VlanAddress,
+    mac: Mac,
+    /// Whether the Ethernet source differs from the claimed MAC.
+    is_proxied: bool,
+}
 
 /// An interface's name, and the senders that its eBPF program has counted.
 pub type InterfaceSenders = (Arc<str>, Vec<SenderCounts>);
@@ -36,7 +42,7 @@ struct Merged {
 /// ARP and NDP senders, merged across an uplink's interfaces. Bounded by the size of the eBPF maps.
 #[derive(Clone, Debug, Default)]
 pub struct UplinkCounts {
-    senders: BTreeMap<Key, Merged>,
+    senders: BTreeMap<SenderKey, Merged>,
     /// The interfaces present in the last reading.
     interfaces: BTreeSet<Arc<str>>,
 }
@@ -56,14 +62,17 @@ impl UplinkCounts {
             .uplink_path
             .as_ref()
             .is_some_and(|path| path.bond.is_some());
-        let is_reflected = |(is_outgoing, place, mac, is_proxied): Key, last: Millis| {
+        let is_reflected = |key: SenderKey, last: Millis| {
             let mut sent = copies
-                .get(&(true, place, mac, is_proxied))
+                .get(&SenderKey {
+                    is_outgoing: true,
+                    ..key
+                })
                 .into_iter()
                 .flatten();
             is_bond
-                && !is_outgoing
-                && (mac == group.bridge_mac
+                && !key.is_outgoing
+                && (key.mac == group.bridge_mac
                     || sent.any(|(_, copy)| last.since(copy.last) < REFLECTION_MS))
         };
 
@@ -71,10 +80,13 @@ impl UplinkCounts {
         let mut frames = 0;
         for (&key, copies) in &copies {
             let mut merged = previous.remove(&key).unwrap_or_default();
-            let (is_outgoing, ..) = key;
+            let is_outgoing = key.is_outgoing;
             let is_known = merged.total.is_some();
             let mut new = [0; 3];
-            for (interface, copy) in copies.iter().filter(|copy| !is_reflected(key, copy.1.last)) {
+            for (interface, copy) in copies
+                .iter()
+                .filter(|(_, copy)| !is_reflected(key, copy.last))
+            {
                 // Skip an interface's first reading, since the age of those frames is unknown.
                 if is_known && !previous_interfaces.contains(interface) {
                     continue;
@@ -170,14 +182,19 @@ impl Merged {
 fn group_by_sender(
     group: &BridgeGroup,
     reading: Vec<InterfaceSenders>,
-) -> BTreeMap<Key, Vec<(Arc<str>, SenderCounts)>> {
-    let mut copies = BTreeMap::<Key, Vec<_>>::new();
+) -> BTreeMap<SenderKey, Vec<(Arc<str>, SenderCounts)>> {
+    let mut copies = BTreeMap::<SenderKey, Vec<_>>::new();
     for (interface, senders) in reading {
         for sender in senders {
             let Some(place) = on_bridge(group, sender.place) else {
                 continue;
             };
-            let key = (sender.port.is_none(), place, sender.mac, sender.is_proxied);
+            let key = SenderKey {
+                is_outgoing: sender.port.is_none(),
+                place,
+                mac: sender.mac,
+                is_proxied: sender.is_proxied,
+            };
             let sender = SenderCounts {
                 place,
                 port: sender

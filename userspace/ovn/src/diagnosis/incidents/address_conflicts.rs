@@ -22,7 +22,7 @@ use crate::{
 const PROXY_ADDRESSES: usize = 3;
 
 impl Inspection<'_> {
-    pub(super) fn addresses(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_addresses(&self, found: &mut Vec<Finding>) {
         let table = self.evidence.book;
         let now = self.now;
         let bindings = self.bindings.map(Bindings::index);
@@ -118,7 +118,7 @@ impl Inspection<'_> {
                 format!("this node's interface {name} ({mac})"),
                 other_interfaces::advice(name),
             ),
-            _ => (self.own.objects.named(mac), advice),
+            _ => (self.own.objects.describe_mac(mac), advice),
         };
         let diagnosis = Diagnosis {
             what: format!(
@@ -130,13 +130,13 @@ impl Inspection<'_> {
                 "{advice}; then announce the address from its owner ({})",
                 advice::announce_command(address, true)
             ),
-            ..self.about(Cause::NodeAddressTaken, address)
+            ..self.new_diagnosis(Cause::NodeAddressTaken, address)
         };
         diagnosis.with(Figures {
             seconds: Some(other.last.since(other.first).div_ceil(1_000)),
             macs: vec![mac],
             is_past: !other.is_recent(self.now.at),
-            ..Figures::of(frames, "frames")
+            ..Figures::new(frames, "frames")
         })
     }
 
@@ -176,9 +176,9 @@ impl Inspection<'_> {
             ),
         };
 
-        let name = self.named(address);
-        let hosts = names(macs.iter().map(|mac| self.own.objects.named(*mac)));
-        let count = Figures::of(macs.len(), "hosts");
+        let name = self.describe_address(address);
+        let hosts = names(macs.iter().map(|mac| self.own.objects.describe_mac(*mac)));
+        let count = Figures::new(macs.len(), "hosts");
         let (what, count) = match dispute.map(|dispute| (dispute.kind, dispute.changes)) {
             Some((DisputeKind::TwoReplies, _)) => (
                 format!("{name} is claimed by {hosts}: each replies to the same request"),
@@ -193,7 +193,7 @@ impl Inspection<'_> {
                 ),
                 Figures {
                     seconds: Some(seconds),
-                    ..Figures::of(changes, "changes")
+                    ..Figures::new(changes, "changes")
                 },
             ),
         };
@@ -208,7 +208,7 @@ impl Inspection<'_> {
                 format!("traffic of pods to {address} goes to the host that has sent last")
             },
             advice,
-            ..self.about(Cause::AddressDisputed, address)
+            ..self.new_diagnosis(Cause::AddressDisputed, address)
         };
         diagnosis.with(Figures {
             macs: macs.into_iter().collect(),

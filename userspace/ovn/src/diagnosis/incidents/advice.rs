@@ -64,7 +64,9 @@ pub(super) fn for_dispute(
 fn look_like_same_nic(macs: &BTreeSet<Mac>) -> bool {
     let to_u64 = |Mac([a, b, c, d, e, f]): Mac| u64::from_be_bytes([0, 0, a, b, c, d, e, f]);
     macs.first().zip(macs.last()).is_some_and(|(first, last)| {
-        let is_local = first.0[0] & 2 != 0;
+        const LOCALLY_ADMINISTERED: u8 = 0x02;
+        let Mac([first_octet, ..]) = *first;
+        let is_local = first_octet & LOCALLY_ADMINISTERED != 0;
         !is_local && (1..4).contains(&(to_u64(*last) - to_u64(*first)))
     })
 }

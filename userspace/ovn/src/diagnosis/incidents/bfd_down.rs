@@ -21,7 +21,7 @@ impl Inspection<'_> {
     /// The latter two are dropped if the address belongs to another node or to a next hop withdrawn
     /// by BFD. They are reworded for ECMP next hops, and when BFD has removed a route's last next
     /// hop.
-    pub(super) fn routes(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_routes(&self, found: &mut Vec<Finding>) {
         let mut dead = BTreeSet::new();
         found.retain_mut(|Finding { diagnosis, .. }| {
             let (Cause::NoAnswer | Cause::SilentHost, Some(address)) =
@@ -74,12 +74,12 @@ impl Inspection<'_> {
             advice: "check the BFD daemon of each next hop, and that UDP port 3784 \
                 passes; `ovn-nbctl list BFD` shows the sessions"
                 .to_owned(),
-            ..self.about(Cause::BfdDown, *hops.first()?)
+            ..self.new_diagnosis(Cause::BfdDown, *hops.first()?)
         };
         Some(diagnosis.with(Figures {
             seconds: Some(self.now.at.since(outage.since) / 1_000),
             networks: self.network_names(&outage.ports),
-            ..Figures::of(outage.count, "routes")
+            ..Figures::new(outage.count, "routes")
         }))
     }
 }

@@ -172,7 +172,7 @@ impl WrongOption {
         let figures = Figures {
             limit: Some(MANY_ROWS as u64),
             networks: networks.collect(),
-            ..Figures::of(rows, "rows")
+            ..Figures::new(rows, "rows")
         };
         diagnosis.with(figures)
     }

@@ -17,7 +17,7 @@ impl Inspection<'_> {
     /// Collapses all findings about missing answers into one if the routers appear to be cut off.
     /// That requires an unresponsive next hop or a host on another VLAN, and no traffic from any
     /// neighbour since.
-    pub(super) fn cut_off(&self, found: &mut Vec<Finding>) {
+    pub(super) fn merge_if_cut_off(&self, found: &mut Vec<Finding>) {
         let is_effect = |finding: &Finding| EFFECTS.contains(&finding.cause());
         let address_of = |finding: &Finding| finding.diagnosis.subject.address();
         // Without an eBPF program, we cannot see whether other hosts are sending.
@@ -32,13 +32,16 @@ impl Inspection<'_> {
             series.is_some_and(|series| {
                 self.now.at.since(series.since) < 2 * REPLY_TIMEOUT_MS
                     && series.span_ms() < REPLY_TIMEOUT_MS
-                    && self.last_neighbour_activity() < Some(series.since)
+                    && self
+                        .last_neighbour_activity()
+                        .is_none_or(|at| at < series.since)
             })
         };
         if self.gateway.next_hops().any(is_undecided) {
             found.retain(|finding| finding.cause() != Cause::Scan);
         }
 
+        // Choose the subject of the merged finding, preferring a next hop.
         let Some(address) = found
             .iter()
             .filter(|finding| finding.cause() == Cause::NoAnswer)
@@ -70,7 +73,7 @@ impl Inspection<'_> {
         let only_gateways_down = (last_frame.is_some() || is_one_family)
             && on_other_vlan.is_none()
             && addresses.all(|ip| ip.is_some_and(|ip| self.is_next_hop(ip)));
-        if effects.len() < 2 || last_frame >= Some(since) || only_gateways_down {
+        if effects.len() < 2 || last_frame.is_some_and(|at| at >= since) || only_gateways_down {
             return;
         }
 

@@ -21,7 +21,7 @@ impl FdbSnapshot {
 
 impl Inspection<'_> {
     /// Adds a finding for each problem with the bridge's FDB.
-    pub(super) fn forwarding(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_fdb(&self, found: &mut Vec<Finding>) {
         let Evidence {
             group, forwarding, ..
         } = self.evidence;
@@ -50,9 +50,9 @@ impl Inspection<'_> {
                     "look for forged MAC addresses in `neighsteer neighbors`, or raise \
                      other_config:mac-table-size of {bridge}"
                 ),
-                ..self.about(Cause::ForwardingTableFull, "forwarding table")
+                ..self.new_diagnosis(Cause::ForwardingTableFull, "forwarding table")
             };
-            found.push(diagnosis.with(Figures::of_table(entries, max)));
+            found.push(diagnosis.with(Figures::for_table(entries, max)));
         }
 
         // Ignore the node's own MAC, which every gateway router sends from until the bridge is
@@ -70,11 +70,11 @@ impl Inspection<'_> {
                 advice: "look for a loop between these ports, or for a pod or host that \
                     sends with the address of another"
                     .to_owned(),
-                ..self.about(Cause::MacMoves, mac)
+                ..self.new_diagnosis(Cause::MacMoves, mac)
             };
             found.push(diagnosis.with(Figures {
                 macs: vec![mac],
-                ..Figures::of(ports.len(), "ports")
+                ..Figures::new(ports.len(), "ports")
             }));
         }
 
@@ -92,11 +92,11 @@ impl Inspection<'_> {
                 advice: "look for a flow that takes its frames without the action \
                     NORMAL: `neighsteer trace` shows the flows of a frame"
                     .to_owned(),
-                ..self.about(Cause::NotLearnt, mac)
+                ..self.new_diagnosis(Cause::NotLearnt, mac)
             };
             found.push(diagnosis.with(Figures {
                 macs: vec![mac],
-                ..Figures::of(1_u64, "hosts")
+                ..Figures::new(1_u64, "hosts")
             }));
         }
     }

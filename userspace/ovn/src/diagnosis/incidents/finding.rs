@@ -66,14 +66,14 @@ pub struct Figures {
 
 impl Figures {
     /// Builds the figures for a table with `entries` entries and a capacity of `max`.
-    pub(super) fn of_table(entries: u64, max: u64) -> Self {
+    pub(super) fn for_table(entries: u64, max: u64) -> Self {
         Self {
             limit: Some(max),
-            ..Self::of(entries, "entries")
+            ..Self::new(entries, "entries")
         }
     }
 
-    pub(super) fn of(count: impl TryInto<u64>, unit: &str) -> Self {
+    pub(super) fn new(count: impl TryInto<u64>, unit: &str) -> Self {
         Self {
             count: count.try_into().unwrap_or(u64::MAX),
             unit: unit.to_owned(),

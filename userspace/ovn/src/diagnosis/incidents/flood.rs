@@ -8,7 +8,7 @@ use crate::diagnosis::evidence::Rate;
 const FLOOD_RATE: u64 = 1_000;
 
 impl Inspection<'_> {
-    pub(super) fn flood(&self) -> Option<Finding> {
+    pub(super) fn check_flood(&self) -> Option<Finding> {
         let table = self.evidence.book;
         let Rate { frames, most } = table.rate();
         let effect = "ovs-vswitchd and ovn-controller are busy with them: first packets \
@@ -17,7 +17,7 @@ impl Inspection<'_> {
         let figures = |count| Figures {
             seconds: Some(1),
             limit: Some(FLOOD_RATE),
-            ..Figures::of(count, "frames")
+            ..Figures::new(count, "frames")
         };
 
         // The two counters are not read atomically, so ignore an excess that is small relative to
@@ -36,7 +36,7 @@ impl Inspection<'_> {
                 advice:
                     "find each sender's switch port, and limit the rate of ARP and NDP frames there"
                         .to_owned(),
-                ..self.about(Cause::Flood, Scope::Uplink)
+                ..self.new_diagnosis(Cause::Flood, Scope::Uplink)
             };
             return Some(diagnosis.with(Figures {
                 macs: sender.map(|(mac, _)| mac).into_iter().collect(),
@@ -47,7 +47,7 @@ impl Inspection<'_> {
         // Require a sustained rate. A round of OVN probes causes a burst that only lasts a reading
         // or two.
         let replies = table.solicited();
-        if table.solicited_lately() < FLOOD_RATE {
+        if table.sustained_solicited_rate() < FLOOD_RATE {
             return None;
         }
         let diagnosis = Diagnosis {
@@ -56,7 +56,7 @@ impl Inspection<'_> {
             advice: "the hosts only answer: `neighsteer top` shows which addresses this \
                 node requests most"
                 .to_owned(),
-            ..self.about(Cause::Flood, Scope::ThisNode)
+            ..self.new_diagnosis(Cause::Flood, Scope::ThisNode)
         };
         Some(diagnosis.with(figures(replies)))
     }

@@ -113,22 +113,22 @@ impl Inspection<'_> {
     #[must_use]
     #[doc(hidden)]
     pub fn diagnose(&self) -> Vec<Finding> {
-        let mut found: Vec<_> = self.flood().into_iter().collect();
-        found.extend(self.fan_out());
-        self.forwarding(&mut found);
-        self.addresses(&mut found);
-        self.resolution(&mut found);
-        self.silent_hosts(&mut found);
-        self.other_interfaces(&mut found);
-        self.routes(&mut found);
-        self.cut_off(&mut found);
-        self.identity(&mut found);
-        found.extend(self.mirror_full());
+        let mut found: Vec<_> = self.check_flood().into_iter().collect();
+        found.extend(self.check_lookup_limit());
+        self.check_fdb(&mut found);
+        self.check_addresses(&mut found);
+        self.check_resolution(&mut found);
+        self.check_silent_hosts(&mut found);
+        self.check_other_interfaces(&mut found);
+        self.check_routes(&mut found);
+        self.merge_if_cut_off(&mut found);
+        self.check_identity(&mut found);
+        found.extend(self.check_mirror_limit());
         merge_by_cause(found, |address| self.is_next_hop(address))
     }
 
     /// Creates a diagnosis for this bridge, leaving the messages for the caller to fill in.
-    pub(super) fn about(&self, cause: Cause, subject: impl Into<Affected>) -> Diagnosis {
+    pub(super) fn new_diagnosis(&self, cause: Cause, subject: impl Into<Affected>) -> Diagnosis {
         Diagnosis {
             cause,
             bridge: Some(Arc::clone(&self.evidence.group.bridge)),
@@ -170,7 +170,7 @@ impl Inspection<'_> {
     }
 
     /// Formats an address for a message, prefixed with "the next hop" where applicable.
-    pub(super) fn named(&self, address: IpAddr) -> String {
+    pub(super) fn describe_address(&self, address: IpAddr) -> String {
         if self.is_next_hop(address) {
             format!("the next hop {address}")
         } else {

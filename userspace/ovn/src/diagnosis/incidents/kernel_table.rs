@@ -116,7 +116,7 @@ impl KernelTableUse {
             ),
             advice: format!("raise {sysctl}.gc_thresh3, and gc_thresh2 with it{hint}"),
         };
-        Some(diagnosis.with(Figures::of_table(entries, limit)))
+        Some(diagnosis.with(Figures::for_table(entries, limit)))
     }
 }
 

@@ -5,7 +5,7 @@ use super::{AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection,
 use crate::base::text::names;
 
 impl Inspection<'_> {
-    pub(super) fn fan_out(&self) -> Option<Finding> {
+    pub(super) fn check_lookup_limit(&self) -> Option<Finding> {
         let Evidence { group, missed, .. } = self.evidence;
         let count = missed.len();
         let total = group.followers.len() + 1;
@@ -34,12 +34,12 @@ impl Inspection<'_> {
             ),
             effect: "these networks cannot reach new neighbours".to_owned(),
             advice: advice.to_owned(),
-            ..self.about(Cause::LookupLimit, Scope::Uplink)
+            ..self.new_diagnosis(Cause::LookupLimit, Scope::Uplink)
         };
         Some(diagnosis.with(Figures {
             limit: Some(total as u64),
             networks: self.network_names(missed),
-            ..Figures::of(count, "routers")
+            ..Figures::new(count, "routers")
         }))
     }
 }

@@ -65,7 +65,7 @@ fn merge_group(findings: &[Finding]) -> Vec<Finding> {
         addresses: subjects().filter_map(Affected::address).collect(),
         macs: subjects().filter_map(Affected::mac).collect(),
         is_past: figures.all(|figures| figures.is_past),
-        ..Figures::of(count, "subjects")
+        ..Figures::new(count, "subjects")
     });
     vec![merged]
 }

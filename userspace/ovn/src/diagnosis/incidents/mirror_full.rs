@@ -3,7 +3,7 @@
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
 
 impl Inspection<'_> {
-    pub(super) fn mirror_full(&self) -> Option<Finding> {
+    pub(super) fn check_mirror_limit(&self) -> Option<Finding> {
         let (left_out, max) = self.evidence.mirror?.left_out();
         if left_out == 0 {
             return None;
@@ -18,11 +18,11 @@ impl Inspection<'_> {
             advice:
                 "look for forged neighbours in `neighsteer neighbors`, or raise --mirror-neighbours"
                     .to_owned(),
-            ..self.about(Cause::MirrorFull, "mirror")
+            ..self.new_diagnosis(Cause::MirrorFull, "mirror")
         };
         Some(diagnosis.with(Figures {
             limit: Some(max as u64),
-            ..Figures::of(left_out, "neighbours")
+            ..Figures::new(left_out, "neighbours")
         }))
     }
 }

@@ -140,6 +140,8 @@ impl Inspection<'_> {
                 Some(bindings) if is_gateway_vlan => bindings.macs(address),
                 _ => Vec::new(),
             };
+
+            // The current MAC is the latest claim, or failing that, the one in a router's row.
             let source = rows
                 .iter()
                 .find(|(port, _)| **port == group.source.external_port)
@@ -147,8 +149,9 @@ impl Inspection<'_> {
             let mac = neighbour
                 .and_then(|known| known.mac())
                 .or(source)
-                .or_else(|| Some(rows.first()?.1));
+                .or_else(|| rows.first().map(|(_, mac)| *mac));
 
+            // Followers without a row use the shared lookup, so count them too.
             let shared = if is_gateway_vlan {
                 self.shared_mac(address)
             } else {

@@ -37,15 +37,17 @@ impl Inspection<'_> {
             record.shared_lookup = self.shared_mac(address);
             record.sent_to = rows.map(|(_, mac)| mac).collect();
             record.sent_to.extend(record.shared_lookup);
-            let attempts = self.attempts.iter();
-            let attempts = attempts.filter(|attempts| attempts.address == address);
+            let attempts = self
+                .attempts
+                .iter()
+                .filter(|attempts| attempts.address == address);
             record.unanswered_packets = attempts.map(|attempts| attempts.count).max().unwrap_or(0);
 
             let mut next_hop_macs = Vec::new();
             if self.is_next_hop(address) {
                 next_hop_macs.extend(record.sent_to.iter().copied());
             }
-            for answer in answers.of(address, next_hop_macs) {
+            for answer in answers.for_neighbour(address, next_hop_macs) {
                 record.answered_ms = record.answered_ms.max(Some(now.wall_ms_of(answer.last)));
                 record.answered_from.extend(&answer.from);
             }

@@ -54,7 +54,7 @@ impl Inspection<'_> {
             .collect()
     }
 
-    pub(super) fn resolution(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_resolution(&self, found: &mut Vec<Finding>) {
         let mut waiting = BTreeMap::<IpAddr, Waiting>::new();
         for (address, port, ms) in self
             .evidence
@@ -69,7 +69,7 @@ impl Inspection<'_> {
             }
         }
 
-        let scanned = self.scans(&waiting, found);
+        let scanned = self.check_scans(&waiting, found);
         let Some(requests) = self.requests else {
             // No eBPF program is counting outgoing requests, so fall back to packet-ins.
             let persistent = waiting
@@ -188,7 +188,7 @@ impl Inspection<'_> {
             what: format!(
                 "{} answers, but the program that steers this bridge does not mirror the \
                  source's MAC binding: {}",
-                self.named(address),
+                self.describe_address(address),
                 self.describe_requests(address, Some(series), waiting)
             ),
             advice: "check that ovnkube-node runs on this node, and read its log".to_owned(),
@@ -198,7 +198,7 @@ impl Inspection<'_> {
     }
 
     fn no_answer(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
-        let name = self.named(address);
+        let name = self.describe_address(address);
         let sent = self.describe_requests(address, series, waiting);
         let mut rows = self
             .bindings
@@ -243,7 +243,7 @@ impl Inspection<'_> {
             what,
             effect: self.unreachable_effect(address),
             advice,
-            ..self.about(Cause::NoAnswer, address)
+            ..self.new_diagnosis(Cause::NoAnswer, address)
         };
         diagnosis.with(Figures {
             macs: mac.into_iter().collect(),
@@ -252,7 +252,7 @@ impl Inspection<'_> {
     }
 
     fn answer_lost(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
-        let name = self.named(address);
+        let name = self.describe_address(address);
         let sent = self.describe_requests(address, series, waiting);
         let claim = self
             .neighbour(address)
@@ -283,7 +283,7 @@ impl Inspection<'_> {
             what,
             effect: self.unreachable_effect(address),
             advice,
-            ..self.about(Cause::AnswerLost, address)
+            ..self.new_diagnosis(Cause::AnswerLost, address)
         };
         diagnosis.with(Figures {
             macs: claim.map(|claim| claim.mac).into_iter().collect(),
@@ -332,8 +332,8 @@ impl Inspection<'_> {
 
     fn request_figures(&self, series: Option<Series>, waiting: &Waiting) -> Figures {
         let counted = series.map_or_else(
-            || Figures::of(waiting.ports.len(), "routers"),
-            |series| Figures::of(series.requests, "requests"),
+            || Figures::new(waiting.ports.len(), "routers"),
+            |series| Figures::new(series.requests, "requests"),
         );
         Figures {
             seconds: Some(

@@ -87,10 +87,12 @@ impl Carrier {
         let state = match self.state {
             Some(State::Down(since)) if is_down => State::Down(since),
             _ if is_down => State::Down(now),
-            Some(State::Down(_)) if last_frame > Some(before) => State::Working(now),
+            Some(State::Down(_)) if last_frame.is_some_and(|at| at > before) => State::Working(now),
             Some(State::Down(_)) => State::Back(now),
             _ if losses > 0 => State::Back(now),
-            Some(State::Back(since)) if last_frame >= Some(since) => State::Working(now),
+            Some(State::Back(since)) if last_frame.is_some_and(|at| at >= since) => {
+                State::Working(now)
+            }
             Some(State::Back(since)) if now.since(since) >= BLOCKING_MS => {
                 // After this long, unanswered requests are no longer blamed on the carrier.
                 self.state = None;
@@ -133,6 +135,7 @@ impl Carrier {
         sees_requests: bool,
         now: Millis,
     ) {
+        // Returns whether any findings were removed.
         let mut hide_effects = || {
             let is_effect = |finding: &mut Finding| {
                 let bridge = &finding.diagnosis.bridge;
@@ -152,7 +155,7 @@ impl Carrier {
                 let seconds = FLAP_MS / 1_000;
                 let figures = Figures {
                     seconds: Some(seconds),
-                    ..Figures::of(flaps, "losses")
+                    ..Figures::new(flaps, "losses")
                 };
                 (
                     format!("has lost its carrier {flaps} times in {seconds} s"),
@@ -169,7 +172,7 @@ impl Carrier {
                 (
                     "has lost its carrier".to_owned(),
                     advice,
-                    Figures::of(self.links.len(), "interfaces"),
+                    Figures::new(self.links.len(), "interfaces"),
                 )
             }
             Some(State::Back(_)) if hide_effects() => (
@@ -177,7 +180,7 @@ impl Carrier {
                 "if the switch runs spanning tree, make its port an edge port (portfast): \
                  otherwise it forwards only after 30 s"
                     .to_owned(),
-                Figures::of(self.links.len(), "interfaces"),
+                Figures::new(self.links.len(), "interfaces"),
             ),
             Some(State::Working(since))
                 if !sees_requests && now.since(since) <= BUFFER_TIMEOUT_MS =>

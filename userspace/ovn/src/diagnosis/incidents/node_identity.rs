@@ -27,7 +27,7 @@ impl Inspection<'_> {
     /// Adds `node-address-taken` if another host uses this node's MAC, replacing any other findings
     /// about that host. Adds `old-mac` if the local host, routers and Node object disagree on the
     /// MAC or addresses.
-    pub(super) fn identity(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_identity(&self, found: &mut Vec<Finding>) {
         let group = self.evidence.group;
         for mac in group.other_mac.into_iter().chain([group.bridge_mac]) {
             let clones = self.clones(mac);
@@ -121,17 +121,17 @@ impl Inspection<'_> {
                  cloned from one image need their own /etc/machine-id and network \
                  profiles{stale_node_hint}"
             ),
-            ..self.about(Cause::NodeAddressTaken, mac)
+            ..self.new_diagnosis(Cause::NodeAddressTaken, mac)
         };
         diagnosis.with(Figures {
             macs: vec![mac],
-            ..Figures::of(clones.addresses.len(), "addresses")
+            ..Figures::new(clones.addresses.len(), "addresses")
         })
     }
 
     fn disagreement(&self) -> Option<Finding> {
         let group = self.evidence.group;
-        let since = self.own.disagreed?;
+        let since = self.own.disagreed_since?;
         // Skip the grace period once the host has used its new MAC, since external hosts will have
         // learnt it.
         let has_sent = |mac: Mac| {
@@ -163,12 +163,12 @@ impl Inspection<'_> {
             advice: group
                 .mac_trouble()
                 .map_or_else(|| restart.to_owned(), |(_, advice)| advice),
-            ..self.about(Cause::OldMac, Scope::ThisNode)
+            ..self.new_diagnosis(Cause::OldMac, Scope::ThisNode)
         };
         let others: BTreeSet<_> = all.iter().filter_map(|difference| difference.mac).collect();
         Some(diagnosis.with(Figures {
             macs: std::iter::once(mac).chain(others).collect(),
-            ..Figures::of(all.len(), "differences")
+            ..Figures::new(all.len(), "differences")
         }))
     }
 }

@@ -26,17 +26,17 @@ impl Inspection<'_> {
         neighbour: &Neighbour,
         bindings: Option<&BindingIndex<'_>>,
     ) -> Option<Finding> {
-        let since = neighbour
+        let changed_at = neighbour
             .changed
             .or_else(|| Some(neighbour.claims.first()?.first))?;
-        if !self.has_lasted(since, LEARN_TIMEOUT_MS) {
+        if !self.has_lasted(changed_at, LEARN_TIMEOUT_MS) {
             return None;
         }
 
         let holder = neighbour.holder()?;
         let mac = holder.mac;
         let current = LazyCell::new(|| neighbour.current_macs(self.now.at));
-        let working = LazyCell::new(|| self.working_macs(address, since));
+        let working = LazyCell::new(|| self.working_macs(address, changed_at));
         let is_old = |other: Mac| {
             other != mac
                 && !are_forwarders(mac, other)
@@ -63,7 +63,7 @@ impl Inspection<'_> {
         let source = &self.evidence.group.source.external_port;
         let was_observed = |known: Mac| neighbour.claims.iter().any(|claim| claim.mac == known);
         let is_row_newer = bindings
-            .and_then(|rows| rows.source_learnt(address))
+            .and_then(|rows| rows.source_timestamp(address))
             .is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000);
         let was_row_mac_observed = routers
             .iter()
@@ -78,8 +78,11 @@ impl Inspection<'_> {
         let routers_with_mac = routers.len();
         routers.retain(|(port, known)| is_old(*known) && !self.gateway.is_bypassed(port));
         let is_source_stale = routers.iter().any(|(port, _)| *port == source);
-        let has_only_solicited =
-            address.is_ipv6() && holder.last_answer.max(holder.last_announcement()) < Some(since);
+        let has_only_solicited = address.is_ipv6()
+            && holder
+                .last_answer
+                .max(holder.last_announcement())
+                .is_none_or(|at| at < changed_at);
 
         let (effect, advice) = match (routers.is_empty(), other_stale.first()) {
             (false, _) => (
@@ -114,19 +117,19 @@ impl Inspection<'_> {
         let diagnosis = Diagnosis {
             what: format!(
                 "{} is at {mac}. Still with {}: {}",
-                self.named(address),
+                self.describe_address(address),
                 names(&old),
                 names(stale)
             ),
             effect,
             advice,
-            ..self.about(Cause::OldMac, address)
+            ..self.new_diagnosis(Cause::OldMac, address)
         };
         Some(diagnosis.with(Figures {
             limit: Some(routers_with_mac as u64),
             macs: std::iter::once(mac).chain(old).collect(),
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
-            ..Figures::of(routers.len(), "routers")
+            ..Figures::new(routers.len(), "routers")
         }))
     }
 
@@ -174,7 +177,7 @@ impl Inspection<'_> {
             .mirror
             .and_then(|mirror| mirror.refuses(address, self.now));
         let are_requests_learnt = self.gateway.learns_from_requests_of(address);
-        let manual = format!(
+        let manual_fix = format!(
             "run `neighsteer why NETWORK {address}`, whose probe corrects rows, or have the host \
              announce its address ({}); --heal repairs the paths that are in use",
             advice::announce_command(address, are_requests_learnt)
@@ -185,19 +188,21 @@ impl Inspection<'_> {
                     .to_owned()
             }
             // The agent corrects rows only from frames that OVN accepts.
-            _ if is_source_stale && !are_requests_learnt => manual,
+            _ if is_source_stale && !are_requests_learnt => manual_fix,
             _ if is_source_stale && has_only_solicited => format!(
                 "the new MAC has only sent neighbour solicitations, and OVN ignores those for \
-                 other hosts: {manual}"
+                 other hosts: {manual_fix}"
             ),
             AgentMode::Steering { .. } => {
                 format!(
                     "see `neighsteer status`: the mirror corrects followers' rows unless it \
-                     lacks a database or the lock; or {manual}"
+                     lacks a database or the lock; or {manual_fix}"
                 )
             }
             AgentMode::Paused => {
-                format!("{manual}; after `neighsteer resume` the mirror corrects followers' rows")
+                format!(
+                    "{manual_fix}; after `neighsteer resume` the mirror corrects followers' rows"
+                )
             }
             AgentMode::Observing
                 if address.is_ipv4() && self.evidence.group.routers().count() > METER_RATE =>
@@ -212,7 +217,7 @@ impl Inspection<'_> {
                     }
                 )
             }
-            AgentMode::Observing | AgentMode::StandingDown => manual,
+            AgentMode::Observing | AgentMode::StandingDown => manual_fix,
         }
     }
 }

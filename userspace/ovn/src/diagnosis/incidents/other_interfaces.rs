@@ -18,7 +18,7 @@ impl Inspection<'_> {
     /// Drops conflicts where only the host's own MACs claim an address on one of its other
     /// interfaces. Also replaces `silent-host` with `node-address-taken` if the neighbour may be
     /// sending its answers to such an interface.
-    pub(super) fn other_interfaces(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_other_interfaces(&self, found: &mut Vec<Finding>) {
         let host = &self.own.interfaces;
         let is_own = |mac: &Mac| host.macs.contains_key(mac) || self.own.is_own_mac(*mac);
         found.retain(|finding| {
@@ -33,8 +33,8 @@ impl Inspection<'_> {
             !is_internal
         });
 
-        let mut own = self.evidence.group.node_addresses.iter().copied();
-        let Some(own) = own.find(IpAddr::is_ipv4) else {
+        let node_addresses = &self.evidence.group.node_addresses;
+        let Some(own) = node_addresses.iter().copied().find(IpAddr::is_ipv4) else {
             return;
         };
         for responder in &host.responders {
@@ -67,7 +67,7 @@ impl Inspection<'_> {
     ) -> Finding {
         let ArpResponder { name, mac, .. } = responder;
         let bridge = &self.evidence.group.bridge;
-        let silent = names(hosts.iter().map(|host| self.named(*host)));
+        let silent = names(hosts.iter().map(|host| self.describe_address(*host)));
         let diagnosis = Diagnosis {
             what: format!(
                 "this node's interface {name} ({mac}) also answers ARP for {own}, the address of \
@@ -77,11 +77,11 @@ impl Inspection<'_> {
                 "hosts that learn this MAC send the pods' packets to {name}, where they are lost"
             ),
             advice: format!("{}; if the loss goes on, check {silent}", advice(name)),
-            ..self.about(Cause::NodeAddressTaken, own)
+            ..self.new_diagnosis(Cause::NodeAddressTaken, own)
         };
         diagnosis.with(Figures {
             macs: vec![*mac],
-            ..Figures::of(hosts.len(), "hosts")
+            ..Figures::new(hosts.len(), "hosts")
         })
     }
 }

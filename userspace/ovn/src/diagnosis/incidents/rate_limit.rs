@@ -111,7 +111,7 @@ impl MeterHistory {
             .chain(subject.address());
         self.meters
             .keys()
-            .filter(|meter| !meter.contains("resolve"))
+            .filter(|meter| !limits_requests(meter))
             .any(|meter| match finding.cause() {
                 Cause::RateLimit => **subject == **meter,
                 _ => {
@@ -163,7 +163,7 @@ impl MeterHistory {
 
         let mut found = Vec::new();
         for (meter, drops) in &mut self.meters {
-            let is_for_learning = !meter.contains("resolve");
+            let is_for_learning = !limits_requests(meter);
             let is_due = std::mem::take(&mut drops.is_new)
                 || is_for_learning && busiest.now.at.since(drops.last) < ASSESS_MS;
             if !is_due || !drops.are_harmful(meter, table) {
@@ -231,7 +231,8 @@ impl Inspection<'_> {
             macs.retain(|(port, _)| !self.gateway.is_bypassed(port));
             let current = neighbour.current_macs(now);
             let has_replied = neighbour.claims.iter().any(|claim| {
-                claim.last_answer >= Some(since) && self.has_lasted(claim.first, LEARN_MS)
+                claim.last_answer.is_some_and(|at| at >= since)
+                    && self.has_lasted(claim.first, LEARN_MS)
             });
             let has_moved = neighbour
                 .changed
@@ -311,6 +312,11 @@ const fn remedy(mode: AgentMode) -> &'static str {
     }
 }
 
+/// Whether `meter` limits outgoing requests, rather than the frames that routers learn from.
+fn limits_requests(meter: &str) -> bool {
+    meter.contains("resolve")
+}
+
 fn has_word(meter: &str, word: &str) -> bool {
     meter
         .split(|c: char| !c.is_ascii_alphanumeric())
@@ -324,7 +330,7 @@ impl Drops {
     fn are_harmful(&self, meter: &str, busiest: Option<&NeighborTable>) -> bool {
         let is_burst = || busiest.is_some_and(|table| table.new_since(self.since) >= METER_RATE);
         self.packets >= MIN_DROPS
-            && (meter.contains("resolve")
+            && (limits_requests(meter)
                 || self.packets >= MANY_DROPS
                 || self.reads >= SUSTAINED_READS
                 || is_burst())
@@ -342,7 +348,7 @@ impl Drops {
         let rate = self
             .rate
             .map(|rate| format!(", which allows {} a second,", counted(rate, "packet")));
-        let (effect, advice) = if meter.contains("resolve") {
+        let (effect, advice) = if limits_requests(meter) {
             let effect = "each is a pod's packet for which no request was sent: first \
                 packets to new neighbours are lost in all networks";
             (effect.to_owned(), advice_for_requests(meter, others))
@@ -376,7 +382,7 @@ impl Drops {
         diagnosis.with(Figures {
             seconds: Some(seconds),
             limit: self.rate.map(u64::from),
-            ..Figures::of(self.packets, "packets")
+            ..Figures::new(self.packets, "packets")
         })
     }
 }

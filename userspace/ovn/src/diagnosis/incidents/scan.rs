@@ -19,7 +19,7 @@ use crate::{
 
 impl Inspection<'_> {
     /// Adds a finding for each sender that is scanning, and returns the scanned addresses.
-    pub(super) fn scans(
+    pub(super) fn check_scans(
         &self,
         waiting: &BTreeMap<IpAddr, Waiting>,
         found: &mut Vec<Finding>,
@@ -68,14 +68,14 @@ impl Inspection<'_> {
             }
         }
 
-        let excess = self
+        let ignored_requests = self
             .evidence
             .mirror
             .map(|mirror| mirror.ignored_requests())
             .unwrap_or_default();
         by_sender.retain(|port, addresses| {
             addresses.len() > RequestTable::MAX_UNANSWERED
-                || port.is_some_and(|port| excess.contains_key(port))
+                || port.is_some_and(|port| ignored_requests.contains_key(port))
         });
 
         let mut scanned: BTreeSet<_> = by_sender.values().flatten().copied().collect();
@@ -85,7 +85,11 @@ impl Inspection<'_> {
             let is_swept = |series: Series| {
                 let is_in_use = series.span_ms() > BUFFER_TIMEOUT_MS
                     && self.now.at.since(series.last) < 2 * REPLY_TIMEOUT_MS;
-                series.max_rows == 0 && Some(series.last) <= requests.last_sweep && !is_in_use
+                series.max_rows == 0
+                    && requests
+                        .last_sweep
+                        .is_some_and(|sweep| series.last <= sweep)
+                    && !is_in_use
             };
             let swept = requests
                 .targets()
@@ -99,12 +103,12 @@ impl Inspection<'_> {
             by_sender.remove(&None);
         }
         for (port, addresses) in &by_sender {
-            found.push(self.scan(*port, addresses));
+            found.push(self.scan_finding(*port, addresses));
         }
         scanned
     }
 
-    fn scan(&self, port: Option<&Arc<str>>, addresses: &[IpAddr]) -> Finding {
+    fn scan_finding(&self, port: Option<&Arc<str>>, addresses: &[IpAddr]) -> Finding {
         let sender = match (port, self.mode) {
             (Some(port), _) => self.evidence.network(port),
             (None, AgentMode::Steering { .. }) => "the default network or the host".into(),
@@ -153,12 +157,12 @@ impl Inspection<'_> {
                 meter of OVN, other networks lose first packets too"
                 .to_owned(),
             advice: advice.to_owned(),
-            ..self.about(Cause::Scan, subject)
+            ..self.new_diagnosis(Cause::Scan, subject)
         };
         diagnosis.with(Figures {
             networks: self.network_names(port),
             addresses: addresses.iter().copied().take(MAX_LISTED).collect(),
-            ..Figures::of(addresses.len(), "addresses")
+            ..Figures::new(addresses.len(), "addresses")
         })
     }
 }

@@ -35,7 +35,7 @@ struct Series {
 }
 
 impl Series {
-    const fn of(attempts: &Attempts) -> Self {
+    const fn new(attempts: &Attempts) -> Self {
         Self {
             attempts: *attempts,
             destinations: 1,
@@ -64,7 +64,7 @@ impl Series {
 impl Inspection<'_> {
     /// Adds `silent-host` for each neighbour that fails to answer TCP SYNs or pings and is not
     /// already in `found`.
-    pub(super) fn silent_hosts(&self, found: &mut Vec<Finding>) {
+    pub(super) fn check_silent_hosts(&self, found: &mut Vec<Finding>) {
         let is_persistent = |series: &Series| series.is_persistent(self.stalled);
         let mut persistent = self.series().filter(is_persistent).peekable();
         if persistent.peek().is_none() {
@@ -116,11 +116,11 @@ impl Inspection<'_> {
         });
         let mut sums = BTreeMap::<(Mac, bool), Series>::new();
         for attempts in routed {
-            let sum = sums.entry((attempts.mac, attempts.address.is_ipv4()));
-            sum.and_modify(|sum| sum.add(attempts))
-                .or_insert(Series::of(attempts));
+            sums.entry((attempts.mac, attempts.address.is_ipv4()))
+                .and_modify(|sum| sum.add(attempts))
+                .or_insert(Series::new(attempts));
         }
-        sums.into_values().chain(recent.map(Series::of))
+        sums.into_values().chain(recent.map(Series::new))
     }
 
     /// Whether a firewall could explain the silence, i.e. these attempts have never been answered
@@ -155,7 +155,7 @@ impl Inspection<'_> {
             hop.is_ipv4() == attempts.address.is_ipv4()
                 && rows.iter().any(|(_, mac)| *mac == attempts.mac)
         };
-        // Several next hop addresses may belong to the same router.
+        // Several next hop addresses may belong to the same router. Prefer an unresolved one.
         let hop = self
             .gateway
             .next_hops()
@@ -188,8 +188,9 @@ impl Inspection<'_> {
             .into_iter()
             .flat_map(|known| &known.claims);
         !self.is_unresolved(neighbor)
-            && claims
-                .any(|claim| claim.mac == attempts.mac && claim.last_answer > Some(attempts.first))
+            && claims.any(|claim| {
+                claim.mac == attempts.mac && claim.last_answer.is_some_and(|at| at > attempts.first)
+            })
     }
 
     /// Returns the MAC that last replied for a neighbour if it has since been displaced by `mac`,
@@ -254,7 +255,7 @@ impl Inspection<'_> {
             format!("pods cannot reach {address} until routers resolve it again")
         };
 
-        let name = self.named(address);
+        let name = self.describe_address(address);
         let count = attempts.count;
         let destinations = match series.destinations - 1 {
             0 => destination.to_string(),
@@ -329,13 +330,13 @@ impl Inspection<'_> {
             what,
             effect,
             advice,
-            ..self.about(Cause::SilentHost, address)
+            ..self.new_diagnosis(Cause::SilentHost, address)
         };
         diagnosis.with(Figures {
             seconds: Some(seconds),
             macs: vec![mac],
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
-            ..Figures::of(attempts.count, "packets")
+            ..Figures::new(attempts.count, "packets")
         })
     }
 }

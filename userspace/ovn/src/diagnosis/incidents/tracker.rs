@@ -127,6 +127,8 @@ impl Incidents {
         for (_, mut incident) in self.open.extract_if(.., is_over) {
             incident.is_over = true;
             changes.push(incident.clone());
+
+            // Make room by dropping the oldest closed incident with the same cause.
             let mut same_cause = self
                 .over
                 .iter()

@@ -75,7 +75,7 @@ impl Fault {
         }
     }
 
-    pub(super) fn of_flags(group: &BridgeGroup, flags: &FollowerNoFlood) -> Self {
+    pub(super) fn from_no_flood(group: &BridgeGroup, flags: &FollowerNoFlood) -> Self {
         let flagged = group
             .routers()
             .filter(|router| flags.ofports.contains(&router.ofport));

@@ -66,8 +66,9 @@ impl FollowerReplies {
             0
         };
 
-        let due = followers.iter().enumerate();
-        let replies: Vec<_> = due
+        let replies: Vec<_> = followers
+            .iter()
+            .enumerate()
             .filter(|(index, router)| batch.contains(index) || lost.contains_key(&router.name))
             .filter_map(|(_, router)| {
                 let (bridge, port) = subject.names.peer_of(&router.patch_port)?;
@@ -99,8 +100,10 @@ impl FollowerReplies {
         kind: TrafficKind,
         translation: &Translation,
     ) -> bool {
-        let traced = self.traced.entry(Arc::clone(&reply.router));
-        traced.or_default().insert(kind);
+        self.traced
+            .entry(Arc::clone(&reply.router))
+            .or_default()
+            .insert(kind);
         // Traces that pass through conntrack are unreliable because they have to guess the
         // connection state.
         let is_certain = translation.datapath_actions.len() == 1 && translation.failures.is_empty();
@@ -113,8 +116,12 @@ impl FollowerReplies {
         let mut kinds = self.lost.remove(&reply.router).unwrap_or_default();
         // Once a reply gets through, the remaining kinds may be skipped, so only keep losses for
         // earlier kinds.
-        let earlier = reply.frames.iter().map(|(other, _)| *other);
-        let earlier: Vec<_> = earlier.take_while(|other| *other != kind).collect();
+        let earlier: Vec<_> = reply
+            .frames
+            .iter()
+            .map(|(other, _)| *other)
+            .take_while(|other| *other != kind)
+            .collect();
         if is_lost {
             kinds.insert(kind);
         } else {
@@ -256,7 +263,7 @@ mod tests {
         for (kind, _) in &reply.frames {
             assert!(replies.insert(&reply, *kind, &dropped));
         }
-        let first = reply.frames[0].0;
+        let (first, _) = reply.frames[0];
         for _ in 0..3 {
             assert_eq!(replies.start(&subject)[0].router, reply.router);
             assert!(replies.is_lost(&subject.group.followers[0], first));

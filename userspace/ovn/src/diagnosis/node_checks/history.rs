@@ -97,11 +97,20 @@ impl Entry {
     }
 }
 
-type Key = (Check, Cause, Option<Arc<str>>, String);
+/// Identifies a fault across runs of the same check.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    check: Check,
+    cause: Cause,
+    bridge: Option<Arc<str>>,
+    subject: String,
+}
 
 /// Active and recently cleared faults on this node.
 #[derive(Clone, Debug, Default)]
-pub struct FaultHistory(BTreeMap<Key, Entry>);
+pub struct FaultHistory {
+    entries: BTreeMap<Key, Entry>,
+}
 
 impl FaultHistory {
     /// Stores the result of a check that ran from `began` to `ended`.
@@ -124,15 +133,17 @@ impl FaultHistory {
         is_unchecked: impl Fn(&Fault) -> bool,
         [began, ended]: [Millis; 2],
     ) {
-        let mut previous: BTreeMap<_, _> =
-            self.0.extract_if(.., |key, _| key.0 == *check).collect();
+        let mut previous: BTreeMap<_, _> = self
+            .entries
+            .extract_if(.., |key, _| key.check == *check)
+            .collect();
         for fault in faults {
-            let key = (
-                check.clone(),
-                fault.cause,
-                fault.bridge.clone(),
-                fault.subject.clone(),
-            );
+            let key = Key {
+                check: check.clone(),
+                cause: fault.cause,
+                bridge: fault.bridge.clone(),
+                subject: fault.subject.clone(),
+            };
             let old = previous
                 .remove(&key)
                 .filter(|old| old.repaired_at.is_none());
@@ -141,6 +152,7 @@ impl FaultHistory {
             } else if !fault.networks.is_empty() {
                 fault.networks.clone()
             } else {
+                // Time the fault as a single unnamed part.
                 vec![String::new()]
             };
 
@@ -168,17 +180,18 @@ impl FaultHistory {
                 repaired_at: None,
                 fault,
             };
-            self.0.insert(key, entry);
+            self.entries.insert(key, entry);
         }
 
         for (key, mut entry) in previous {
             if entry.is_confirmed && entry.repaired_at.is_none() && is_unchecked(&entry.fault) {
-                self.0.insert(key, entry);
+                self.entries.insert(key, entry);
                 continue;
             }
+            // Keep a cleared fault for as long as it lasted, up to `AFTERMATH_MS`.
             let repaired_at = *entry.repaired_at.get_or_insert(ended);
             if ended.since(repaired_at) < repaired_at.since(entry.since).min(AFTERMATH_MS) {
-                self.0.insert(key, entry);
+                self.entries.insert(key, entry);
             }
         }
     }
@@ -186,7 +199,7 @@ impl FaultHistory {
     /// Returns how urgently `check` should be rerun, based on the faults it has found.
     #[must_use]
     pub fn urgency(&self, check: &Check) -> Urgency {
-        let entries = self.0.iter().filter(|(key, _)| key.0 == *check);
+        let entries = self.entries.iter().filter(|(key, _)| key.check == *check);
         let urgencies = entries.map(|(_, entry)| {
             if entry.fault.is(Cause::LookupLimit) {
                 // This fault can only clear when ports or flows change.
@@ -205,7 +218,7 @@ impl FaultHistory {
     /// Returns faults that are attributed to ovnkube-node starting up and are still within their
     /// grace period.
     pub fn of_startup(&self) -> impl Iterator<Item = &Fault> {
-        self.0
+        self.entries
             .values()
             .filter(|entry| !entry.is_confirmed && entry.repaired_at.is_none())
             .map(|entry| &entry.fault)
@@ -217,7 +230,7 @@ impl FaultHistory {
     /// Symptoms are suppressed even during a fault's grace period, unless their incident predates
     /// the fault.
     pub fn explain(&self, findings: &mut Vec<Finding>, incidents: &Incidents, now: Now) {
-        for entry in self.0.values() {
+        for entry in self.entries.values() {
             let is_older = |finding: &Finding| {
                 let new = &finding.diagnosis;
                 incidents.open().any(|open| {
@@ -230,7 +243,7 @@ impl FaultHistory {
         }
 
         let confirmed = self
-            .0
+            .entries
             .values()
             .filter(|entry| entry.is_confirmed && entry.repaired_at.is_none());
         // The number of open incidents is capped, so put faults first.

@@ -121,8 +121,8 @@ impl Meters {
                     burst: 0,
                 },
                 IpAddr::V6(_) if self.are_assumed => Meter::Unlimited,
-                IpAddr::V4(_) => self.tightest(&known, "arp"),
-                IpAddr::V6(_) => self.tightest(&known, "nd-na"),
+                IpAddr::V4(_) => self.tightest_meter(&known, "arp"),
+                IpAddr::V6(_) => self.tightest_meter(&known, "nd-na"),
             };
             (meter, address.is_ipv6())
         });
@@ -139,7 +139,7 @@ impl Meters {
     }
 
     /// Returns the most restrictive meter for `protocol` across the routers' policies.
-    fn tightest(&self, routers: &[&Vec<Uuid>], protocol: &str) -> Meter {
+    fn tightest_meter(&self, routers: &[&Vec<Uuid>], protocol: &str) -> Meter {
         let bands: Option<Vec<_>> = routers
             .iter()
             .copied()

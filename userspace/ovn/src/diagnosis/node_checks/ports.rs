@@ -42,11 +42,11 @@ pub fn follower_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
         .and_then(|index| chunks.nth(index))
         .into_iter()
         .flatten()
-        .map(from_router)
+        .map(in_port_match)
         .collect()
 }
 
-fn from_router(router: &GatewayRouter) -> Match {
+fn in_port_match(router: &GatewayRouter) -> Match {
     Match {
         in_port: Some(router.ofport.into()),
         ..Match::default()
@@ -57,7 +57,7 @@ fn from_router(router: &GatewayRouter) -> Match {
 #[must_use]
 pub fn common_matches(group: &BridgeGroup) -> Vec<Match> {
     vec![
-        from_router(&group.source),
+        in_port_match(&group.source),
         Match {
             dl_dst: Some(group.bridge_mac),
             ..Match::default()
@@ -253,7 +253,10 @@ struct KnownPort {
 /// detected. The topology isn't enough for this: it skips objects with missing ports just as it
 /// skips healthy but unsupported layouts.
 #[derive(Clone, Debug, Default)]
-pub struct KnownPorts(BTreeMap<Arc<str>, KnownPort>);
+pub struct KnownPorts {
+    /// Keyed by bridge name for uplinks, and by router name for patch ports.
+    ports: BTreeMap<Arc<str>, KnownPort>,
+}
 
 impl KnownPorts {
     /// Records the current ports and reports any that have disappeared from a bridge or router that
@@ -264,7 +267,7 @@ impl KnownPorts {
             .iter()
             .map(|skipped| &skipped.object)
             .collect();
-        self.0.retain(|object, _| skipped.contains(object));
+        self.ports.retain(|object, _| skipped.contains(object));
         for bridge in rows
             .bridges
             .values()
@@ -274,7 +277,7 @@ impl KnownPorts {
                 self.record(&bridge.name, &bridge.name, uplink, None);
             }
         }
-        let faults = if self.0.is_empty() {
+        let faults = if self.ports.is_empty() {
             Vec::new()
         } else {
             self.faults(rows)
@@ -307,7 +310,7 @@ impl KnownPorts {
     ) {
         let bridge = Arc::clone(bridge);
         let name = Arc::clone(name);
-        self.0.insert(
+        self.ports.insert(
             Arc::clone(object),
             KnownPort {
                 bridge,
@@ -332,7 +335,7 @@ impl KnownPorts {
         let mut faults = Vec::new();
         let mut patches = BTreeMap::<_, Vec<_>>::new();
         let missing = self
-            .0
+            .ports
             .values()
             .filter(|port| !existing.contains(&port.name));
         for port in missing {

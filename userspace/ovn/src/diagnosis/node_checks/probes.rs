@@ -85,12 +85,15 @@ impl Subject {
             .filter_map(|flow| flow.matches.in_port)
             .collect();
         suspects.extend(lost.iter().filter_map(|probe| probe.router.map(Port::from)));
+
+        // The first two routers, the source and one follower, are always traced.
         let ports = || group.routers().map(|router| router.ofport);
         let suspects = ports()
             .skip(2)
             .filter(|port| suspects.contains(&Port::from(*port)));
         let senders: Vec<_> = ports().take(2).chain(suspects.take(MAX_SUSPECTS)).collect();
 
+        // Frames arriving on the uplink.
         let localnet_vlans: BTreeSet<_> = self
             .localnets
             .values()
@@ -116,6 +119,7 @@ impl Subject {
             }
         }
 
+        // Requests sent by the routers.
         for (kind, message, is_ipv4) in [
             (TrafficKind::BroadcastArp, Message::ArpRequest, true),
             (

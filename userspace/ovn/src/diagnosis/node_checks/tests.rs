@@ -35,7 +35,7 @@ fn finding(cause: Cause) -> Finding {
 
 /// Records `fault` and returns the causes that end up being reported, starting from `answer-lost`
 /// and `no-answer` findings.
-fn causes(
+fn reported_causes(
     history: &mut FaultHistory,
     open: &Incidents,
     second: u64,
@@ -65,7 +65,7 @@ fn daemon_fault_suppresses_symptoms_before_being_reported() {
         (56, DaemonState::Unknown, "answer-lost no-answer"),
     ] {
         assert_eq!(
-            causes(&mut history, &open, second, Daemon::Controller.fault(state)),
+            reported_causes(&mut history, &open, second, Daemon::Controller.fault(state)),
             expected,
             "{second}"
         );
@@ -78,7 +78,7 @@ fn fault_does_not_close_older_incident() {
     let mut open = Incidents::default();
     open.update([finding(Cause::NoAnswer)], at(0));
     assert_eq!(
-        causes(
+        reported_causes(
             &mut history,
             &open,
             60,
@@ -98,7 +98,7 @@ fn briefly_missing_flows_do_not_open_incident() {
             ..Fault::on(&"br-ex".into(), Cause::StaleFlows, "patch ports")
         };
         assert_eq!(
-            causes(&mut history, &open, second, Some(fault)),
+            reported_causes(&mut history, &open, second, Some(fault)),
             "answer-lost no-answer"
         );
     }
@@ -114,7 +114,7 @@ fn backlog_is_reported_on_stall_or_after_five_minutes() {
                 networks: waiting(second).iter().map(u64::to_string).collect(),
                 ..Fault::on(&"br-ex".into(), Cause::StaleFlows, "patch ports")
             };
-            causes(&mut history, &open, second, Some(fault)).contains("stale-flows")
+            reported_causes(&mut history, &open, second, Some(fault)).contains("stale-flows")
         })
     };
     assert_eq!(reported_at(|second| (second..second + 100).collect()), None);
@@ -192,25 +192,21 @@ fn reports_network_headroom_and_warns_at_80_percent() {
             cut_off: false,
         })
         .collect();
-    let room = |lookups, over_limit| {
+    let headroom = |lookups, over_limit| {
         let mut traces = Traces::default();
         let translation = Translation {
             lookups,
             over_limit,
             ..Translation::default()
         };
-        traces.insert(
-            &subject,
-            subject.probes(&[], &[].into())[0].0,
-            &translation,
-            &deliveries,
-        );
+        let (probe, ..) = subject.probes(&[], &[].into())[0];
+        traces.insert(&subject, probe, &translation, &deliveries);
         let found = traces.resubmits(&subject).unwrap();
         (found.left, found.networks_left, found.is_near_limit())
     };
-    assert_eq!(room(3_276, false), (820, Some(16), false));
-    assert_eq!(room(3_277, false), (819, Some(16), true));
-    assert_eq!(room(4_120, true), (0, Some(0), false));
+    assert_eq!(headroom(3_276, false), (820, Some(16), false));
+    assert_eq!(headroom(3_277, false), (819, Some(16), true));
+    assert_eq!(headroom(4_120, true), (0, Some(0), false));
 }
 
 #[test]
@@ -274,7 +270,8 @@ fn startup_drop_flow_has_five_minute_grace_period() {
         let mut history = FaultHistory::default();
         let open = Incidents::default();
         let reported = (0..400).step_by(6).find(|second| {
-            causes(&mut history, &open, *second, Some(fault.clone())).contains("frames-dropped")
+            reported_causes(&mut history, &open, *second, Some(fault.clone()))
+                .contains("frames-dropped")
         });
         assert_eq!(reported, Some(second));
     }
@@ -286,13 +283,17 @@ fn failed_check_does_not_clear_confirmed_fault() {
     let open = Incidents::default();
     let fault = Fault::on(&"br-ex".into(), Cause::StaleFlows, "eth0");
     for second in [0, 18] {
-        causes(&mut history, &open, second, Some(fault.clone()));
+        reported_causes(&mut history, &open, second, Some(fault.clone()));
     }
-    for (second, has_failed) in [(24, true), (600, true), (606, false)] {
-        history.update_partly(&Check::Flows, None, |_| has_failed, [at(second).at; 2]);
+    for (second, has_failed, expected_findings) in [(24, true, 1), (600, true, 1), (606, false, 0)]
+    {
+        let now = at(second).at;
+        let no_faults = [];
+        history.update_partly(&Check::Flows, no_faults, |_| has_failed, [now, now]);
+
         let mut findings = Vec::new();
         history.explain(&mut findings, &open, at(second));
-        assert_eq!(findings.len(), usize::from(has_failed), "{second}");
+        assert_eq!(findings.len(), expected_findings, "{second}");
     }
 }
 
@@ -357,13 +358,13 @@ fn database_rebuild_is_distinguished_from_single_stale_port() {
         assert_eq!(fault.advice.contains("restart"), !is_starting, "{fault}");
         let mut history = FaultHistory::default();
         for (second, is_open) in [(0, false), (60, !is_starting), (301, true)] {
-            let causes = causes(
+            let reported_causes = reported_causes(
                 &mut history,
                 &Incidents::default(),
                 second,
                 Some(fault.clone()),
             );
-            assert_eq!(causes.contains("stale-flows"), is_open, "{fault}");
+            assert_eq!(reported_causes.contains("stale-flows"), is_open, "{fault}");
         }
     }
 }

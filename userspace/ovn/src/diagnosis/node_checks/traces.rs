@@ -40,8 +40,10 @@ struct TraceSummary {
     /// For a frame from the uplink, the routers it failed to reach. For a dropped request, the
     /// router that sent it.
     missed: BTreeSet<OfPort>,
-    /// How many followers received the frame, and their combined lookup count.
-    followers: (usize, usize),
+    /// How many followers received the frame.
+    followers: usize,
+    /// The combined lookup count for those followers.
+    follower_lookups: usize,
     /// Lookups needed to deliver one copy to the source.
     source_lookups: usize,
     localnet_lookups: usize,
@@ -62,13 +64,13 @@ impl TraceSummary {
 
     /// Estimates how many more routers fit within the limit, given that `routers` routers cost
     /// `lookups` in total.
-    const fn headroom(&self, (routers, lookups): (usize, usize)) -> Option<usize> {
+    const fn headroom(&self, routers: usize, lookups: usize) -> Option<usize> {
         (RESUBMIT_LIMIT.saturating_sub(self.lookups) * routers).checked_div(lookups)
     }
 
     fn advice(&self) -> String {
         const SPREAD: &str = need::SPREAD_LOCALNETS;
-        match self.followers {
+        match (self.followers, self.follower_lookups) {
             _ if !self.is_localnet_flood() => {
                 "turn steering on, or if it is on, see `neighsteer audit`".to_owned()
             }
@@ -88,7 +90,7 @@ pub struct Traces {
     turns: u64,
     pub(super) followers: FollowerReplies,
     /// A hash of the flows and flags at the last check.
-    bridge: Option<u64>,
+    bridge_hash: Option<u64>,
     /// Whether something has changed since all probes were last traced.
     pub are_outdated: bool,
     /// Cost of the most expensive request for the node's address, if traced.
@@ -114,9 +116,9 @@ impl Traces {
         for port in ports.iter().filter(|port| port.no_flood) {
             port.ofport.hash(&mut hasher);
         }
-        let bridge = Some(hasher.finish());
-        self.are_outdated |= self.bridge != bridge;
-        self.bridge = bridge;
+        let hash = Some(hasher.finish());
+        self.are_outdated |= self.bridge_hash != hash;
+        self.bridge_hash = hash;
     }
 
     /// Discards traces for probes that are not in `probes`.
@@ -194,14 +196,12 @@ impl Traces {
                 .any(|router| outputs.contains(&*router.patch_port)),
             missed: missed.iter().map(|router| router.ofport).collect(),
             // Deduplicate, since a flow may reach a router through both an output and a flood.
-            followers: (
-                followers
-                    .iter()
-                    .map(|delivery| &delivery.port)
-                    .collect::<BTreeSet<_>>()
-                    .len(),
-                followers.iter().map(|delivery| delivery.lookups).sum(),
-            ),
+            followers: followers
+                .iter()
+                .map(|delivery| &delivery.port)
+                .collect::<BTreeSet<_>>()
+                .len(),
+            follower_lookups: followers.iter().map(|delivery| delivery.lookups).sum(),
             source_lookups: source.map_or(0, |delivery| delivery.lookups),
             localnet_lookups: localnets.map(|delivery| delivery.lookups).sum(),
             missed_localnets: subject
@@ -307,11 +307,9 @@ impl Traces {
     /// returns their external ports.
     #[must_use]
     pub fn beyond_limit(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
-        let mut affected = self
-            .uplink_traces()
+        self.uplink_traces()
             .filter(|(_, traced)| traced.is_over_limit && !traced.is_localnet_flood())
-            .map(|(probe, traced)| self.affected_routers(group, *probe, traced));
-        affected
+            .map(|(probe, traced)| self.affected_routers(group, *probe, traced))
             .find(|routers| !routers.is_empty())
             .into_iter()
             .flatten()
@@ -338,7 +336,7 @@ impl Traces {
         // Consider every frame, since one that is cheaper now may cost more per additional router.
         let headrooms = self
             .uplink_traces()
-            .filter_map(|(_, traced)| traced.headroom(traced.followers));
+            .filter_map(|(_, traced)| traced.headroom(traced.followers, traced.follower_lookups));
         let left = RESUBMIT_LIMIT - used;
         Some(Resubmits {
             frame: probe.kind.to_string(),
@@ -364,7 +362,7 @@ impl Traces {
     /// the source.
     pub(super) fn room_by_source(&self) -> Option<usize> {
         self.uplink_traces()
-            .filter_map(|(_, traced)| traced.headroom((1, traced.source_lookups)))
+            .filter_map(|(_, traced)| traced.headroom(1, traced.source_lookups))
             .min()
     }
 
@@ -436,7 +434,7 @@ impl Traces {
             let fault = fault.filter(is_new);
             faults.extend(fault);
         }
-        faults.extend(flags.map(|flags| Fault::of_flags(group, flags)));
+        faults.extend(flags.map(|flags| Fault::from_no_flood(group, flags)));
     }
 }
 

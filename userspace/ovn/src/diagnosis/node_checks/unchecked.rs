@@ -88,13 +88,15 @@ struct Outage {
 
 /// Per-bridge inputs that are unreadable or have only just recovered.
 #[derive(Clone, Debug, Default)]
-pub struct Unchecked(BTreeMap<(Arc<str>, Input), Outage>);
+pub struct Unchecked {
+    outages: BTreeMap<(Arc<str>, Input), Outage>,
+}
 
 impl Unchecked {
     /// Records the outcome of a read. `error` is `None` on success.
     pub fn note(&mut self, bridge: &Arc<str>, input: Input, error: Option<&str>, now: Millis) {
         let key = (Arc::clone(bridge), input);
-        let outage = match (self.0.remove(&key), error) {
+        let outage = match (self.outages.remove(&key), error) {
             (previous, Some(error)) => Outage {
                 since: previous
                     .filter(|previous| previous.recovered_at.is_none())
@@ -109,12 +111,12 @@ impl Unchecked {
             },
             (None, None) => return,
         };
-        self.0.insert(key, outage);
+        self.outages.insert(key, outage);
     }
 
     /// Removes entries for deleted bridges and fully recovered inputs.
     pub fn retain(&mut self, exists: impl Fn(&str) -> bool, now: Millis) {
-        self.0.retain(|(bridge, _), outage| {
+        self.outages.retain(|(bridge, _), outage| {
             exists(bridge)
                 && outage
                     .recovered_at
@@ -126,7 +128,7 @@ impl Unchecked {
     /// fault was last seen.
     #[must_use]
     pub fn keeps_open(&self, incident: &Incident) -> bool {
-        self.0
+        self.outages
             .iter()
             .any(|(key, outage)| incident.seen < outage.since && depends_on(incident, key))
     }
@@ -154,12 +156,13 @@ impl Unchecked {
         &'a self,
         incidents: &'a Incidents,
     ) -> impl Iterator<Item = (&'a Arc<str>, Input, String)> {
-        let failing = self.0.iter().filter(|(key, outage)| {
+        let failing = self.outages.iter().filter(|(key, outage)| {
+            let (_, input) = key;
             // Uplinks that never have an eBPF program attached are reported by `BlindSpot` instead.
             let has_lasted =
-                outage.last_failure.since(outage.since) >= GRACE_MS && key.1 != Input::Counters;
+                outage.last_failure.since(outage.since) >= GRACE_MS && *input != Input::Counters;
             let is_needed = |open: &Incident| {
-                depends_on(open, key) && (key.1 != Input::Counters || open.seen < outage.since)
+                depends_on(open, key) && (*input != Input::Counters || open.seen < outage.since)
             };
             outage.recovered_at.is_none() && (has_lasted || incidents.open().any(is_needed))
         });

@@ -12,6 +12,10 @@ use crate::{
     ids::Mac,
 };
 
+// Indices into `Evidence::before` and `Evidence::after`.
+const ROUTER: usize = 0;
+const SOURCE: usize = 1;
+
 impl Evidence<'_> {
     /// Checks the probe replies, binding, FDB, flows and reply path, stopping at the first failure.
     /// Also notes any rows or FDB entry changed by the probe.
@@ -20,10 +24,10 @@ impl Evidence<'_> {
         let mut checks = Vec::new();
         for check in [
             self.wire.check(self.group, self.gateway, self.neighbor),
-            self.binding(),
-            self.forwarding(),
-            self.flows(),
-            self.answer(),
+            self.check_binding(),
+            self.check_forwarding(),
+            self.check_flows(),
+            self.check_reply_path(),
         ] {
             let is_wrong = check.outcome == Outcome::Wrong;
             checks.push(check);
@@ -39,7 +43,7 @@ impl Evidence<'_> {
         {
             checks.push(Part::Answer.note(flags.to_string()));
         }
-        checks.extend(self.lease());
+        checks.extend(self.lease_note());
         checks.extend(self.changes());
         checks
     }
@@ -52,7 +56,7 @@ impl Evidence<'_> {
     /// Returns the MAC the router was using before the probe, and the static binding it came from,
     /// if any.
     pub(super) fn bound_mac(&self) -> Option<(Mac, Option<StaticBinding>)> {
-        match (self.static_binding, self.before[0]) {
+        match (self.static_binding, self.before[ROUTER]) {
             (Some(row), learnt) if row.overrides || learnt.is_none() => Some((row.mac, Some(row))),
             (_, learnt) => Some((learnt.or(self.shared)?, None)),
         }
@@ -70,11 +74,11 @@ impl Evidence<'_> {
             .any(|reply| reply.source == mac)
     }
 
-    fn binding(&self) -> Check {
+    fn check_binding(&self) -> Check {
         let ip = self.neighbor;
         let router = &self.router;
         let Some((mac, row)) = self.bound_mac() else {
-            let source = self.before[1]
+            let source = self.before[SOURCE]
                 .map(|mac| format!("; the source has {mac}"))
                 .unwrap_or_default();
             return Part::Binding.ok(format!(
@@ -83,8 +87,11 @@ impl Evidence<'_> {
         };
         let (table, after) = match (row, self.shared) {
             (Some(_), _) => ("Static_MAC_Binding", None),
-            (None, Some(_)) => ("shared lookup of the source's MAC_Binding", self.after[1]),
-            (None, None) => ("MAC_Binding", self.after[0]),
+            (None, Some(_)) => (
+                "shared lookup of the source's MAC_Binding",
+                self.after[SOURCE],
+            ),
+            (None, None) => ("MAC_Binding", self.after[ROUTER]),
         };
         let Some(on_wire) = self.mac().filter(|on_wire| *on_wire != mac) else {
             return Part::Binding.ok(format!("{router} has {mac} for {ip} ({table})"));
@@ -176,7 +183,7 @@ impl Evidence<'_> {
         }
     }
 
-    fn flows(&self) -> Check {
+    fn check_flows(&self) -> Check {
         let ip = self.neighbor;
         let router = &self.router;
         let bridge = &self.group.bridge;
@@ -227,12 +234,12 @@ impl Evidence<'_> {
         Part::Flows.wrong(found, advice)
     }
 
-    fn answer(&self) -> Check {
+    fn check_reply_path(&self) -> Check {
         let router = &self.router;
         let source = &self.group.source.name;
         let reply = self.reply;
         let is_steered = reply.source && !reply.is_over_limit;
-        let is_bound = self.bound_mac().is_some() || self.after[0].is_some();
+        let is_bound = self.bound_mac().is_some() || self.after[ROUTER].is_some();
         let blocks_reply = |flags: &&FollowerNoFlood| {
             is_steered
                 && !reply.router
@@ -249,7 +256,10 @@ impl Evidence<'_> {
                 format!("its replies reach {source}, and {router} after a request of its own")
             }
             Steering::Theirs
-                if is_steered && !is_bound && self.after[1].is_some() && self.awaits_learning() =>
+                if is_steered
+                    && !is_bound
+                    && self.after[SOURCE].is_some()
+                    && self.awaits_learning() =>
             {
                 return Part::Answer.unknown(
                     format!(
@@ -343,7 +353,7 @@ impl Evidence<'_> {
     }
 
     /// Returns a note if no agent holds the resolver's lease.
-    fn lease(&self) -> Option<Check> {
+    fn lease_note(&self) -> Option<Check> {
         if !self.lacks_lease {
             return None;
         }

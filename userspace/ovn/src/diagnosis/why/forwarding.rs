@@ -6,7 +6,7 @@ use super::{Check, Evidence, Part};
 use crate::ids::Mac;
 
 impl Evidence<'_> {
-    pub(super) fn forwarding(&self) -> Check {
+    pub(super) fn check_forwarding(&self) -> Check {
         let ip = self.neighbor;
         let bridge = &self.group.bridge;
         if let Some((trouble, advice)) = self.group.mac_trouble() {
@@ -19,6 +19,7 @@ impl Evidence<'_> {
         if let Some(check) = self.stale_entry(mac) {
             return check;
         }
+
         let mut external_ports = self
             .group
             .ingress_ports()

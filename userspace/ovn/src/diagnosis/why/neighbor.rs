@@ -171,6 +171,7 @@ impl OnWire {
             Self::Probed(frames) => frames
                 .iter()
                 .filter(|frame| gateway.is_resolved_by(frame))
+                // Prefer a reply over any other kind of frame.
                 .min_by_key(|frame| frame.form != Form::Reply)
                 .map(|frame| frame.mac),
             Self::LinkDown => None,
@@ -293,15 +294,16 @@ impl Evidence<'_> {
         let (OnWire::Probed(_), Some(mac)) = (&self.wire, self.wire.mac(self.gateway)) else {
             return false;
         };
-        let [router, source] = self.after.map(|learnt| learnt == Some(mac));
-        let is_corrected = self.agent == Agent::Steering && self.before[0].is_some();
+        let [router_has_mac, source_has_mac] = self.after.map(|learnt| learnt == Some(mac));
+        let [router_mac_before, _] = self.before;
+        let is_corrected = self.agent == Agent::Steering && router_mac_before.is_some();
         match self.reply.steering {
-            _ if router || self.static_binding.is_some() => false,
+            _ if router_has_mac || self.static_binding.is_some() => false,
             _ if self.reply.router => true,
             _ if !self.reply.source => false,
             Steering::None => false,
             Steering::Theirs => true,
-            Steering::Ours | Steering::Incomplete => !source || is_corrected,
+            Steering::Ours | Steering::Incomplete => !source_has_mac || is_corrected,
         }
     }
 }

@@ -132,7 +132,7 @@ pub fn check_route(
                 ),
                 format!(
                     "on the node, run `ip neigh show dev {bridge}` and {}",
-                    route_lookup(router, pod, address)
+                    route_lookup_command(router, pod, address)
                 ),
             )
         }
@@ -175,7 +175,7 @@ pub fn check_route(
 
 /// Builds a command that shows how the host would route a pod's packet. Each UDN has its own
 /// routing table, selected by ingress port.
-fn route_lookup(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> String {
+fn route_lookup_command(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> String {
     let source = pod
         .iter()
         .find(|ip| ip.is_ipv4() == address.is_ipv4())
@@ -201,8 +201,9 @@ fn route_lookup(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> Stri
 /// Returns `true` if the router has source-based routes for individual addresses.
 fn has_per_pod_routes(northbound: &Northbound, router: &GatewayRouter) -> bool {
     let routes = &northbound.routes;
-    let router = routes.router(&router.name).into_iter();
-    router
+    routes
+        .router(&router.name)
+        .into_iter()
         .flat_map(|router| routes.routes_of(router))
         .any(|route| route.is_by_source && route.prefix.is_some_and(Prefix::is_host))
 }

@@ -13,7 +13,17 @@ use crate::{
 
 /// Offset from the EtherType to the target address in an NS (EtherType + IPv6 header + ICMPv6
 /// header).
-const NS_TARGET_OFFSET: usize = 2 + 40 + 8;
+const NS_TARGET_OFFSET: usize = 2 + IPV6_HEADER_LEN + 8;
+const IPV6_HEADER_LEN: usize = 40;
+/// The length of an NS or NA without options.
+const NDP_MESSAGE_LEN: usize = 24;
+
+const ICMPV6: u8 = 58;
+const HOP_LIMIT: u8 = 255;
+const NS: u8 = 135;
+const NA: u8 = 136;
+const SOURCE_MAC_OPTION: u8 = 1;
+const TARGET_MAC_OPTION: u8 = 2;
 
 /// A well-formed ARP, NS or NA frame that carries the sender's MAC. This includes both requests and
 /// replies, gratuitous or not.
@@ -114,20 +124,20 @@ impl Announcement {
 /// Returns `true` for an NS or NA with hop limit 255 and code 0, as required by OVN's `nd_ns` and
 /// `nd_na`. The only option allowed is the link-layer address.
 fn is_plain_ndp(packet: &[u8]) -> bool {
-    let Some((header, message)) = packet.split_at_checked(40) else {
+    let Some((header, message)) = packet.split_at_checked(IPV6_HEADER_LEN) else {
         return false;
     };
-    let [0x60..=0x6f, _, _, _, 0, length, 58, 255, ..] = *header else {
+    let [0x60..=0x6f, _, _, _, 0, length, ICMPV6, HOP_LIMIT, ..] = *header else {
         return false;
     };
     let message = message.get(..length.into()).unwrap_or_default();
-    // An NS (135) with a source MAC option (1), or an NA (136) with a target MAC option (2) or
-    // none.
-    match message.split_at_checked(24) {
-        Some(([135, 0, ..], [1, 1, mac @ ..]) | ([136, 0, ..], [2, 1, mac @ ..])) => {
-            mac.len() == 6 && mac != [0; 6]
-        }
-        Some(([136, 0, ..], [])) => true,
+    // A message starts with its type and code, an option with its type and length in 8-byte units.
+    match message.split_at_checked(NDP_MESSAGE_LEN) {
+        Some(
+            ([NS, 0, ..], [SOURCE_MAC_OPTION, 1, mac @ ..])
+            | ([NA, 0, ..], [TARGET_MAC_OPTION, 1, mac @ ..]),
+        ) => mac.len() == 6 && mac != [0; 6],
+        Some(([NA, 0, ..], [])) => true,
         _ => false,
     }
 }

@@ -24,5 +24,6 @@ pub(crate) fn are_forwarders(Mac(one): Mac, Mac(other): Mac) -> bool {
     let is_virtual = FORWARDER_PREFIXES
         .iter()
         .any(|prefix| one.starts_with(prefix));
+    // Forwarders in one group differ only in the last byte.
     is_virtual && one.first_chunk::<5>() == other.first_chunk::<5>()
 }

@@ -75,6 +75,8 @@ impl Received {
         let recognised = Recognised::in_frame(&bytes);
         let sender = recognised.sender(&bytes)?;
         let destination = Mac(*frame.first_chunk()?);
+
+        // Skip the Ethernet header, including an 802.1Q or 802.1ad tag.
         let is_tagged = matches!(frame.get(12..14)?, [0x81, 0] | [0x88, 0xa8]);
         let body = frame.get(if is_tagged { 18 } else { 14 }..)?;
         let form = match recognised.kind() {
@@ -82,6 +84,7 @@ impl Received {
             // Byte 7 is the ARP opcode, and 2 means reply.
             Kind::ArpAnnouncement if body.get(7) == Some(&2) => Form::Reply,
             Kind::ArpAnnouncement => Form::GratuitousRequest,
+            // The ARP target address is at offset 24.
             Kind::ArpRequest => Form::Request((*body.get(24..)?.first_chunk::<4>()?).into()),
             Kind::NeighborSolicitation => Form::Solicitation,
             Kind::NeighborAdvertisement => {

@@ -35,8 +35,8 @@ impl Node {
     pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
         let name = name(object)?;
         let mut problems = Vec::new();
-        let config = json(annotation(object, GATEWAY), GATEWAY);
-        let config = config.and_then(|config| config.ok_or(Problem::Missing(GATEWAY)));
+        let config = json(annotation(object, GATEWAY), GATEWAY)
+            .and_then(|config| config.ok_or(Problem::Missing(GATEWAY)));
         let next_hops = next_hops(config.as_ref().ok(), &mut problems);
         let gateway = config.and_then(|config| gateway(&config, &mut problems));
         let internal_ips = internal_ips(object, gateway.as_ref().ok(), &mut problems);
@@ -81,14 +81,21 @@ impl UplinkState {
         let node = name_at(object, "/spec/nodeName");
         let status = |field| object.pointer("/status")?.get(field);
         let mut problems = Vec::new();
-        let next_hops = status("defaultGateways");
-        let what = "status.defaultGateways";
-        let next_hops = first_entries(next_hops, what, &mut problems, address);
-        let addresses = status("ipAddresses");
-        let what = "status.ipAddresses";
-        let mut addresses = first_entries(addresses, what, &mut problems, prefix);
+        let next_hops = first_entries(
+            status("defaultGateways"),
+            "status.defaultGateways",
+            &mut problems,
+            address,
+        );
+        let mut addresses = first_entries(
+            status("ipAddresses"),
+            "status.ipAddresses",
+            &mut problems,
+            prefix,
+        );
         addresses.sort();
         addresses.dedup();
+
         let bridge = object
             .pointer("/status/ovsBridge/name")
             .and_then(Value::as_str)

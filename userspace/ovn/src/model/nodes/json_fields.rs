@@ -150,10 +150,9 @@ pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Proble
 
 /// Parses a node's IP address, rejecting loopback and non-unicast addresses.
 pub(super) fn address(entry: &Value, what: &'static str) -> Result<IpAddr, Problem> {
-    let address = entry
+    entry
         .as_str()
-        .and_then(|text| text.trim().parse::<IpAddr>().ok());
-    address
+        .and_then(|text| text.trim().parse::<IpAddr>().ok())
         .filter(|address| is_node_address(*address))
         .ok_or_else(|| unreadable(what, format!("{} is not a node address", quoted(entry))))
 }
@@ -161,12 +160,12 @@ pub(super) fn address(entry: &Value, what: &'static str) -> Result<IpAddr, Probl
 fn is_node_address(address: IpAddr) -> bool {
     let is_ipv4_mapped =
         matches!(address, IpAddr::V6(address) if address.to_ipv4_mapped().is_some());
-    let broadcast = matches!(address, IpAddr::V4(address) if address.is_broadcast());
+    let is_broadcast = matches!(address, IpAddr::V4(address) if address.is_broadcast());
     !(address.is_unspecified()
         || address.is_loopback()
         || address.is_multicast()
         || is_ipv4_mapped
-        || broadcast)
+        || is_broadcast)
 }
 
 pub(super) const fn unreadable(what: &'static str, problem: String) -> Problem {

@@ -98,8 +98,11 @@ impl Manifest {
             },
             (Some(version), Some(kind), _) => match Kind::detect_typo(version, kind) {
                 Some((kind, field)) => {
-                    let error = name(object).map(|name| ObjectError::Missing { name, field });
-                    self.bad.push((kind, error.unwrap_or_else(|error| error)));
+                    let error = match name(object) {
+                        Ok(name) => ObjectError::Missing { name, field },
+                        Err(error) => error,
+                    };
+                    self.bad.push((kind, error));
                 }
                 None => self.others = self.others.saturating_add(1),
             },

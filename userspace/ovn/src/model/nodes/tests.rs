@@ -16,7 +16,8 @@ fn node(annotations: Value, addresses: Value) -> Node {
         "metadata": {"name": "worker", "annotations": annotations},
         "status": {"addresses": addresses},
     });
-    Node::read(&object).unwrap().1
+    let (_, node) = Node::read(&object).unwrap();
+    node
 }
 
 fn with_config(config: &Value) -> Node {
@@ -385,9 +386,7 @@ fn invalid_list_entries_are_skipped() {
 
 #[test]
 fn missing_fields_are_reported() {
-    let actual = Node::read(&json!({"metadata": {"name": "fresh"}}))
-        .unwrap()
-        .1;
+    let (_, actual) = Node::read(&json!({"metadata": {"name": "fresh"}})).unwrap();
     assert_eq!(actual.internal_ips, BTreeSet::new());
     let missing = Problem::Missing("an InternalIP in status.addresses");
     assert_eq!(actual.problems, [missing]);

@@ -55,6 +55,16 @@ enum Rank {
     Simulated,
 }
 
+/// A port that may face the host. The best candidate sorts first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate<'a> {
+    /// Whether the port is on a different eswitch from the uplink. Such ports sort last.
+    is_foreign: bool,
+    rank: Rank,
+    simulated_name: Option<PortName>,
+    interface: &'a str,
+}
+
 impl Representors {
     /// Creates an instance with the given configuration and an empty lookup cache.
     #[must_use]
@@ -115,8 +125,9 @@ impl Representors {
     /// as one.
     #[must_use]
     pub fn faces_host(&self, interface: &str) -> bool {
-        let mut configured = self.configured.names();
-        configured.any(|name| **self.current_name(name) == *interface)
+        self.configured
+            .names()
+            .any(|name| **self.current_name(name) == *interface)
             || self
                 .port(interface)
                 .is_some_and(|port| port.name.is_representor())
@@ -155,18 +166,23 @@ impl Representors {
         let candidates = ports.iter().filter_map(|interface| {
             let SwitchPort { switch, name } = self.port(interface)?;
             let is_foreign = !uplinks.is_empty() && !uplinks.contains(&switch);
-            let (rank, number) = match name.leads_to {
+            let (rank, simulated_name) = match name.leads_to {
                 LeadsTo::Outside(_) => return None,
                 LeadsTo::Pf(_) => (Rank::Pf, None),
                 LeadsTo::Vf(..) | LeadsTo::Sf(..) => (Rank::Function, None),
                 // Sort numerically so that rep0-10 follows rep0-9.
-                LeadsTo::Simulated(..) => (Rank::Simulated, Some(name)),
+                LeadsTo::Simulated(..) => (Rank::Simulated, Some(*name)),
             };
-            Some(((is_foreign, rank), number, *interface))
+            Some(Candidate {
+                is_foreign,
+                rank,
+                simulated_name,
+                interface,
+            })
         });
         let mut candidates: Vec<_> = candidates.collect();
         candidates.sort_unstable();
-        let Some((first, _, interface)) = candidates.first() else {
+        let Some(best) = candidates.first() else {
             return Err(format!(
                 "none of its ports leads to the host ({}): add the host's representor to the \
                  bridge, or name its port by --host-representor",
@@ -174,14 +190,16 @@ impl Representors {
             ));
         };
 
-        let tied = candidates.iter().take_while(|(rank, ..)| rank == first);
-        if first.1 == Rank::Function && tied.clone().count() > 1 {
-            let names = format_ports(tied.map(|(_, _, interface)| (*interface).to_owned()));
+        let tied = candidates
+            .iter()
+            .take_while(|other| other.is_foreign == best.is_foreign && other.rank == best.rank);
+        if best.rank == Rank::Function && tied.clone().count() > 1 {
+            let names = format_ports(tied.map(|candidate| candidate.interface.to_owned()));
             return Err(format!(
                 "the host may be behind any of {names}: name its port by --host-representor"
             ));
         }
-        Ok(interface)
+        Ok(best.interface)
     }
 
     fn describe(&self, interface: &str) -> String {

@@ -115,8 +115,8 @@ impl Routes {
         router: &'a Router,
         ip: IpAddr,
     ) -> Option<&'a RouterPort> {
-        let mut ports = self.ports_of(router);
-        ports.find(|port| port.networks.iter().any(|network| network.contains(ip)))
+        self.ports_of(router)
+            .find(|port| port.networks.iter().any(|network| network.contains(ip)))
     }
 
     /// Resolves the egress port and BFD state for a route. Not meaningful for discard routes.
@@ -126,9 +126,8 @@ impl Routes {
             (None, Some(hop)) => self.port_towards(router, hop),
             (None, None) => None,
         };
-        let mut sessions = resolve_refs(&self.sessions, route.bfd.as_slice());
-        let is_down =
-            sessions.any(|session| session.is_down && Some(session.peer) == route.next_hop);
+        let is_down = resolve_refs(&self.sessions, route.bfd.as_slice())
+            .any(|session| session.is_down && Some(session.peer) == route.next_hop);
         exit(port, is_down)
     }
 

@@ -171,12 +171,11 @@ impl Routing {
             .map(|port| &*port.name)
             .collect();
         let is_covered = |uuid: &Uuid| {
-            let port = self
-                .routes
+            self.routes
                 .routes
                 .get(uuid)
-                .map(|route| route.output_port.as_deref());
-            port.flatten().is_some_and(|port| ports.contains(port))
+                .and_then(|route| route.output_port.as_deref())
+                .is_some_and(|port| ports.contains(port))
         };
         let routes = routers.flat_map(|router| &router.routes);
         let by_port = ports.iter().map(|port| Clause::equal("output_port", *port));
@@ -221,10 +220,9 @@ impl Routing {
     }
 
     pub(crate) fn is_next_hop(&self, ip: IpAddr) -> bool {
-        self.next_hops
-            .range((ip, false)..=(ip, true))
-            .next()
-            .is_some()
+        [true, false]
+            .into_iter()
+            .any(|is_ipv4| self.next_hops.contains(&(ip, is_ipv4)))
     }
 
     /// Returns `true` if a router in `group` might send off-link traffic in this family to a MAC

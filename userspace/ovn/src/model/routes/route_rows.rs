@@ -86,7 +86,7 @@ impl RouterPort {
 
 impl Route {
     pub(super) fn read(row: &Row) -> Option<Self> {
-        let route = Self::of(&StaticRoute {
+        let route = Self::parse(&StaticRoute {
             prefix: text(row, "ip_prefix"),
             is_by_source: &*text(row, "policy") == "src-ip",
             next_hop: text(row, "nexthop"),

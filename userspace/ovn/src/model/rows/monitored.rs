@@ -99,9 +99,16 @@ impl Table {
     #[must_use]
     pub fn database(self) -> Database {
         match self {
-            table if table < Self::NbGlobal => Database::OpenVSwitch,
-            table if table < Self::PortBinding => Database::Northbound,
-            _ => Database::Southbound,
+            Self::OpenVSwitch | Self::Bridge | Self::Port | Self::Interface => {
+                Database::OpenVSwitch
+            }
+            Self::NbGlobal
+            | Self::LogicalRouter
+            | Self::LogicalRouterPort
+            | Self::StaticRoute
+            | Self::LogicalSwitch
+            | Self::LogicalSwitchPort => Database::Northbound,
+            Self::PortBinding | Self::DatapathBinding => Database::Southbound,
         }
     }
 
@@ -166,7 +173,7 @@ impl Table {
 #[must_use]
 pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
     let text = |text: &str| Atom::String(Arc::from(text));
-    let option_is = |key: &str| {
+    let names_chassis_in = |key: &str| {
         let option = Datum::map([(text(key), text(chassis))]);
         Clause::new("options", Function::Includes, option)
     };
@@ -184,10 +191,10 @@ pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
             .into_iter()
             .fold(request, TableRequest::optional_column);
         let clauses = match table {
-            Table::LogicalRouter => vec![option_is("chassis")],
+            Table::LogicalRouter => vec![names_chassis_in("chassis")],
             Table::StaticRoute => vec![has_port()],
             Table::LogicalSwitchPort => vec![type_is("router"), type_is("localnet")],
-            Table::PortBinding => vec![option_is("l3gateway-chassis")],
+            Table::PortBinding => vec![names_chassis_in("l3gateway-chassis")],
             _ => return request,
         };
         request.filter(MonitorCondition::AnyOf(clauses))

@@ -84,8 +84,10 @@ impl BridgeGroup {
     /// Returns the first node address in the same IP family as `other`.
     #[must_use]
     pub fn own_address(&self, other: IpAddr) -> Option<IpAddr> {
-        let mut own = self.node_addresses.iter().copied();
-        own.find(|own| own.is_ipv4() == other.is_ipv4())
+        self.node_addresses
+            .iter()
+            .copied()
+            .find(|own| own.is_ipv4() == other.is_ipv4())
     }
 
     /// Iterates over all gateway routers, starting with the source.

@@ -57,7 +57,7 @@ impl<'a> BridgeView<'a> {
         let names = self.by_localnet.get(localnet).into_iter().flatten();
         let ports = match names.copied().collect::<Vec<_>>().as_slice() {
             [] => "no patch port".to_owned(),
-            [name] => return self.numbered(name),
+            [name] => return self.ingress_port(name),
             several => format!("{} ports", several.len()),
         };
         let bridge = &self.bridge.name;
@@ -89,7 +89,7 @@ impl<'a> BridgeView<'a> {
     }
 
     /// Returns the interface name and OpenFlow number for a port. Fails for bonds.
-    pub(super) fn numbered(&self, name: &str) -> Result<IngressPort, SkipReason> {
+    pub(super) fn ingress_port(&self, name: &str) -> Result<IngressPort, SkipReason> {
         let found = match self.ports.get(name).map(Vec::as_slice) {
             Some([only]) => only.ofport.map(|ofport| (&only.name, ofport)),
             _ => None,
@@ -129,13 +129,13 @@ impl<'a> BridgeView<'a> {
     /// Returns non-uplink ports for hosts outside OVN, such as VMs and containers. Excludes bonds,
     /// as well as VLAN-tagged ports since they aren't on the gateway routers' network.
     pub(super) fn other_ports(&self, uplink: &str) -> Vec<Arc<str>> {
-        let outside = self.outside_ports().into_iter();
         let is_single = |name: &str| {
             self.ports
                 .get(name)
                 .is_some_and(|interfaces| interfaces.len() == 1)
         };
-        outside
+        self.outside_ports()
+            .into_iter()
             .filter(|name| {
                 *name != uplink
                     && self.is_system(name)
@@ -206,6 +206,7 @@ impl<'a> BridgeView<'a> {
     /// Infers the uplink on a DPDK bridge, since NVIDIA DPF doesn't set `bridge-uplink`. There must
     /// be exactly one DPDK or patch port that isn't connected to the host or OVN.
     fn dpdk_uplink(&self, host: &[&str]) -> Option<&'a str> {
+        // Give up unless the bridge has a DPDK port.
         self.dpdk_ports().next()?;
         let dpdk = self.dpdk_ports().filter(|name| !host.contains(name));
         let patches = self.foreign_patches().map(|(name, _)| name);

@@ -55,11 +55,10 @@ pub fn is_mapped(rows: &Rows, bridge: &str) -> bool {
 }
 
 pub(super) fn chassis(rows: &Rows) -> Option<&Arc<str>> {
-    let id = rows
-        .open_vswitch
+    rows.open_vswitch
         .values()
-        .find_map(|row| row.external_ids.get(SYSTEM_ID_KEY));
-    id.filter(|id| !id.is_empty())
+        .find_map(|row| row.external_ids.get(SYSTEM_ID_KEY))
+        .filter(|id| !id.is_empty())
 }
 
 /// Iterates over the `network:bridge` entries in `ovn-bridge-mappings-<chassis>`, falling back to
@@ -168,11 +167,11 @@ impl<'a> Builder<'a> {
             self.skip("Open_vSwitch", SkipReason::Other(reason.to_owned()));
             Vec::new()
         };
-        let offload =
+        let has_offload =
             |root: &OpenVSwitch| root.other_config.get("hw-offload") == Some(&"true".into());
         Topology {
             chassis,
-            hardware_offload: self.rows.open_vswitch.values().any(offload),
+            hardware_offload: self.rows.open_vswitch.values().any(has_offload),
             groups,
             skipped: self.skipped.into_iter().collect(),
         }

@@ -27,8 +27,9 @@ impl Builder<'_> {
         for (bridge, members) in members {
             let mut members = self.without_shared_ports(members);
             let is_default = members.first().is_some_and(Member::is_default);
-            let incumbent = |member: &Member| incumbents.get(&bridge) == Some(&member.router.name);
-            let incumbent = members.iter().position(incumbent);
+            let incumbent = members
+                .iter()
+                .position(|member| incumbents.get(&bridge) == Some(&member.router.name));
             let source_index = if is_default {
                 0
             } else {
@@ -75,8 +76,9 @@ impl Builder<'_> {
         let mut owners = BTreeMap::new();
         members.retain(|member| {
             let router = &member.router;
-            let owner = owners.entry(router.ofport);
-            let owner = owner.or_insert_with(|| Arc::clone(&router.name));
+            let owner = owners
+                .entry(router.ofport)
+                .or_insert_with(|| Arc::clone(&router.name));
             if *owner != router.name {
                 let reason = format!("router {owner} uses the same patch port");
                 self.skip(member.name(), SkipReason::Other(reason));
@@ -110,10 +112,11 @@ impl Builder<'_> {
             let own = view.mac().filter(is_valid_mac).ok_or_else(no_mac)?;
             (HostEndpoint::Local, view.uplink(|_| false)?, Some(own))
         };
-        let (uplink, uplink_path) = uplink::of_port(self.rows, view, uplink)?;
+        let (uplink, uplink_path) = uplink::resolve(self.rows, view, uplink)?;
         let bridge_mac = mac.or(local_port_mac).ok_or_else(no_mac)?;
         let datapath_type = Arc::clone(&view.bridge.datapath_type);
 
+        // Secondary localnet ports only join the default network's group.
         let mut secondary = Vec::new();
         for (localnet, names) in &view.by_localnet {
             if is_default && self.secondary.contains(localnet) {
@@ -132,6 +135,7 @@ impl Builder<'_> {
             None => view.other_ports(&uplink.name),
         };
 
+        // Every UDN router on the source's VLAN becomes a follower.
         let mut followers = Vec::with_capacity(others.len());
         for other in others {
             let reason = if other.is_default() {
@@ -154,6 +158,7 @@ impl Builder<'_> {
             self.skip(other.name(), reason);
         }
 
+        // On a DPU, the gateway is IPv4-only and uses the host's address.
         let mut node_addresses = node_addresses(&source);
         if let Some(dpu) = self.dpu {
             node_addresses.retain(IpAddr::is_ipv4);
@@ -166,7 +171,7 @@ impl Builder<'_> {
             .chain(&followers)
             .map(|router| &*router.external_port)
             .collect();
-        let on_link = OnLink::of_routes(source.networks.iter().copied(), self.routes(&ports));
+        let on_link = OnLink::from_routes(source.networks.iter().copied(), self.routes(&ports));
         let has_ipv6 = source.networks.iter().any(|net| net.address.is_ipv6());
         Ok(BridgeGroup {
             on_link: Arc::new(on_link),
@@ -198,7 +203,7 @@ impl Builder<'_> {
                 let port = route.output_port.as_deref();
                 port.is_some_and(|port| ports.contains(port))
             })
-            .filter_map(Route::of)
+            .filter_map(Route::parse)
     }
 
     /// Records patch ports on mapped bridges as skipped if they don't belong to a gateway router.

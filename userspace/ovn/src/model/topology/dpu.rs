@@ -29,7 +29,7 @@ impl Dpu {
             .representors
             .host_of(&view.bridge.name, is_default, &candidates)
             .map_err(SkipReason::NoRepresentor)?;
-        let IngressPort { name, ofport } = view.numbered(name)?;
+        let IngressPort { name, ofport } = view.ingress_port(name)?;
         let uplink = view.uplink(|name| self.representors.faces_host(name))?;
         if *uplink == *name {
             return Err(SkipReason::NoUplink(format!(

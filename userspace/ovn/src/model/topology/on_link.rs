@@ -28,9 +28,11 @@ impl OnLink {
         networks: impl IntoIterator<Item = Prefix>,
         next_hops: impl IntoIterator<Item = IpAddr>,
     ) -> Self {
-        let networks = networks.into_iter();
         Self {
-            networks: networks.filter(|network| !network.is_host()).collect(),
+            networks: networks
+                .into_iter()
+                .filter(|network| !network.is_host())
+                .collect(),
             next_hops: next_hops.into_iter().collect(),
             masquerade: Vec::new(),
         }
@@ -38,7 +40,7 @@ impl OnLink {
 
     /// Like [`new`](Self::new), but derives the next hops and masquerade subnets from the external
     /// port's routes.
-    pub(super) fn of_routes(
+    pub(super) fn from_routes(
         networks: impl IntoIterator<Item = Prefix>,
         routes: impl Iterator<Item = Route>,
     ) -> Self {
@@ -85,9 +87,11 @@ impl OnLink {
             IpAddr::V4(_) => false,
             IpAddr::V6(ip) => ip.is_unicast_link_local(),
         };
-        let mut networks = self.networks.iter();
         is_link_local
-            || networks.any(|network| network.contains(ip) && !network.is_reserved(ip))
+            || self
+                .networks
+                .iter()
+                .any(|network| network.contains(ip) && !network.is_reserved(ip))
             || self.is_next_hop(ip)
     }
 
@@ -164,13 +168,13 @@ mod tests {
             ("10.0.0.9/24", "100.254.0.0/17", "100.254.0.4", true),
             ("100.254.0.1/17", "100.254.0.0/17", "100.254.0.4", true),
         ] {
-            let route = Route::of(&StaticRoute {
+            let route = Route::parse(&StaticRoute {
                 prefix: prefix.into(),
                 next_hop: next_hop.into(),
                 output_port: None,
                 is_by_source: false,
             });
-            let on_link = OnLink::of_routes([network.parse().unwrap()], route.into_iter());
+            let on_link = OnLink::from_routes([network.parse().unwrap()], route.into_iter());
             let found = on_link.is_masquerade(next_hop.parse().unwrap());
             assert_eq!(found, is_masquerade, "{prefix} on {network}");
         }

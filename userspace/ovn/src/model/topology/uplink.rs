@@ -25,7 +25,7 @@ use crate::{
 pub(super) type Uplink = (IngressPort, Option<UplinkPath>);
 
 /// Resolves the uplink port `name`, which may be a bond, a patch port or a plain interface.
-pub(super) fn of_port(
+pub(super) fn resolve(
     rows: &Rows,
     view: &BridgeView<'_>,
     name: &str,
@@ -34,9 +34,9 @@ pub(super) fn of_port(
         Some((port, members @ [_, _, ..])) => bond_uplink(port, members)?,
         Some((_, [patch])) if &*patch.kind == "patch" => {
             let path = path_behind_patch(rows, view, patch)?;
-            (view.numbered(name)?, Some(path))
+            (view.ingress_port(name)?, Some(path))
         }
-        _ => (view.numbered(name)?, None),
+        _ => (view.ingress_port(name)?, None),
     };
     if let Some((port, members)) = view.port(name)
         && view.dpdk_ports().any(|dpdk| dpdk == name)
@@ -52,6 +52,7 @@ pub(super) fn of_port(
 /// member's because `NORMAL` only accepts broadcasts from that one.
 fn bond_uplink(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason> {
     let mut numbered: Vec<_> = members.iter().take(MAX_MEMBERS).collect();
+    // Put members with a working link first, starting with the active one.
     numbered.sort_by_key(|member| (member.is_link_down, member.mac_in_use != port.active_member));
     let mut ports = numbered.into_iter().filter_map(|member| {
         let name = Arc::clone(&member.name);

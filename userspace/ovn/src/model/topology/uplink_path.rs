@@ -49,7 +49,7 @@ pub struct UplinkInterface {
 }
 
 impl UplinkInterface {
-    fn of(interface: &Interface) -> Self {
+    fn new(interface: &Interface) -> Self {
         let exists = interface.ofport.is_some();
         Self {
             name: Arc::clone(&interface.name),
@@ -70,7 +70,7 @@ impl UplinkPath {
         let members = interfaces.iter().take(MAX_MEMBERS);
         Self {
             bond: (interfaces.len() > 1).then(|| Arc::clone(&port.name)),
-            interfaces: members.map(|member| UplinkInterface::of(member)).collect(),
+            interfaces: members.map(|member| UplinkInterface::new(member)).collect(),
             ..Self::default()
         }
     }

@@ -19,6 +19,12 @@ const SCTP: u8 = 132;
 
 const NEIGHBOR_SOLICITATION: u8 = 135;
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
+const SOURCE_MAC_OPTION: u8 = 1;
+const TARGET_MAC_OPTION: u8 = 2;
+
+const IPV4_OFFSET_MASK: u16 = 0x1fff;
+const IPV4_MORE_FRAGMENTS: u16 = 0x2000;
+const IPV6_OFFSET_MASK: u16 = 0xfff8;
 
 /// The value of `nw_frag` for a packet that is not a fragment.
 const UNFRAGMENTED: &str = "no";
@@ -45,8 +51,9 @@ fn skip_extension_headers(
             _ => (length + 1) * 8,
         };
         payload = payload.get(length..)?;
-        if protocol == FRAGMENT && (high, low) != (0, 0) {
-            if (high, low & 0xf8) != (0, 0) {
+        let offset_and_flags = u16::from_be_bytes([high, low]);
+        if protocol == FRAGMENT && offset_and_flags != 0 {
+            if offset_and_flags & IPV6_OFFSET_MASK != 0 {
                 return Some((protocol, LATER_FRAGMENT, payload));
             }
             fragment = FIRST_FRAGMENT;
@@ -71,11 +78,13 @@ impl Fields {
 
         self.add("nw_src", Ipv4Addr::from(*src));
         self.add("nw_dst", Ipv4Addr::from(*dst));
-        // The 13-bit fragment offset, and the More Fragments flag.
-        let fragment = match (f0 & 0x1f, f1, f0 & 0x20) {
-            (0, 0, 0) => UNFRAGMENTED,
-            (0, 0, _) => FIRST_FRAGMENT,
-            _ => LATER_FRAGMENT,
+        let flags_and_offset = u16::from_be_bytes([f0, f1]);
+        let fragment = if flags_and_offset & IPV4_OFFSET_MASK != 0 {
+            LATER_FRAGMENT
+        } else if flags_and_offset & IPV4_MORE_FRAGMENTS != 0 {
+            FIRST_FRAGMENT
+        } else {
+            UNFRAGMENTED
         };
         if header_len > 20 {
             self.note_unparsed("IPv4 options");
@@ -102,6 +111,8 @@ impl Fields {
         if upper_layer.len() < payload.len() {
             self.note_unparsed("IPv6 extension headers");
         }
+
+        // The first word holds the version (4 bits), traffic class (8) and flow label (20).
         let word = u32::from_be_bytes([v0, v1, v2, v3]);
         self.add("ipv6_label", word & 0x000f_ffff);
         let [class, ..] = (word << 4).to_be_bytes();
@@ -164,8 +175,8 @@ impl Fields {
         self.add("icmpv6_type", kind);
         self.add("icmpv6_code", code);
         let unparsed = match (*kind, *code) {
-            (NEIGHBOR_SOLICITATION, 0) => self.neighbour(rest, 1, "nd_sll"),
-            (NEIGHBOR_ADVERTISEMENT, 0) => self.neighbour(rest, 2, "nd_tll"),
+            (NEIGHBOR_SOLICITATION, 0) => self.neighbour(rest, SOURCE_MAC_OPTION, "nd_sll"),
+            (NEIGHBOR_ADVERTISEMENT, 0) => self.neighbour(rest, TARGET_MAC_OPTION, "nd_tll"),
             _ => None,
         };
         Some(unparsed.unwrap_or(rest.len()))

@@ -20,6 +20,14 @@ const MAX_TAGS: usize = 2;
 /// The bit in `vlan_tci` that marks a frame as tagged.
 const TAGGED: u16 = 0x1000;
 
+// EtherTypes.
+const IPV4: u16 = 0x0800;
+const ARP: u16 = 0x0806;
+const RARP: u16 = 0x8035;
+const IPV6: u16 = 0x86dd;
+const MPLS: u16 = 0x8847;
+const MPLS_MULTICAST: u16 = 0x8848;
+
 /// A frame, described by its OpenFlow fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fields {
@@ -95,10 +103,10 @@ impl Fields {
 
         self.add("dl_type", format_args!("{ether_type:#06x}"));
         let unparsed = match ether_type {
-            0x0806 | 0x8035 => self.arp(body),
-            0x0800 => self.ipv4(body),
-            0x86dd => self.ipv6(body),
-            0x8847 | 0x8848 => self.mpls(body),
+            ARP | RARP => self.arp(body),
+            IPV4 => self.ipv4(body),
+            IPV6 => self.ipv6(body),
+            MPLS | MPLS_MULTICAST => self.mpls(body),
             _ => None,
         };
         Some(unparsed.unwrap_or(body.len()))

@@ -49,7 +49,7 @@ fn flooding_is_reported_as_fan_out_without_requiring_no_flood() {
     for (release, expected) in [(V1_1, &all[..]), (V1_3, &all[..4])] {
         let bridge = legacy_bridge(release, false);
         assert_eq!(bridge.fan_outs(), expected);
-        let messages = bridge.texts();
+        let messages = bridge.messages();
         assert_eq!(messages.len(), 1 + expected.len(), "{messages:#?}");
         assert!(
             messages[4].starts_with("fan-out to 3 gateway routers"),

@@ -99,7 +99,7 @@ impl Bridge {
     }
 
     /// Returns the findings as text.
-    pub(super) fn texts(&self) -> Vec<String> {
+    pub(super) fn messages(&self) -> Vec<String> {
         self.findings().iter().map(ToString::to_string).collect()
     }
 

@@ -109,7 +109,7 @@ fn stock_ovnkube_bridge_is_unsteered_and_fans_out() {
         bridge.install(&ovnkube_flows("", newer));
         let findings = bridge.findings();
         assert_eq!(findings.first(), Some(&Finding::NotSteered));
-        assert_eq!(findings.len(), 6, "{:#?}", bridge.texts());
+        assert_eq!(findings.len(), 6, "{:#?}", bridge.messages());
         assert_eq!(
             bridge.fan_outs(),
             [(0, 11), (0, 11), (0, 10), (1, 14), (1, 14)]
@@ -136,7 +136,7 @@ fn steering_flows_do_not_cover_broadcast_multicast_or_internal_arp() {
         bridge.fan_outs(),
         [(0, 11), (0, 11), (0, 10)],
         "{:#?}",
-        bridge.texts()
+        bridge.messages()
     );
     let traffic: Vec<_> = bridge
         .findings()
@@ -159,9 +159,12 @@ fn steering_flows_do_not_cover_broadcast_multicast_or_internal_arp() {
 #[test]
 fn overlay_shadows_all_ovnkube_fan_outs() {
     for newer in [true, false] {
-        assert_eq!(with_overlay(|_| {}, &[], "", newer).texts(), [""; 0]);
+        assert_eq!(
+            with_overlay(|_| {}, &[], "", newer).messages(),
+            Vec::<String>::new()
+        );
         let tagged = with_overlay(|network| network.vlan = 5, &[7], "dl_vlan=5, ", newer);
-        assert_eq!(tagged.texts(), [""; 0]);
+        assert_eq!(tagged.messages(), Vec::<String>::new());
     }
 }
 
@@ -180,7 +183,7 @@ fn flows_for_another_vlan_do_not_shadow() {
 #[test]
 fn secondary_ingress_port_needs_dedicated_flows() {
     let mut bridge = with_overlay(|_| {}, &[7], "", true);
-    assert_eq!(bridge.texts(), [""; 0]);
+    assert_eq!(bridge.messages(), Vec::<String>::new());
     let secondary = Some(ofport(7).into());
     bridge
         .observed
@@ -232,7 +235,7 @@ fn service_bypass_outranks_steering_and_fans_out() {
     assert_eq!(bridge.fan_outs(), [(0, 110), (0, 110)]);
     let [arp, ns] = bridge.findings().try_into().unwrap();
     let (Finding::FanOut(arp), Finding::FanOut(ns)) = (arp, ns) else {
-        panic!("{:#?}", bridge.texts())
+        panic!("{:#?}", bridge.messages())
     };
     assert_eq!((arp.outputs, arp.routers), (4, 3));
     assert_eq!(

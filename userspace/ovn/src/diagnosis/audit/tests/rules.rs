@@ -9,10 +9,10 @@ use crate::{
 
 #[test]
 fn correctly_configured_bridge_passes() {
-    assert_eq!(Bridge::steered().texts(), [""; 0]);
+    assert_eq!(Bridge::steered().messages(), Vec::<String>::new());
     assert_eq!(
-        Bridge::with(|network| network.vlan = 5, &[7, 8]).texts(),
-        [""; 0]
+        Bridge::with(|network| network.vlan = 5, &[7, 8]).messages(),
+        Vec::<String>::new()
     );
     assert!(Bridge::steered().audit().steered);
 }
@@ -27,7 +27,7 @@ fn steering_installed_by_manager_passes() {
         .observed
         .flows
         .retain(|installed| !is_for_resolver(&installed.flow));
-    assert_eq!(bridge.texts(), [""; 0]);
+    assert_eq!(bridge.messages(), Vec::<String>::new());
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn each_missing_flow_is_named() {
         .observed
         .flows
         .retain(|installed| !is_advertisement(installed));
-    insta::assert_snapshot!(bridge.texts().join("\n"));
+    insta::assert_snapshot!(bridge.messages().join("\n"));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn steering_to_follower_is_reported_as_wrong_source() {
         },
     ] = findings.as_slice()
     else {
-        panic!("{:#?}", bridge.texts())
+        panic!("{:#?}", bridge.messages())
     };
     assert_eq!(**wanted, *"patch-breth0_node-1-to-br-int");
     assert_eq!(
@@ -132,7 +132,7 @@ fn flow_for_removed_port_is_stray_only_with_our_cookie() {
     let orphan_flow = "priority=52, table=0, in_port=9, arp, actions=output:2,NORMAL";
     let mut bridge = Bridge::steered();
     bridge.install(&format!("cookie=0x1, {orphan_flow}"));
-    assert_eq!(bridge.texts(), [""; 0]);
+    assert_eq!(bridge.messages(), Vec::<String>::new());
     let mut bridge = Bridge::steered();
     bridge.install(&format!(
         "cookie={}, {orphan_flow}",
@@ -151,7 +151,7 @@ fn no_flood_is_wanted_on_followers_and_on_nobody_else() {
         .observed
         .ports
         .retain(|port| port.ofport != ofport(4));
-    insta::assert_snapshot!(bridge.texts().join("\n"));
+    insta::assert_snapshot!(bridge.messages().join("\n"));
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn static_fdb_entry_must_point_to_host_on_gateway_vlan() {
     }
     bridge.observed.fdb = vec![entry(Some(Port::Number(ofport(1))), 5, true)];
     assert_eq!(
-        bridge.texts(),
+        bridge.messages(),
         ["the static entry 02:42:ac:12:00:03 in VLAN 5 leads to eth0, not to breth0"]
     );
     bridge.observed.fdb = vec![entry(None, 5, true)];
@@ -190,7 +190,7 @@ fn router_mac_mismatch_is_reported_even_when_unsteered() {
     let mut bridge = Bridge::steered();
     bridge.group.followers[1].external_mac = "02:42:ac:12:00:99".parse().ok();
     assert_eq!(
-        bridge.texts(),
+        bridge.messages(),
         [
             "rtoe-GR_green_node-1 of GR_green_node-1 has the MAC 02:42:ac:12:00:99, the source has \
              02:42:ac:12:00:03"
@@ -204,7 +204,7 @@ fn router_mac_mismatch_is_reported_even_when_unsteered() {
 fn bridge_mac_mismatch_is_reported_once_with_advice() {
     let mut bridge = Bridge::steered();
     bridge.group.other_mac = "02:42:ac:12:00:77".parse().ok();
-    let messages = bridge.texts();
+    let messages = bridge.messages();
     assert_eq!(messages.len(), 1, "{messages:?}");
     assert!(
         messages[0].contains("to do: restart ovnkube-node"),

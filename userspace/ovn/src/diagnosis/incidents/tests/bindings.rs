@@ -53,7 +53,7 @@ fn bindings_expose_only_newest_row_per_current_router() {
             index.macs(address),
             [(&source.external_port, B), (&blue.external_port, A)]
         );
-        assert_eq!(index.source_learnt(address), Some(3));
+        assert_eq!(index.source_timestamp(address), Some(3));
     }
     let macs = [source, blue, green].map(|router| table.mac(router, address));
     assert_eq!(macs, [Some(B), Some(A), None]);
@@ -94,7 +94,7 @@ fn fully_redirected_stale_rows_are_not_reported() {
         let during_redirect = segment.advance(5).len();
         segment.redirects.clear();
         segment.advance(1);
-        assert_eq!(segment.open()[0].0, Cause::OldMac);
+        assert_eq!(segment.first_open().cause, Cause::OldMac);
         during_redirect
     };
     assert_eq!(incidents("172.18.0.9", A, &[]), 0);
@@ -130,7 +130,7 @@ fn newer_source_row_clears_old_mac_only_for_unseen_mac() {
         segment.advance(4);
         segment.answer("172.18.0.9", B, 1);
         segment.advance(5);
-        assert_eq!(segment.open()[0].0, Cause::OldMac);
+        assert_eq!(segment.first_open().cause, Cause::OldMac);
         segment.learn("172.18.0.9", source_mac, 1);
         segment.advance(10);
         assert_eq!(segment.open().len(), open, "{source_mac}");

@@ -122,7 +122,7 @@ fn interleaved_replies_indicate_duplicate_address() {
     answer(A, 20);
     answer(B, 1);
     segment.advance(1);
-    assert_eq!(segment.open()[0].0, Cause::AddressDisputed);
+    assert_eq!(segment.first_open().cause, Cause::AddressDisputed);
 
     // An address that moves between hosts is on only one of them at a time.
     let mut segment = Segment::new();
@@ -145,7 +145,7 @@ fn duplicate_is_detected_across_readings() {
         segment.neighbors.read(sent, 2, segment.now.at.after(1));
     }
     segment.advance(1);
-    assert_eq!(segment.open()[0].0, Cause::AddressDisputed);
+    assert_eq!(segment.first_open().cause, Cause::AddressDisputed);
 }
 
 #[test]
@@ -165,10 +165,10 @@ fn separate_request_and_reply_macs_are_not_a_dispute() {
 fn competing_requests_and_announcements_raise_dispute() {
     let mut segment = Segment::new();
     let address = ip("172.18.0.9");
-    segment.send(address, A, Some("eth1"), [1, 0, 0]);
+    segment.send(address, A, Some("eth1"), REQUEST);
     segment.advance(1);
     for _ in 0..3 {
-        for (mac, frames) in [(A, [1, 0, 0]), (B, [0, 0, 1])] {
+        for (mac, frames) in [(A, REQUEST), (B, ANNOUNCEMENT)] {
             segment.now.at = segment.now.at.after(500);
             segment.send(address, mac, Some("eth1"), frames);
         }

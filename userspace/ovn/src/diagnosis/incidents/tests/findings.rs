@@ -108,7 +108,7 @@ fn unresponsive_neighbour_is_reported_once_across_routers() {
         segment.advance(1);
     }
     assert_eq!(
-        segment.open()[0].0,
+        segment.first_open().cause,
         Cause::AnswerLost,
         "{:?}",
         segment.open()
@@ -163,7 +163,7 @@ fn spoofed_neighbours_do_not_evict_existing_ones() {
         ]),
         is_proxied: false,
         port: None,
-        frames: [1, 0, 0],
+        frames: REQUEST,
         first: now,
         last: now,
         last_answer: None,
@@ -354,11 +354,11 @@ fn arp_and_ndp_meter_drops_are_summed_and_reported_once() {
     history.read(&[], &rates, Millis(60_000));
     let findings = history
         .take_findings(AgentMode::Observing, None)
-        .into_iter();
+        .into_iter()
+        .map(|finding| finding.diagnosis.what)
+        .collect::<Vec<_>>();
     assert_eq!(
-        findings
-            .map(|finding| finding.diagnosis.what)
-            .collect::<Vec<_>>(),
+        findings,
         [
             "OVN's meter arp-rate-limiter, which allows 25 packets a second, dropped 200 packets \
              in 4 s",

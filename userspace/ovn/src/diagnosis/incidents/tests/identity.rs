@@ -60,15 +60,15 @@ fn incoming_frames_with_our_mac_are_reported_unless_reflected() {
         let mac = segment.group.bridge_mac;
         let own = segment.group.node_addresses[0];
         // The switch reflects the node's requests and a local load balancer's announcements.
-        segment.send(own, mac, Some("eth1"), [1, 0, 0]);
-        segment.send(ip("172.18.0.61"), mac, Some("eth1"), [0, 0, 1]);
+        segment.send(own, mac, Some("eth1"), REQUEST);
+        segment.send(ip("172.18.0.61"), mac, Some("eth1"), ANNOUNCEMENT);
         let outgoing = SenderCounts {
             port: None,
             ..segment.sent[1].clone()
         };
         segment.sent.push(outgoing);
         assert_eq!(segment.advance(2), []);
-        segment.send(ip(address), mac, Some("eth1"), [1, 0, 0]);
+        segment.send(ip(address), mac, Some("eth1"), REQUEST);
         segment.advance(1);
         let expected = format!("it sends ARP or NDP as {address}");
         segment.assert_only(Cause::NodeAddressTaken, &mac.to_string(), &expected);
@@ -85,13 +85,13 @@ fn bridge_mac_change_raises_single_incident() {
     segment.group.other_mac = Some(A);
     for _ in 0..8 {
         for address in segment.host_addresses.clone() {
-            segment.send(address, A, None, [1, 0, 0]);
+            segment.send(address, A, None, REQUEST);
         }
         segment.advance(1);
         segment.assert_only(Cause::OldMac, "this node", &format!("the host has {A}"));
     }
     // ovnkube-node restarts.
-    segment.send(own, old_mac, None, [1, 0, 0]);
+    segment.send(own, old_mac, None, REQUEST);
     segment.group.bridge_mac = A;
     segment.group.other_mac = None;
     for router in segment

@@ -7,7 +7,7 @@ fn masquerade_address_is_listed_as_local() {
     let mut segment = Segment::new();
     let addresses = ["169.254.0.2", "fd69::2"].map(ip);
     for address in addresses {
-        segment.send(address, segment.group.bridge_mac, None, [1, 0, 0]);
+        segment.send(address, segment.group.bridge_mac, None, REQUEST);
     }
     segment.advance(1);
     let evidence = Evidence {
@@ -33,7 +33,7 @@ fn masquerade_address_is_listed_as_local() {
 fn duplicate_address_detection_probes_are_not_listed() {
     let mut segment = Segment::new();
     for address in ["::", "0.0.0.0", "172.18.0.9"] {
-        segment.send(ip(address), A, Some("eth1"), [1, 0, 0]);
+        segment.send(ip(address), A, Some("eth1"), REQUEST);
     }
     segment.advance(1);
     let listed = segment.records.iter().map(|(listed, _)| listed.address);

@@ -37,6 +37,11 @@ const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 /// The interval between eBPF counter readings, in ms.
 const PERIOD: u64 = 2_000;
 
+// Frame counts for a single frame of each kind, to pass to `Segment::send`.
+const REQUEST: [u64; 3] = [1, 0, 0];
+const REPLY: [u64; 3] = [0, 1, 0];
+const ANNOUNCEMENT: [u64; 3] = [0, 0, 1];
+
 /// A node with two user-defined networks, and the hosts on its external network.
 struct Segment {
     group: BridgeGroup,
@@ -76,10 +81,10 @@ impl Segment {
             Network::user_defined("green", 7),
         ];
         let topology = Node::new(&networks).topology();
-        Self::of(topology.group("breth0").unwrap().clone())
+        Self::from_group(topology.group("breth0").unwrap().clone())
     }
 
-    fn of(group: BridgeGroup) -> Self {
+    fn from_group(group: BridgeGroup) -> Self {
         let now = Now {
             at: Millis(1_000_000),
             wall_ms: 1_700_000_000_000,
@@ -158,7 +163,8 @@ impl Segment {
             *total += new;
         }
         counts.last = now;
-        if frames[1] > 0 {
+        let [_, replies, _] = frames;
+        if replies > 0 {
             counts.last_answer = Some(now);
         }
     }
@@ -235,12 +241,11 @@ impl Segment {
                 host: &self.host,
                 nodes: None,
             };
-            let gateway = Gateway::of(&self.group).with_host_addresses(self.host_addresses.clone());
-            let gateway = gateway
+            let gateway = Gateway::of(&self.group)
+                .with_host_addresses(self.host_addresses.clone())
                 .with_routes(&self.next_hops)
                 .with_local_mode(self.is_local_gateway);
-            let bindings = Bindings::from(&self.mirror).with_redirects(&self.redirects);
-            let bindings = Some(bindings);
+            let bindings = Some(Bindings::from(&self.mirror).with_redirects(&self.redirects));
             let now = self.now;
             self.requests
                 .read(requested, &self.neighbors, &gateway, bindings, now.at);
@@ -270,6 +275,11 @@ impl Segment {
         changes
     }
 
+    fn first_open(&self) -> &Diagnosis {
+        &self.incidents.open().next().unwrap().issue
+    }
+
+    /// Returns the cause, subject and description of each open incident.
     fn open(&self) -> Vec<(Cause, &str, &str)> {
         self.incidents
             .open()

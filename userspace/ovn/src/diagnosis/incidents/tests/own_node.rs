@@ -65,11 +65,11 @@ fn second_nic_is_reported_only_for_claiming_node_address() {
     let mac = segment.group.bridge_mac;
     let own = segment.group.node_addresses[0];
     for _ in 0..8 {
-        segment.send(ip("172.18.0.4"), mac, None, [0, 1, 0]);
+        segment.send(ip("172.18.0.4"), mac, None, REPLY);
         segment.answer("172.18.0.4", B, 1);
         assert_eq!(segment.advance(1), []);
     }
-    segment.send(own, B, Some("eth1"), [1, 0, 0]);
+    segment.send(own, B, Some("eth1"), REQUEST);
     let issue = segment.advance(1).remove(0).issue;
     assert!(
         issue.what.starts_with("this node's interface eth2")
@@ -104,7 +104,7 @@ fn not_learnt_is_reported_only_on_switched_vlans() {
 fn local_pod_is_not_blamed_for_packets_sent_to_uplink() {
     let group = crate::fixtures::Recorded::EGRESS_IP.topology().groups[0].clone();
     let port = Arc::clone(&group.secondary[0].name);
-    let mut segment = Segment::of(group);
+    let mut segment = Segment::from_group(group);
     let snapshot = FdbSnapshot {
         ports: Some([((0, A), Arc::clone(&port))].into()),
         ..FdbSnapshot::default()
@@ -163,7 +163,7 @@ fn wrong_gateway_vlan_raises_single_incident() {
 fn incidents_are_not_merged_while_any_neighbour_is_active() {
     let incidents = incidents_without_answers(|segment| {
         let uplink = Arc::clone(segment.group.uplink_name());
-        segment.send(ip("172.18.0.99"), B, Some(&uplink), [1, 0, 0]);
+        segment.send(ip("172.18.0.99"), B, Some(&uplink), REQUEST);
     });
     assert!(
         incidents

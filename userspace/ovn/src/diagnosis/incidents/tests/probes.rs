@@ -82,7 +82,7 @@ fn only_sustained_solicited_floods_are_blamed_on_node() {
         let found = segment
             .open()
             .first()
-            .map(|incident| (incident.0, incident.1));
+            .map(|&(cause, subject, _)| (cause, subject));
         assert_eq!(found, expected.map(|subject| (Cause::Flood, subject)));
     }
 }

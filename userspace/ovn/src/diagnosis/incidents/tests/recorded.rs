@@ -35,9 +35,9 @@ fn recorded_stale_row_probes_raise_no_incidents() {
         Recorded::VLAN,
         Recorded::SCAN_LIMIT,
     ] {
-        let mut segment = Segment::of(node.topology().group("br-ex").unwrap().clone());
+        let mut segment = Segment::from_group(node.topology().group("br-ex").unwrap().clone());
         let own = segment.group.bridge_mac;
-        let mut read_at = frames[0].0;
+        let (mut read_at, _) = frames[0];
         let mut requests = 0;
         for (at, frame) in &frames {
             while *at >= read_at + PERIOD {
@@ -51,8 +51,11 @@ fn recorded_stale_row_probes_raise_no_incidents() {
                 continue;
             };
             let address = std::net::Ipv6Addr::from(sender.address).to_canonical();
-            let counts =
-                [Act::Asks, Act::Answers, Act::Announces].map(|act| u64::from(act == sender.act));
+            let counts = match sender.act {
+                Act::Asks => REQUEST,
+                Act::Answers => REPLY,
+                Act::Announces => ANNOUNCEMENT,
+            };
             let is_outgoing = Mac(sender.mac) == own;
             let port = if is_outgoing { None } else { Some("eth1") };
             segment.send(address, Mac(sender.mac), port, counts);

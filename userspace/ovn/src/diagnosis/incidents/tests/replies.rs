@@ -4,8 +4,6 @@
 use super::*;
 
 const ADDRESSES: [&str; 2] = ["172.18.0.9", "fe80::9"];
-const REQUEST: [u64; 3] = [1, 0, 0];
-pub(super) const ANNOUNCEMENT: [u64; 3] = [0, 0, 1];
 
 /// Runs `test` for both address families, in both steering and observing mode.
 pub(super) fn in_each_case(test: impl Fn(Segment, &str)) {
@@ -39,11 +37,12 @@ impl Segment {
     }
 
     fn record(&self, address: &str) -> &Record {
-        let found = self
+        let (_, record) = self
             .records
             .iter()
-            .find(|(listed, _)| listed.address == ip(address));
-        &found.unwrap().1
+            .find(|(listed, _)| listed.address == ip(address))
+            .unwrap();
+        record
     }
 
     pub(super) fn only_incident(&self) -> &Diagnosis {
@@ -60,10 +59,11 @@ fn move_seen_in_announcement_and_reply_is_counted_once() {
         for (moves, mac) in [A, B, A, B, A].into_iter().enumerate() {
             segment.host_sends(address, mac, ANNOUNCEMENT);
             assert_eq!(segment.advance(1), []);
-            segment.host_sends(address, mac, [0, 1, 0]);
+            segment.host_sends(address, mac, REPLY);
             assert_eq!(segment.advance(1), []);
             let (_, neighbour) = segment.neighbors.neighbours().next().unwrap();
-            assert_eq!(neighbour.changes(segment.now.at).0, moves);
+            let (mac_changes, _) = neighbour.changes(segment.now.at);
+            assert_eq!(mac_changes, moves);
         }
     });
 }
@@ -79,7 +79,8 @@ fn move_within_one_clock_tick_is_counted_once() {
         segment.host_sends(address, B, ANNOUNCEMENT);
         assert_eq!(segment.advance(1), []);
         let (_, neighbour) = segment.neighbors.neighbours().next().unwrap();
-        assert_eq!(neighbour.changes(segment.now.at).0, 1);
+        let (mac_changes, _) = neighbour.changes(segment.now.at);
+        assert_eq!(mac_changes, 1);
     });
 }
 
@@ -146,7 +147,7 @@ fn virtual_macs_identify_load_sharing_without_request_counts() {
     for (macs, is_disputed) in [(glbp, false), (hpe, false), ([A, B], true)] {
         let mut segment = Segment::new();
         for mac in macs.into_iter().cycle().take(8) {
-            segment.host_sends(ADDRESSES[0], mac, [0, 1, 0]);
+            segment.host_sends(ADDRESSES[0], mac, REPLY);
             segment.wait(PERIOD);
             segment.neighbors.read_requests(None);
             segment
@@ -200,12 +201,13 @@ fn request_only_mac_is_stale_after_another_mac_replies() {
 
 #[test]
 fn mac_change_raises_old_mac_with_family_specific_advice() {
-    for frames in [REQUEST, [0, 1, 0], ANNOUNCEMENT] {
+    for frames in [REQUEST, REPLY, ANNOUNCEMENT] {
         in_each_case(|mut segment, address| {
             segment.learn(address, A, 3);
             segment.resolve(address, &[A]);
             segment.advance(1);
-            segment.request(ip(address), frames[1]);
+            let [_, replies, _] = frames;
+            segment.request(ip(address), replies);
             segment.host_sends(address, B, frames);
             segment.advance(4);
             let incident = segment.only_incident();

@@ -62,7 +62,7 @@ fn pod_requests_raise_no_answer_but_ovn_probes_do_not() {
         segment.request(ip(HOST), 10);
         segment.advance(1);
     }
-    assert_eq!(segment.open()[0].0, Cause::NoAnswer);
+    assert_eq!(segment.first_open().cause, Cause::NoAnswer);
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn announce_only_host_raises_answer_lost() {
     let mut segment = Segment::new();
     for _ in 0..4 {
         segment.request(ip(HOST), 1);
-        segment.send(ip(HOST), A, Some("eth1"), [0, 0, 1]);
+        segment.send(ip(HOST), A, Some("eth1"), ANNOUNCEMENT);
         segment.advance(1);
     }
     let [(Cause::AnswerLost, HOST, what)] = *segment.open() else {
@@ -139,7 +139,7 @@ fn short_lived_rows_prove_replies_are_learnt() {
         segment
             .open()
             .iter()
-            .map(|incident| incident.0)
+            .map(|&(cause, ..)| cause)
             .collect::<Vec<_>>()
     };
     for _ in 0..10 {
@@ -166,14 +166,14 @@ fn large_scan_stays_bounded_and_does_not_mask_next_hop() {
         segment.request(hop, 1);
         // Keep one neighbour active so that the routers are not considered cut off.
         let uplink = Arc::clone(segment.group.uplink_name());
-        segment.send(ip("10.0.0.9"), A, Some(&uplink), [1, 0, 0]);
+        segment.send(ip("10.0.0.9"), A, Some(&uplink), REQUEST);
         segment.advance(1);
         assert!(segment.requests.targets().count() <= 4_097);
     }
     let open: Vec<_> = segment
         .open()
         .iter()
-        .map(|incident| (incident.0, incident.1))
+        .map(|&(cause, subject, _)| (cause, subject))
         .collect();
     assert_eq!(
         open,
@@ -249,7 +249,7 @@ fn unmirrored_row_is_reported_only_on_retries_while_standing_down() {
             segment.answer(HOST, A, 1);
             segment.advance(1);
         }
-        let causes: Vec<_> = segment.open().iter().map(|incident| incident.0).collect();
+        let causes: Vec<_> = segment.open().iter().map(|&(cause, ..)| cause).collect();
         let expected = if is_incident {
             vec![Cause::AnswerLost]
         } else {
@@ -328,7 +328,7 @@ fn old_mac(mut segment: Segment, hop: &str, frames: [u64; 3]) -> Diagnosis {
 
 #[test]
 fn mirror_is_not_blamed_when_ovn_ignores_solicitation() {
-    let advice = old_mac(Segment::new(), "fd00:18::9", [1, 0, 0]).advice;
+    let advice = old_mac(Segment::new(), "fd00:18::9", REQUEST).advice;
     assert!(
         advice.contains("OVN ignores") && !advice.contains("mirror"),
         "{advice}"
@@ -346,7 +346,7 @@ fn local_gateway_is_cut_off_only_if_host_entry_is_stale() {
         let mut segment = Segment::new();
         segment.is_local_gateway = is_local;
         segment.host.insert(ip(HOST), host_entry);
-        let effect = old_mac(segment, HOST, [0, 0, 1]).effect;
+        let effect = old_mac(segment, HOST, ANNOUNCEMENT).effect;
         assert_eq!(effect.contains("cut off"), is_cut_off, "{effect}");
     }
 }

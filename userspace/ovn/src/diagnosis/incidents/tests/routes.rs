@@ -6,7 +6,7 @@ use crate::model::routes::tests::{FAMILIES, Zone};
 
 impl Segment {
     fn from_zone(zone: &Zone) -> Self {
-        let mut segment = Self::of(zone.group.clone());
+        let mut segment = Self::from_group(zone.group.clone());
         segment.update_routes(zone);
         segment
     }

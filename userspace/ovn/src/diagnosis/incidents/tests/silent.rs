@@ -62,9 +62,9 @@ impl Segment {
     }
 
     /// Returns the hosts reported as silent after a reading of these destinations.
-    fn silent_after_reading(&mut self, read: Vec<Destination>) -> Vec<String> {
+    fn silent_after_reading(&mut self, reading: Vec<Destination>) -> Vec<String> {
         let mut destinations = Destinations::default();
-        destinations.read(read);
+        destinations.read(reading);
         self.silent_hosts(&destinations)
     }
 
@@ -108,7 +108,7 @@ fn newly_silent_host_is_reported_with_router_count() {
         let mut segment = Segment::with_resolved(host);
         assert_eq!(segment.attempt(host, answered_before), [host]);
         assert_eq!(
-            segment.open()[0].2,
+            segment.first_open().what,
             format!(
                 "{host} answers no packets (MAC 52:00:00:00:00:0a, used by 2 gateway routers): \
                  this node has sent 5 TCP SYNs or echo requests to {host} in 4 s"
@@ -196,10 +196,10 @@ fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
             for _ in 0..10 {
                 segment.request(ip(neighbor), 1);
                 segment.answer(neighbor, A, 1);
-                let read = vec![unanswered(address, first, segment.now.at)];
-                assert_eq!(segment.silent_after_reading(read), [neighbor]);
+                let reading = vec![unanswered(address, first, segment.now.at)];
+                assert_eq!(segment.silent_after_reading(reading), [neighbor]);
             }
-            let what = segment.open()[0].2;
+            let what = &segment.first_open().what;
             assert!(what.starts_with(protocol), "{what}");
             assert!(what.contains("is answered, packets are not"), "{what}");
             segment.silent_after_reading(vec![answered(address, A, segment.now.at)]);
@@ -212,9 +212,16 @@ fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
 #[test]
 fn brief_packet_loss_is_ignored() {
     let [[host, ..], _] = FAMILIES;
-    let few = |destination: &mut Destination| destination.expected.0 = 2;
+    let few = |destination: &mut Destination| {
+        let (count, ..) = &mut destination.expected;
+        *count = 2;
+    };
     assert_eq!(Segment::with_resolved(host).attempt(host, few), NONE);
-    let burst = |destination: &mut Destination| destination.expected.1 = destination.expected.2;
+
+    let burst = |destination: &mut Destination| {
+        let (_, first, last) = &mut destination.expected;
+        *first = *last;
+    };
     assert_eq!(Segment::with_resolved(host).attempt(host, burst), NONE);
 }
 
@@ -223,13 +230,13 @@ fn next_hop_is_reported_only_when_it_stops_forwarding() {
     for [_, gateway, remote] in FAMILIES {
         for address in [gateway, remote] {
             let attempt = |change: fn(&mut Attempts)| {
-                Segment::with_resolved(gateway).attempt(address, |read| change(&mut read.all))
+                Segment::with_resolved(gateway).attempt(address, |reading| change(&mut reading.all))
             };
             assert_eq!(attempt(|_| {}), [gateway]);
             assert_eq!(attempt(|all| all.silent_since = Some(all.last)), NONE);
             assert_eq!(attempt(|all| all.silent_since = None), NONE);
         }
-        let other_mac = |read: &mut Destination| read.all.mac = B;
+        let other_mac = |reading: &mut Destination| reading.all.mac = B;
         assert_eq!(
             Segment::with_resolved(gateway).attempt(remote, other_mac),
             NONE
@@ -243,17 +250,18 @@ fn remote_attempts_are_aggregated_by_next_hop() {
         let attempt = |change: fn(&mut Destination)| {
             let mut segment = Segment::with_resolved(gateway);
             let start = segment.now.at;
-            let read = (0..4).map(|number| {
+            let reading = (0..4).map(|number| {
                 let at = start.after(number * 1_000);
-                let mut read = unanswered(&format!("{remote}{number}"), at, at);
-                read.all.count = 1;
-                read.expected.0 = 1;
-                read.all.silent_since = Some(start);
-                change(&mut read);
-                read
+                let mut reading = unanswered(&format!("{remote}{number}"), at, at);
+                reading.all.count = 1;
+                let (count, ..) = &mut reading.expected;
+                *count = 1;
+                reading.all.silent_since = Some(start);
+                change(&mut reading);
+                reading
             });
             segment.advance(1);
-            segment.silent_after_reading(read.collect());
+            segment.silent_after_reading(reading.collect());
             segment
                 .open()
                 .into_iter()
@@ -271,9 +279,9 @@ fn remote_attempts_are_aggregated_by_next_hop() {
             format!("4 TCP SYNs or echo requests to {remote}0 and 3 other remote addresses in 3 s");
         assert!(what.ends_with(&sent), "{what}");
         assert_eq!(attempt(filtered), NONE);
-        assert_eq!(attempt(|read| read.all.silent_since = None), NONE);
+        assert_eq!(attempt(|reading| reading.all.silent_since = None), NONE);
         assert_eq!(
-            attempt(|read| read.all.silent_since = Some(read.all.last.after(2_000))),
+            attempt(|reading| reading.all.silent_since = Some(reading.all.last.after(2_000))),
             NONE
         );
     }
@@ -290,11 +298,12 @@ fn stray_request_does_not_make_working_mac_stale() {
             {
                 let mut segment = Segment::with_resolved(neighbor);
                 let before = segment.now.at;
-                segment.send(ip(neighbor), B, Some("eth1"), [1, 0, 0]);
+                segment.send(ip(neighbor), B, Some("eth1"), REQUEST);
                 segment.advance(2);
-                let mut read = answered(address, A, if is_later { segment.now.at } else { before });
-                read.answered_by = Some(answered_by);
-                segment.destinations.read(vec![read]);
+                let mut reading =
+                    answered(address, A, if is_later { segment.now.at } else { before });
+                reading.answered_by = Some(answered_by);
+                segment.destinations.read(vec![reading]);
                 let gateway = Gateway::of(&segment.group);
                 segment.attempts = segment
                     .destinations
@@ -320,16 +329,16 @@ fn stray_request_does_not_make_working_mac_stale() {
 fn silent_request_only_mac_is_reported_with_last_replier() {
     for [_, gateway, remote] in FAMILIES {
         let mut segment = Segment::with_resolved(gateway);
-        segment.send(ip(gateway), B, Some("eth1"), [1, 0, 0]);
+        segment.send(ip(gateway), B, Some("eth1"), REQUEST);
         segment.learn(gateway, B, 2);
         segment.advance(1);
         // Other routers still use the original MAC and keep receiving traffic from it.
-        let to_new_mac = |read: &mut Destination| {
-            read.all.mac = B;
-            read.all.silent_since = None;
+        let to_new_mac = |reading: &mut Destination| {
+            reading.all.mac = B;
+            reading.all.silent_since = None;
         };
         assert_eq!(segment.attempt(remote, to_new_mac), [gateway]);
-        let what = segment.open()[0].2;
+        let what = &segment.first_open().what;
         assert!(
             what.ends_with(&format!("the last reply came from {A}")),
             "{what}"
@@ -341,14 +350,14 @@ fn silent_request_only_mac_is_reported_with_last_replier() {
 fn switch_pair_is_not_blamed_for_dead_server() {
     for [_, gateway, remote] in FAMILIES {
         let mut segment = Segment::with_resolved(gateway);
-        for (mac, frames) in [(B, [1, 0, 0]), (A, [0, 1, 0]), (B, [1, 0, 0])] {
+        for (mac, frames) in [(B, REQUEST), (A, REPLY), (B, REQUEST)] {
             segment.send(ip(gateway), mac, Some("eth1"), frames);
             segment.advance(1);
         }
         segment.learn(gateway, B, 2);
-        let to_requester = |read: &mut Destination| {
-            read.all.mac = B;
-            read.all.silent_since = None;
+        let to_requester = |reading: &mut Destination| {
+            reading.all.mac = B;
+            reading.all.silent_since = None;
         };
         assert_eq!(segment.attempt(remote, to_requester), NONE);
     }
@@ -356,7 +365,7 @@ fn switch_pair_is_not_blamed_for_dead_server() {
 
 #[test]
 fn single_family_gateway_outage_is_reported_when_probe_fails() {
-    let still_sends = |read: &mut Destination| read.all.silent_since = None;
+    let still_sends = |reading: &mut Destination| reading.all.silent_since = None;
     for [_, gateway, remote] in FAMILIES {
         let mut segment = Segment::with_resolved(gateway);
         segment.request(ip(gateway), 1);
@@ -386,11 +395,11 @@ fn forwarding_gateway_is_not_reported_for_dropping_pings() {
             let first = segment.now.at;
             let last = segment.now.at.after(2 * PERIOD);
             segment.advance(1);
-            let read = vec![
+            let reading = vec![
                 unanswered(gateway, first, last),
                 answered(remote, mac, last),
             ];
-            assert_eq!(segment.silent_after_reading(read), expected);
+            assert_eq!(segment.silent_after_reading(reading), expected);
         }
     }
 }
@@ -405,9 +414,8 @@ fn record_separates_neighbour_replies_from_ip_answers() {
                     .records
                     .iter()
                     .find(|(listed, _)| listed.address == ip(neighbor))
+                    .map(|(_, record)| record.clone())
                     .unwrap()
-                    .1
-                    .clone()
             };
             let before = record(&segment);
             assert!(before.replied_ms.is_some(), "{before:?}");
@@ -417,9 +425,9 @@ fn record_separates_neighbour_replies_from_ip_answers() {
             );
 
             let answered_ms = segment.now.wall_ms;
-            let mut read = answered(address, A, segment.now.at);
-            read.answered_by = Some(B);
-            segment.destinations.read(vec![read]);
+            let mut reading = answered(address, A, segment.now.at);
+            reading.answered_by = Some(B);
+            segment.destinations.read(vec![reading]);
             segment.advance(1);
             let after = record(&segment);
             assert_eq!(after.answered_ms, Some(answered_ms));
@@ -441,9 +449,10 @@ fn attempts_during_uplink_outage_are_ignored() {
     destinations.read(vec![unanswered(host, first, segment.now.at)]);
     destinations.ignore_until(segment.now.at);
     for (more, expected) in [(0, &NONE[..]), (0, &NONE), (1, &NONE), (3, &[host])] {
-        let mut read = unanswered(host, first, segment.now.at);
-        read.expected.0 += more;
-        destinations.read(vec![read]);
+        let mut reading = unanswered(host, first, segment.now.at);
+        let (count, ..) = &mut reading.expected;
+        *count += more;
+        destinations.read(vec![reading]);
         assert_eq!(segment.silent_hosts(&destinations), expected);
     }
 }
@@ -468,6 +477,6 @@ fn attempts_during_agent_stall_are_ignored() {
     let [host, ..] = FAMILIES[0];
     let mut segment = Segment::with_row(host);
     segment.stalled = segment.now.at.after(2 * PERIOD);
-    assert_eq!(segment.attempt(host, answered_before), [""; 0]);
+    assert_eq!(segment.attempt(host, answered_before), NONE);
     assert_eq!(segment.attempt(host, answered_before), [host]);
 }

@@ -1,10 +1,7 @@
 //! Tests that incidents close at the right time, and that their messages are supported by the
 //! evidence.
 
-use super::{
-    replies::{ANNOUNCEMENT, in_each_case},
-    *,
-};
+use super::{replies::in_each_case, *};
 
 const GATEWAY: &str = "172.18.0.1";
 
@@ -12,7 +9,7 @@ impl Segment {
     fn with_gateway(network: &str) -> Self {
         let mut group = Self::new().group;
         group.on_link = Arc::new(OnLink::new([network.parse().unwrap()], [ip(GATEWAY)]));
-        Self::of(group)
+        Self::from_group(group)
     }
 
     /// Simulates `meter` dropping 200 packets, then advances one period.
@@ -49,7 +46,7 @@ fn dispute_closes_when_at_most_one_host_answers_broadcast() {
             segment.resolve(address, &[A, B]);
             segment.learn(address, B, 3);
             segment.advance(30);
-            let place = *segment.neighbors.neighbours().next().unwrap().0;
+            let (&place, _) = segment.neighbors.neighbours().next().unwrap();
             let started_at = segment.now.at;
             segment.resolve(address, repliers);
             segment
@@ -65,7 +62,7 @@ fn dispute_closes_when_at_most_one_host_answers_broadcast() {
 fn flapping_failover_is_reported_until_address_settles() {
     in_each_case(|mut segment, address| {
         for (old, new) in [(A, B), (B, A)].into_iter().cycle().take(8) {
-            segment.host_sends(address, old, [1, 0, 0]);
+            segment.host_sends(address, old, REQUEST);
             segment.host_sends(address, new, ANNOUNCEMENT);
             for incident in segment.advance(2) {
                 assert!(
@@ -101,7 +98,7 @@ fn dead_gateway_incident_stays_open_until_gateway_is_seen() {
     }
     segment.advance(45);
     assert_eq!(segment.only_incident().cause, Cause::NoAnswer);
-    segment.host_sends(GATEWAY, A, [1, 0, 0]);
+    segment.host_sends(GATEWAY, A, REQUEST);
     segment.learn(GATEWAY, A, 3);
     segment.advance(6);
     assert_eq!(segment.open(), []);

@@ -17,7 +17,7 @@ const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 
 /// Builds evidence for a follower with a healthy neighbour on a recorded node, applies `change` and
 /// runs the checks.
-fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
+fn run_checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
     let topology = Recorded::EGRESS_IP.topology();
     let group = &topology.groups[0];
     let neighbor = "172.18.0.9".parse().unwrap();
@@ -72,7 +72,7 @@ fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
 #[test]
 fn learnt_mac_wins_unless_static_binding_overrides() {
     for (overrides, expected) in [(false, Outcome::Ok), (true, Outcome::Wrong)] {
-        let checks = checks(|evidence| {
+        let checks = run_checks(|evidence| {
             evidence.before = [Some(A); 2];
             evidence.after = [Some(A); 2];
             evidence.static_binding = Some(StaticBinding {
@@ -92,7 +92,7 @@ fn flooding_by_manager_flow_is_ok_below_resubmit_limit() {
         (true, true, Outcome::Wrong),
         (false, false, Outcome::Wrong),
     ] {
-        let checks = checks(|evidence| {
+        let checks = run_checks(|evidence| {
             evidence.port = None;
             evidence.egress.is_switched = true;
             evidence.reply.router = true;
@@ -109,7 +109,7 @@ fn flooding_by_manager_flow_is_ok_below_resubmit_limit() {
 
 #[test]
 fn anycast_reply_is_not_reported_as_missing() {
-    let checks = checks(|evidence| {
+    let checks = run_checks(|evidence| {
         evidence.neighbor = "fd00:172:18::".parse().unwrap();
         if let OnWire::Probed(frames) = &mut evidence.wire {
             frames[0].address = evidence.neighbor;
@@ -128,7 +128,7 @@ fn follower_without_binding_needs_reply_path() {
         (Steering::Theirs, Agent::Observing, Outcome::Unknown),
         (Steering::None, Agent::Observing, Outcome::Wrong),
     ] {
-        let checks = checks(|evidence| {
+        let checks = run_checks(|evidence| {
             evidence.reply.steering = steering;
             evidence.agent = agent;
         });
@@ -192,7 +192,7 @@ fn route_check_classifies_addresses_on_recorded_nodes() {
 #[test]
 fn stale_binding_fails_unless_redirected() {
     for (redirected, expected) in [((B, A), Outcome::Ok), ((A, B), Outcome::Wrong)] {
-        let checks = checks(|evidence| {
+        let checks = run_checks(|evidence| {
             evidence.before = [Some(B); 2];
             evidence.after = [Some(B); 2];
             evidence.redirected = [redirected].into();
@@ -203,7 +203,7 @@ fn stale_binding_fails_unless_redirected() {
 
 #[test]
 fn binding_to_physical_mac_of_virtual_router_passes() {
-    let checks = checks(|evidence| {
+    let checks = run_checks(|evidence| {
         evidence.before = [Some(B); 2];
         evidence.after = [Some(A); 2];
         if let OnWire::Probed(frames) = &mut evidence.wire {
@@ -235,7 +235,7 @@ fn mentions(checks: &[Check], outcome: Outcome, text: &str) -> bool {
 #[test]
 fn stale_fdb_entry_is_reported_but_fails_only_if_used() {
     for (is_switched, is_corrected) in [(true, true), (true, false), (false, true)] {
-        let checks = checks(|evidence| {
+        let checks = run_checks(|evidence| {
             let localnet = Some(Arc::clone(&evidence.group.secondary[0].name));
             evidence.egress.is_switched = is_switched;
             if !is_corrected {
@@ -266,7 +266,7 @@ fn advice_matches_address_family() {
         ("172.18.0.9", "arp_notify", "ndisc"),
         ("fd00:172:18::9", "ndisc_notify", "arp"),
     ] {
-        let checks = checks(|evidence| {
+        let checks = run_checks(|evidence| {
             evidence.neighbor = address.parse().unwrap();
             if let OnWire::Probed(frames) = &mut evidence.wire {
                 frames[0].address = evidence.neighbor;
@@ -284,7 +284,7 @@ fn advice_matches_address_family() {
 
 #[test]
 fn advice_points_to_other_program_when_agent_stands_down() {
-    let checks = checks(|evidence| {
+    let checks = run_checks(|evidence| {
         evidence.reply.steering = Steering::None;
         evidence.is_standing_down = true;
     });
@@ -320,7 +320,7 @@ fn local_gateway_advice_uses_per_network_routing_table() {
 
 #[test]
 fn partially_learnt_mac_is_blamed_on_meter() {
-    let checks = checks(|evidence| {
+    let checks = run_checks(|evidence| {
         evidence.before = [Some(B); 2];
         evidence.after = [Some(A); 2];
         evidence.agent = Agent::Observing;

@@ -64,6 +64,7 @@ impl Northbound {
             return no_route();
         };
 
+        // Start at the cluster router, if the network has one, and follow the next hops.
         let is_cluster_router =
             |router: &&Router| router.is_cluster_router && router.network == gateway_router.network;
         let mut router = self
@@ -92,7 +93,7 @@ impl Northbound {
                     } else {
                         hops.into_iter().collect()
                     },
-                    source: self.snat(router, source),
+                    source: self.snat_address(router, source),
                 };
             }
 
@@ -118,7 +119,7 @@ impl Northbound {
         no_route()
     }
 
-    fn snat(&self, router: &Router, source: IpAddr) -> Option<IpAddr> {
+    fn snat_address(&self, router: &Router, source: IpAddr) -> Option<IpAddr> {
         let rules = self
             .routes
             .snat_of(router)
@@ -129,8 +130,8 @@ impl Northbound {
     /// Returns the management port addresses for a gateway router. Router `GR_SUFFIX` corresponds
     /// to port `k8s-SUFFIX`.
     fn management_addresses(&self, gateway: &str) -> &[IpAddr] {
-        let suffix = gateway.strip_prefix(GATEWAY_ROUTER_PREFIX);
-        suffix
+        gateway
+            .strip_prefix(GATEWAY_ROUTER_PREFIX)
             .and_then(|suffix| self.management.get(suffix))
             .map_or(&[], Vec::as_slice)
     }

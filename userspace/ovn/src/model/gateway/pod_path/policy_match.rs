@@ -24,12 +24,12 @@ impl Packet<'_> {
         // Strip comments.
         let mut parts = text.split("/*");
         let first = parts.next().unwrap_or_default();
-        let rest = parts.filter_map(|part| Some(part.split_once("*/")?.1));
+        let rest = parts.filter_map(|part| part.split_once("*/").map(|(_comment, code)| code));
         let text: String = std::iter::once(first).chain(rest).collect();
-        self.expression(&text, sets, MAX_DEPTH)
+        self.evaluate(&text, sets, MAX_DEPTH)
     }
 
-    fn expression(&self, text: &str, sets: &AddressSets, depth: usize) -> Option<bool> {
+    fn evaluate(&self, text: &str, sets: &AddressSets, depth: usize) -> Option<bool> {
         let text = text.trim();
         let depth = depth.checked_sub(1)?;
         // Three-valued logic: `true || unknown` is true, and `false && unknown` is false.
@@ -38,7 +38,7 @@ impl Packet<'_> {
             if operands.len() > 1 {
                 let values: Vec<_> = operands
                     .iter()
-                    .map(|operand| self.expression(operand, sets, depth))
+                    .map(|operand| self.evaluate(operand, sets, depth))
                     .collect();
                 return if values.contains(&Some(short_circuit)) {
                     Some(short_circuit)
@@ -50,18 +50,18 @@ impl Packet<'_> {
             }
         }
         if let Some(negated) = text.strip_prefix('!') {
-            return self.expression(negated, sets, depth).map(|value| !value);
+            return self.evaluate(negated, sets, depth).map(|value| !value);
         }
         match text
             .strip_prefix('(')
             .and_then(|rest| rest.strip_suffix(')'))
         {
-            Some(inner) => self.expression(inner, sets, depth),
-            None => self.comparison(text, sets),
+            Some(inner) => self.evaluate(inner, sets, depth),
+            None => self.evaluate_comparison(text, sets),
         }
     }
 
-    fn comparison(&self, text: &str, sets: &AddressSets) -> Option<bool> {
+    fn evaluate_comparison(&self, text: &str, sets: &AddressSets) -> Option<bool> {
         let family = if self.source.is_ipv4() { "ip4" } else { "ip6" };
         let (field, value, expects_equal) = if let Some((field, value)) = text.split_once("==") {
             (field, value, true)

@@ -7,12 +7,23 @@ use super::{Northbound, Path, policy_match::Packet};
 use crate::model::{
     prefix::Prefix,
     routes::{Exit, Policy, Router, RouterPort},
+    static_route::Route,
 };
 
 // Tie-breakers for routes with the same prefix length. The highest rank wins.
 const CONNECTED_RANK: u8 = 2;
 const DESTINATION_ROUTE_RANK: u8 = 1;
 const SOURCE_ROUTE_RANK: u8 = 0;
+
+/// A connected network or static route that matches a packet.
+struct Candidate<'a> {
+    /// The prefix length, followed by the tie-breaker.
+    rank: (u8, u8),
+    subnet: Option<Prefix>,
+    /// `None` for a connected network.
+    route: Option<&'a Route>,
+    port: Option<&'a RouterPort>,
+}
 
 /// Where a router sends a packet.
 pub(super) struct Forwarding<'a> {
@@ -38,7 +49,7 @@ pub(crate) struct Unused {
 }
 
 impl Unused {
-    fn of(
+    fn new(
         router: &Router,
         rule: &impl ToString,
         next_hop: IpAddr,
@@ -93,7 +104,7 @@ impl Northbound {
             if matches == Some(true) && uncertain_allow.is_none() {
                 unused.extend(policy.next_hops.iter().filter_map(|&hop| {
                     let exit = self.routes.exit_of_policy(router, policy, hop);
-                    Unused::of(router, policy, hop, exit, rerouted.is_some())
+                    Unused::new(router, policy, hop, exit, rerouted.is_some())
                 }));
             }
             let undecided = |policy: &Policy| Path::Undecided {
@@ -146,24 +157,20 @@ impl Northbound {
         packet: &Packet<'_>,
         unused: &mut Vec<Unused>,
     ) -> Result<Forwarding<'a>, Path> {
-        // Each candidate is ((prefix length, tie-breaker), subnet, route, port).
-        let mut best: Vec<_> = self
-            .routes
-            .ports_of(router)
-            .flat_map(|port| {
-                port.networks
-                    .iter()
-                    .filter(|network| network.contains(packet.destination))
-                    .map(move |network| {
-                        (
-                            (network.length, CONNECTED_RANK),
-                            Some(network.network()),
-                            None,
-                            Some(port),
-                        )
-                    })
-            })
-            .collect();
+        let mut candidates = Vec::new();
+        for port in self.routes.ports_of(router) {
+            for network in &port.networks {
+                if network.contains(packet.destination) {
+                    candidates.push(Candidate {
+                        rank: (network.length, CONNECTED_RANK),
+                        subnet: Some(network.network()),
+                        route: None,
+                        port: Some(port),
+                    });
+                }
+            }
+        }
+
         let mut unusable = Vec::new();
         for route in self
             .routes
@@ -179,34 +186,49 @@ impl Northbound {
                 continue;
             };
             let rank = (prefix.length, rank);
-            match self.routes.exit_of_route(router, route) {
-                _ if route.discards => best.push((rank, subnet, Some(route), None)),
-                Exit::Used(port) => best.push((rank, subnet, Some(route), Some(port))),
-                exit => unusable.push((Some(rank), route, exit)),
-            }
+            let port = match self.routes.exit_of_route(router, route) {
+                _ if route.discards => None,
+                Exit::Used(port) => Some(port),
+                exit => {
+                    unusable.push((rank, route, exit));
+                    continue;
+                }
+            };
+            candidates.push(Candidate {
+                rank,
+                subnet,
+                route: Some(route),
+                port,
+            });
         }
 
-        let rank = best.iter().map(|(rank, ..)| *rank).max();
-        best.retain(|(other, ..)| Some(*other) == rank);
-        unusable.retain(|(other, ..)| *other >= rank);
-        unused.extend(unusable.into_iter().filter_map(|(other, route, exit)| {
-            Unused::of(router, route, route.next_hop?, exit, other == rank)
+        let best_rank = candidates.iter().map(|candidate| candidate.rank).max();
+        candidates.retain(|candidate| Some(candidate.rank) == best_rank);
+
+        // Only report unusable routes that would have won or tied.
+        unusable.retain(|(rank, ..)| best_rank.is_none_or(|best| *rank >= best));
+        unused.extend(unusable.into_iter().filter_map(|(rank, route, exit)| {
+            let is_replaced = Some(rank) == best_rank;
+            Unused::new(router, route, route.next_hop?, exit, is_replaced)
         }));
+
         let router = Arc::clone(&router.name);
-        match best.first() {
-            None => Err(Path::NoRoute(router)),
-            Some((_, _, Some(route), _)) if route.discards => {
-                let rule = route.to_string();
-                Err(Path::Dropped { router, rule })
-            }
-            Some((_, subnet, _, port)) => Ok(Forwarding {
-                subnet: *subnet,
-                next_hops: best
-                    .iter()
-                    .filter_map(|(_, _, route, _)| route.as_ref()?.next_hop)
-                    .collect(),
-                port: *port,
-            }),
+        let Some(best) = candidates.first() else {
+            return Err(Path::NoRoute(router));
+        };
+        if let Some(route) = best.route
+            && route.discards
+        {
+            let rule = route.to_string();
+            return Err(Path::Dropped { router, rule });
         }
+        Ok(Forwarding {
+            subnet: best.subnet,
+            next_hops: candidates
+                .iter()
+                .filter_map(|candidate| candidate.route?.next_hop)
+                .collect(),
+            port: best.port,
+        })
     }
 }

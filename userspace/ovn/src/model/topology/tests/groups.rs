@@ -294,15 +294,15 @@ fn external_next_hops_are_on_link_regardless_of_subnet() {
         node.add(Table::StaticRoute, &columns);
     }
     let on_link = only_group(node.topology()).on_link;
-    for (ip, expected) in [
-        ("172.18.0.1", [true, true]),
-        ("169.254.0.4", [true, true]),
-        ("172.18.7.7", [true, false]),
-        ("100.64.0.1", [false, false]),
-        ("8.8.8.8", [false, false]),
+    for (ip, is_on_link, is_next_hop) in [
+        ("172.18.0.1", true, true),
+        ("169.254.0.4", true, true),
+        ("172.18.7.7", true, false),
+        ("100.64.0.1", false, false),
+        ("8.8.8.8", false, false),
     ] {
         let ip = ip.parse().unwrap();
-        let found = [on_link.contains(ip), on_link.is_next_hop(ip)];
-        assert_eq!(found, expected, "{ip}");
+        assert_eq!(on_link.contains(ip), is_on_link, "{ip}");
+        assert_eq!(on_link.is_next_hop(ip), is_next_hop, "{ip}");
     }
 }

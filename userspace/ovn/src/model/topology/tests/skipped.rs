@@ -53,7 +53,7 @@ fn non_gateway_routers_are_skipped() {
             );
         })
     };
-    assert_eq!(with_router("ovn_cluster_router", &[]), [""; 0]);
+    assert_eq!(with_router("ovn_cluster_router", &[]), Vec::<String>::new());
     assert_eq!(
         with_router("some_router", &[("chassis", "chassis-1")]),
         ["some_router: it is on this chassis and its name does not begin with GR_"]

@@ -23,7 +23,7 @@ fn monitored_interfaces(group: &BridgeGroup) -> Vec<&str> {
 }
 
 fn unmonitored_reason(group: &BridgeGroup) -> &str {
-    assert_eq!(monitored_interfaces(group), [""; 0]);
+    assert_eq!(monitored_interfaces(group), Vec::<&str>::new());
     let path = group.uplink_path.as_ref().unwrap();
     path.not_counted.as_deref().unwrap()
 }
