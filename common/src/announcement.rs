@@ -15,14 +15,16 @@ pub(crate) fn announced_elsewhere<F: Frame>(
     policy: &Policy,
 ) -> bool {
     match kind {
-        Kind::ArpRequest | Kind::ArpReply | Kind::ArpAnnouncement => arp(frame, offset, policy),
-        Kind::NeighborAdvertisement => advertisement(frame, offset, policy),
+        Kind::ArpRequest | Kind::ArpReply | Kind::ArpAnnouncement => {
+            arp_claims_node_address(frame, offset, policy)
+        }
+        Kind::NeighborAdvertisement => na_claims_node_address(frame, offset, policy),
         _ => false,
     }
 }
 
 #[inline(always)]
-fn arp<F: Frame>(frame: &F, offset: usize, policy: &Policy) -> bool {
+fn arp_claims_node_address<F: Frame>(frame: &F, offset: usize, policy: &Policy) -> bool {
     let Some([m0, m1, m2, m3, m4, m5, s0, s1, s2, s3]) =
         frame.load_computed(offset + wire::ARP_SENDER)
     else {
@@ -35,7 +37,7 @@ fn arp<F: Frame>(frame: &F, offset: usize, policy: &Policy) -> bool {
 }
 
 #[inline(always)]
-fn advertisement<F: Frame>(frame: &F, offset: usize, policy: &Policy) -> bool {
+fn na_claims_node_address<F: Frame>(frame: &F, offset: usize, policy: &Policy) -> bool {
     let [first, second] = policy.node_addresses.ipv6;
     let target = offset + wire::NDP_TARGET;
     if !matches_address(frame, target, first) && !matches_address(frame, target, second) {

@@ -21,11 +21,15 @@ pub(crate) fn read<F: Frame>(frame: &F, offset: usize, notes: &mut Notes) -> Kin
         }
         return Kind::ArpOther;
     };
+
+    // Hardware type, protocol type, the two address lengths, and the opcode.
     let [h0, h1, p0, p1, hlen, plen, op0, op1, addresses @ ..] = body;
     if !is_ethernet_and_ipv4([h0, h1, p0, p1, hlen, plen]) {
         *notes |= Notes::ODD_ARP_SIZES;
         return Kind::ArpOther;
     }
+
+    // Sender MAC, sender IP, target MAC (unused) and target IP.
     let [
         m0,
         m1,

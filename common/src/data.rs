@@ -105,7 +105,7 @@ pub fn attempt<F: Frame>(frame: &F) -> Option<[u8; 16]> {
 #[doc(hidden)]
 #[inline(always)]
 pub fn attempted<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
-    let packet = Transport::of(frame)?;
+    let packet = Transport::parse(frame)?;
     let port = if packet.protocol == PROTOCOL_TCP {
         if packet.tcp_flags(frame)? & (TCP_SYN | TCP_ACK) != TCP_SYN {
             return None;
@@ -122,7 +122,7 @@ pub fn attempted<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
 #[doc(hidden)]
 #[inline(always)]
 pub fn answer<F: Frame>(frame: &F) -> Option<Service> {
-    let packet = Transport::of(frame)?;
+    let packet = Transport::parse(frame)?;
     let port = if packet.protocol == PROTOCOL_TCP {
         let flags = packet.tcp_flags(frame)?;
         if flags & TCP_ACK == 0 || flags & (TCP_SYN | TCP_RST) == 0 {
@@ -147,12 +147,12 @@ struct Transport {
 
 impl Transport {
     #[inline(always)]
-    fn of<F: Frame>(frame: &F) -> Option<Self> {
+    fn parse<F: Frame>(frame: &F) -> Option<Self> {
         match header(frame)? {
             (wire::ETHERTYPE_IPV4, ip) => {
                 let [version, _, _, _, _, _, high, low, _, protocol] = frame.load(ip)?;
-                let is_first = u16::from_be_bytes([high, low]) & IPV4_FRAGMENT_OFFSET == 0;
-                if version != IPV4_PLAIN || !is_first {
+                let is_first_fragment = u16::from_be_bytes([high, low]) & IPV4_FRAGMENT_OFFSET == 0;
+                if version != IPV4_PLAIN || !is_first_fragment {
                     return None;
                 }
                 Some(Self {
@@ -208,6 +208,7 @@ impl Transport {
         };
         // Addition is commutative, so both directions produce the same ID.
         let hosts = hash(self.source).wrapping_add(hash(self.destination));
+        // ICMP echo uses a number outside the port range.
         let number = port.map_or(1 << 16, |port| u16::from_le_bytes(port).into());
         Service {
             id: mix(hosts ^ number),

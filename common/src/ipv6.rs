@@ -30,7 +30,7 @@ pub(crate) fn read<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -
             // (RFC 6980).
             if length > 0
                 && let Some([kind]) = frame.load_computed(icmpv6)
-                && !matches!(ndp(kind).0, Kind::NotNeighbour)
+                && !matches!(ndp_kind_and_len(kind).0, Kind::NotNeighbour)
             {
                 *notes |= Notes::FRAGMENTED_NDP;
             }
@@ -42,6 +42,7 @@ pub(crate) fn read<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -
     } else {
         return Kind::NotNeighbour;
     };
+
     let Some(message) = message else {
         *notes |= Notes::TRUNCATED;
         return Kind::NotNeighbour;
@@ -93,6 +94,8 @@ fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes)
             return None;
         };
         let length = usize::from(length);
+        // AH measures its length in 4-byte units and the others in 8-byte units. Both exclude the
+        // first 8 bytes.
         offset += match next {
             wire::NEXT_FRAGMENT => {
                 *notes |= Notes::FRAGMENTED;
@@ -121,7 +124,7 @@ fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes)
 
 /// The NDP kind of an ICMPv6 type, and the length in bytes of its fixed part (RFC 4861, 4).
 #[inline(always)]
-const fn ndp(icmpv6_type: u8) -> (Kind, usize) {
+const fn ndp_kind_and_len(icmpv6_type: u8) -> (Kind, usize) {
     match icmpv6_type {
         wire::ICMPV6_ROUTER_SOLICITATION => (Kind::RouterSolicitation, 8),
         wire::ICMPV6_ROUTER_ADVERTISEMENT => (Kind::RouterAdvertisement, 16),
@@ -156,7 +159,7 @@ impl Message {
         load_byte: impl Fn(usize) -> Option<[u8; 1]>,
     ) -> Option<Self> {
         let [kind, code, ..] = start?;
-        let (kind, fixed_len) = ndp(kind);
+        let (kind, fixed_len) = ndp_kind_and_len(kind);
         let is_complete =
             fixed_len == 0 || (length >= fixed_len && load_byte(fixed_len - 1).is_some());
         let has_target = matches!(

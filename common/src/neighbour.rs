@@ -95,12 +95,12 @@ impl Recognised {
             }
             _ => (wire::NDP_ROUTER_ADVERTISEMENT, wire::NDP_SOURCE_LINK_LAYER),
         };
-        let address = match self.kind {
+        let address_offset = match self.kind {
             Kind::NeighborAdvertisement => self.message + wire::NDP_TARGET,
-            _ => self.ipv6_source(frame)?,
+            _ => self.ipv6_source_offset(frame)?,
         };
-        let address = reject_ipv4_mapped(frame.load_computed(address)?)?;
-        let mac = link_layer(frame, self.message + length, option)?;
+        let address = reject_ipv4_mapped(frame.load_computed(address_offset)?)?;
+        let mac = link_layer_address(frame, self.message + length, option)?;
         Some(Sender { address, mac, act })
     }
 
@@ -114,7 +114,7 @@ impl Recognised {
 
     /// The offset of the IPv6 source address, if the message directly follows the IPv6 header.
     #[inline(always)]
-    fn ipv6_source<F: Frame>(&self, frame: &F) -> Option<usize> {
+    fn ipv6_source_offset<F: Frame>(&self, frame: &F) -> Option<usize> {
         let header = self.message.checked_sub(wire::IPV6_HEADER)?;
         let [next] = frame.load_computed(header + wire::IPV6_NEXT_HEADER)?;
         if next == wire::NEXT_ICMPV6 {
@@ -139,7 +139,7 @@ impl Recognised {
 /// The MAC address that a receiver learns (RFC 4861, 7.2.3 and 7.2.5): from the option at `offset`
 /// if its type is `option`, or else the Ethernet source.
 #[inline(always)]
-fn link_layer<F: Frame>(frame: &F, offset: usize, option: u8) -> Option<[u8; 6]> {
+fn link_layer_address<F: Frame>(frame: &F, offset: usize, option: u8) -> Option<[u8; 6]> {
     match frame.load_computed(offset) {
         Some([kind, 1, m0, m1, m2, m3, m4, m5]) if kind == option => Some([m0, m1, m2, m3, m4, m5]),
         _ => ethernet::source(frame),

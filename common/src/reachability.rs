@@ -249,6 +249,7 @@ impl Addresses {
     pub fn of<F: Frame>(frame: &F) -> Option<Self> {
         match data::header(frame)? {
             (wire::ETHERTYPE_IPV4, ip) => {
+                // One load fetches the source (low half) and the destination (high half).
                 let both = u64::from_le_bytes(frame.load(ip + data::IPV4_SOURCE)?);
                 Some(Self {
                     source: [0, both << 32 | MAPPED],

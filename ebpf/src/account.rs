@@ -158,5 +158,5 @@ pub fn count_request(interface_index: u32, vlan: u16, target: [u8; 16], now: u64
         requests: 1,
         last_seen_ns: now,
     };
-    let _made_by_another_cpu = REQUESTS.insert(key, first, u64::from(BPF_NOEXIST));
+    let _already_inserted = REQUESTS.insert(key, first, u64::from(BPF_NOEXIST));
 }

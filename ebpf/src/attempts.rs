@@ -44,7 +44,7 @@ static SILENT: Array<u64, SILENT_SLOTS> = Array::new();
 static mut AWAITED: [u16; 1 << 16] = [0; 1 << 16];
 
 #[inline(always)]
-fn samples([.., low, high]: [u8; 6]) -> *mut u16 {
+fn samples_left_ptr([.., low, high]: [u8; 6]) -> *mut u16 {
     let index = usize::from(u16::from_le_bytes([low, high]));
     (&raw mut AWAITED).cast::<u16>().wrapping_add(index)
 }
@@ -55,7 +55,7 @@ fn samples([.., low, high]: [u8; 6]) -> *mut u16 {
 #[must_use]
 pub fn is_awaited(mac: [u8; 6]) -> bool {
     // SAFETY: every `u16` index is in bounds.
-    unsafe { samples(mac).read_volatile() != 0 }
+    unsafe { samples_left_ptr(mac).read_volatile() != 0 }
 }
 
 /// Records an outgoing SYN or echo request. The caller must check the interface, source MAC and
@@ -78,8 +78,10 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     };
     // SAFETY: this helper takes no arguments.
     let now = unsafe { bpf_ktime_get_coarse_ns() };
+
+    // Claim the slot, and restart the count after a pause or a change of MAC.
     let is_waiting = slot.count > 0 && now.saturating_sub(slot.last_ns) < ATTEMPT_PAUSE_NS;
-    if !is_same(slot.address, address) {
+    if !is_same_address(slot.address, address) {
         if is_waiting {
             return None;
         }
@@ -89,6 +91,7 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
         (slot.mac, slot.count, slot.first_ns) = (mac, 0, now);
         (expected.count, expected.echoes) = (0, 0);
     }
+
     slot.count = slot.count.saturating_add(1);
     slot.last_ns = now;
     expected.echoes = expected.echoes.saturating_add(service.is_echo.into());
@@ -96,6 +99,8 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     if answered.id == service.id {
         expect_answer(answered, expected, now);
     }
+
+    // Inspect the next packets from the MAC that is expected to reply.
     let sender = if mac_number(slot.answered_by) == 0 {
         mac
     } else {
@@ -104,9 +109,9 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     // SAFETY: as in `is_awaited`.
     unsafe {
         if slot.count > 1 {
-            samples(sender).write_volatile(SAMPLES);
+            samples_left_ptr(sender).write_volatile(SAMPLES);
         } else if !is_awaited(sender) {
-            samples(sender).write_volatile(1);
+            samples_left_ptr(sender).write_volatile(1);
         }
     }
     // SAFETY: as for the other maps.
@@ -137,6 +142,8 @@ fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
 
 /// Records that a unicast IP packet's source is alive, and which service has answered. For uplink
 /// ingress only.
+///
+/// Returns `Some` if the packet was recorded as the answer to an attempt.
 #[inline(always)]
 pub fn received<F: Frame>(frame: &F) -> Option<()> {
     let [destination, _, _, _, _, _, mac @ ..]: [u8; 12] = frame.load(0)?;
@@ -147,9 +154,9 @@ pub fn received<F: Frame>(frame: &F) -> Option<()> {
     let address = data::source(frame)?;
     // SAFETY: as in `is_awaited`.
     unsafe {
-        let left = samples(mac).read_volatile();
+        let left = samples_left_ptr(mac).read_volatile();
         if left > 0 {
-            samples(mac).write_volatile(left - 1);
+            samples_left_ptr(mac).write_volatile(left - 1);
         }
     }
     // SAFETY: as in `sent`.
@@ -159,7 +166,7 @@ pub fn received<F: Frame>(frame: &F) -> Option<()> {
     }
     // SAFETY: as in `sent`.
     let slot = unsafe { &mut *ATTEMPTS.get_ptr_mut(attempts_slot(address))? };
-    if !is_same(slot.address, address) {
+    if !is_same_address(slot.address, address) {
         return None;
     }
     // SAFETY: as in `sent`.
@@ -169,6 +176,7 @@ pub fn received<F: Frame>(frame: &F) -> Option<()> {
         // SAFETY: this helper takes no arguments.
         expected.packet_ns = unsafe { bpf_ktime_get_coarse_ns() };
     }
+
     let id = data::answer(frame)?.id;
     // SAFETY: as in `sent`.
     let answered = unsafe { &mut *ANSWERED.get_ptr_mut(answered_slot(id))? };
@@ -182,6 +190,6 @@ pub fn received<F: Frame>(frame: &F) -> Option<()> {
 }
 
 #[inline(always)]
-const fn is_same(one: [u8; 16], other: [u8; 16]) -> bool {
+const fn is_same_address(one: [u8; 16], other: [u8; 16]) -> bool {
     u128::from_ne_bytes(one) == u128::from_ne_bytes(other)
 }

@@ -14,6 +14,9 @@ use neighsteer_common::{
 
 use crate::packet::Context;
 
+/// A rate-limit window lasts `1 << WINDOW_SHIFT` ns, which is about a second.
+const WINDOW_SHIFT: u32 = 30;
+
 // libbpf rejects ring buffers with a non-zero value size, so `report` supplies the entry type
 // instead.
 #[btf_map]
@@ -31,8 +34,8 @@ pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict, n
     };
     // SAFETY: the value is per-CPU, and no other program runs on this CPU while we use it.
     let budget = unsafe { &mut *budget };
-    if budget.second != now >> 30 {
-        budget.second = now >> 30;
+    if budget.second != now >> WINDOW_SHIFT {
+        budget.second = now >> WINDOW_SHIFT;
         budget.left = EVENTS_A_SECOND;
     }
     if budget.left == 0 {

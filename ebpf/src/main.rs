@@ -26,6 +26,8 @@ use neighsteer_ebpf::{
     settings::settings,
 };
 
+const SOURCE_MAC_OFFSET: usize = 6;
+
 #[unsafe(no_mangle)]
 #[unsafe(link_section = "license")]
 static LICENSE: [u8; 13] = neighsteer_ebpf::LICENSE;
@@ -129,27 +131,30 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
         verdict.decision = Decision::Undecided;
     }
     let (verdict, is_leaving) = forget_reasons(verdict, is_leaving)?;
+
     let interface_index = context.interface_index();
+    // The setting is the direction of received frames, so flip it for transmitted ones.
     let direction = Direction::from_number(settings.direction ^ u8::from(is_leaving))?;
-    let is_odd = verdict.notes.intersects(Notes::INVALID | Notes::SUSPICIOUS);
+    let failed_check = verdict.notes.intersects(Notes::INVALID | Notes::SUSPICIOUS);
     // SAFETY: this helper takes no arguments.
     let now = unsafe { bpf_ktime_get_coarse_ns() };
     if recognised.is_neighbour() {
         account::count(interface_index, direction, verdict, context.length(), now);
     }
-    let mut is_of_note = is_odd;
+
+    let mut should_report = failed_check;
     // A frame that leaves by a port other than the uplink was already seen at its ingress port.
-    let is_new = u8::from(!is_leaving) | settings.policy_set != 0;
+    let is_first_sighting = u8::from(!is_leaving) | settings.policy_set != 0;
     // Routers don't learn from frames that are invalid or addressed to other hosts.
-    if is_new
+    if is_first_sighting
         && !verdict.is_invalid()
         && !matches!(verdict.decision, Decision::Normal)
         && let Some(sender) = recognised.sender(&frame)
     {
         let vlan = recognised.vlan(&frame);
-        let source = frame.load(6).map_or(0, mac_number);
+        let source = frame.load(SOURCE_MAC_OFFSET).map_or(0, mac_number);
         let is_proxied = source != mac_number(sender.mac);
-        is_of_note |=
+        should_report |=
             account::count_sender(interface_index, direction, vlan, &sender, is_proxied, now);
         // Skip localnet pods, which use their own MACs.
         if is_leaving
@@ -166,12 +171,13 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
             mac_changes::note(context, verdict, vlan, &sender);
         }
     }
-    if is_new && is_of_note {
+    if is_first_sighting && should_report {
         events::report(context, direction, verdict, now);
     }
+
     let is_dropped =
         settings.validate == Validate::Drop as u8 && verdict.is_invalid() && !is_leaving;
-    if settings.validate != Validate::Off as u8 && is_odd {
+    if settings.validate != Validate::Off as u8 && failed_check {
         account::count_failed(interface_index, direction, verdict.notes, is_dropped);
     }
     Some(Classified {
@@ -183,6 +189,8 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
 
 /// Passes uplink traffic other than ARP and NDP to [`attempts`]. Outgoing frames are only included
 /// if they are sent from the bridge MAC on the gateway VLAN.
+///
+/// Returns `Some` if the frame was recorded as an attempt or an answer.
 #[inline(always)]
 fn note_data(context: &TcContext) -> Option<()> {
     let settings = settings();
@@ -193,7 +201,7 @@ fn note_data(context: &TcContext) -> Option<()> {
     if !context.is_leaving() {
         return attempts::received(&frame);
     }
-    if mac_number(frame.load(6)?) != mac_number(settings.bridge_mac) {
+    if mac_number(frame.load(SOURCE_MAC_OFFSET)?) != mac_number(settings.bridge_mac) {
         return None;
     }
     // The host's VLAN interfaces on the uplink have that MAC too, and their packets bypass the

@@ -215,12 +215,12 @@ impl<C: Context> Frame for Walked<'_, C> {
     fn load_computed<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
         // SAFETY: this points to a local. The volatile read stops the compiler from optimising away
         // the mask, which the verifier needs.
-        let near = unsafe { ptr::read_volatile(&raw const offset) } & 0xff;
+        let bounded_offset = unsafe { ptr::read_volatile(&raw const offset) } & 0xff;
         let (start, end) = self.0.linear();
-        let from = start + near;
+        let from = start + bounded_offset;
         // Check at least two bytes. A one-byte check compiles to `from >= end`, from which the
         // Linux 6.1 verifier cannot derive a bound.
-        if near != offset || from + N.max(2) > end {
+        if bounded_offset != offset || from + N.max(2) > end {
             return Packet(self.0).load_computed(offset);
         }
         // SAFETY: the range is checked against `end`, and the read does not assume alignment.

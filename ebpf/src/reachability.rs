@@ -36,15 +36,19 @@ static PATH_REPORTS: RingBuf<[u8; 0], PATH_REPORTS_BYTES> = RingBuf::new();
 ///
 /// The direction is derived from the MACs, because a hairpinned packet looks like an incoming one
 /// at egress.
+///
+/// Returns `None` if the packet is not tracked.
 #[inline(always)]
 pub fn note_packet<F: Frame>(frame: &F, is_attempt: bool) -> Option<()> {
     let scope = PATH_SCOPE.get(0).filter(|scope| scope.seed != 0)?;
     let (bridge_mac, vlan) = mac_and_vlan();
+    // Load each MAC as an 8-byte word, and shift out the two bytes that belong to the other MAC.
     let destination_mac = u64::from_le_bytes(frame.load(0)?) << 16 >> 16;
     let source_mac = u64::from_le_bytes(frame.load(4)?) >> 16;
     if !data::is_on_vlan(frame, vlan) {
         return None;
     }
+
     let packet = Addresses::of(frame)?;
     let is_sent = destination_mac != bridge_mac;
     let (local, mut remote, mac) = if !is_sent {
@@ -62,6 +66,7 @@ pub fn note_packet<F: Frame>(frame: &F, is_attempt: bool) -> Option<()> {
     if !subnet.contains(remote) {
         remote = packet.unspecified();
     }
+
     let unanswered = |kind| Report {
         remote,
         local,
@@ -105,6 +110,8 @@ fn note_path(key: PathKey, is_sent: bool, is_attempt: bool) -> bool {
 
 /// Reports a reply or announcement for an address that the agent is probing. The frame must be
 /// valid and received on the uplink, on the gateway VLAN.
+///
+/// Returns `None` if nothing was reported.
 #[inline(always)]
 pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
     let kind = match (kind, sender.act) {
@@ -113,7 +120,7 @@ pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
         _ => return None,
     };
     // SAFETY: map values remain valid while the program runs.
-    let probed = unsafe { *PROBED.get_ptr_mut(sender.address)? };
+    let probed_mac = unsafe { *PROBED.get_ptr_mut(sender.address)? };
     let mac = mac_number(sender.mac);
     let reply = Report {
         remote: address(sender.address),
@@ -121,11 +128,13 @@ pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
         mac,
         kind,
     };
-    report(reply, mac == probed)
+    report(reply, mac == probed_mac)
 }
 
 /// Queues a report. Half of the ring buffer is reserved for replies from probed MACs, so that a
 /// flood cannot make a live MAC appear silent.
+///
+/// Returns `None` if the report was dropped.
 #[inline(always)]
 fn report(report: Report, is_from_probed_mac: bool) -> Option<()> {
     let ring = ptr::from_ref(&PATH_REPORTS).cast_mut().cast();

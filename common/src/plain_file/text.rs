@@ -7,6 +7,10 @@ use std::{
     io::{self, BufRead},
 };
 
+const LF: u16 = 0x0a;
+const CR: u16 = 0x0d;
+const BYTE_ORDER_MARK: u16 = 0xfeff;
+
 /// The Windows-1252 characters in 0x80..0xa0, the only range that differs from Latin-1.
 const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
@@ -75,7 +79,7 @@ impl Encoding {
             }
             (_, (units, [])) => {
                 let units = units.iter().map(|unit| self.unit(*unit));
-                let text = char::decode_utf16(units.skip_while(|unit| *unit == 0xfeff));
+                let text = char::decode_utf16(units.skip_while(|unit| *unit == BYTE_ORDER_MARK));
                 let text: Result<_, _> = text.collect();
                 text.map_err(|_| TextError::InvalidUtf16)?
             }
@@ -150,6 +154,7 @@ impl<R: BufRead> Lines<R> {
     /// # Errors
     /// If the input cannot be read, or is not text ([`io::ErrorKind::InvalidData`]).
     pub fn next_line(&mut self) -> io::Result<Option<Line>> {
+        // A code unit is one byte, or two in UTF-16.
         let width = 1 + usize::from(self.encoding != Encoding::Bytes);
         let mut line = Vec::new();
         let mut units = 0_usize;
@@ -169,10 +174,10 @@ impl<R: BufRead> Lines<R> {
                 read => read?,
             }
             let character = self.encoding.unit(unit);
-            let after_cr = std::mem::replace(&mut self.after_cr, character == 0x0d);
+            let after_cr = std::mem::replace(&mut self.after_cr, character == CR);
             match character {
-                0x0a if after_cr => continue,
-                0x0a | 0x0d => break,
+                LF if after_cr => continue,
+                LF | CR => break,
                 0 => return Err(TextError::Binary.into()),
                 _ if units < self.max_units => line.extend_from_slice(unit.split_at(width).0),
                 _ => {}

@@ -11,13 +11,13 @@ fn opcode_and_addresses_determine_kind() {
     let node = [172, 18, 0, 3];
     let other = [172, 18, 0, 1];
     for (operation, sender, target, kind) in [
-        (1, other, node, Kind::ArpRequest),
-        (2, other, node, Kind::ArpReply),
-        (1, [0; 4], node, Kind::ArpProbe),
-        (1, [0; 4], [0; 4], Kind::ArpProbe),
-        (1, other, other, Kind::ArpAnnouncement),
-        (2, other, other, Kind::ArpAnnouncement),
-        (2, [0; 4], [0; 4], Kind::ArpReply),
+        (REQUEST, other, node, Kind::ArpRequest),
+        (REPLY, other, node, Kind::ArpReply),
+        (REQUEST, [0; 4], node, Kind::ArpProbe),
+        (REQUEST, [0; 4], [0; 4], Kind::ArpProbe),
+        (REQUEST, other, other, Kind::ArpAnnouncement),
+        (REPLY, other, other, Kind::ArpAnnouncement),
+        (REPLY, [0; 4], [0; 4], Kind::ArpReply),
         (3, other, node, Kind::ArpOther),
         (0x0101, other, node, Kind::ArpOther),
     ] {

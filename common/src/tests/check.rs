@@ -57,19 +57,19 @@ fn each_note_increments_only_its_own_counter() {
 fn multicast_target_is_invalid_in_ns_and_na() {
     let mut group = NODE_IPV6;
     group[0] = 0xff;
-    for kind in [135, 136] {
-        let verdict = ndp(&ipv6_packet(58, &ndp_message(kind, group, &[])));
+    for kind in [NS, NA] {
+        let verdict = ndp(&ipv6_packet(ICMPV6, &ndp_message(kind, group, &[])));
         assert_eq!(verdict.notes, Notes::MULTICAST_TARGET, "{kind}");
         assert!(verdict.is_invalid());
-        let verdict = ndp(&ipv6_packet(58, &ndp_message(kind, NODE_IPV6, &[])));
+        let verdict = ndp(&ipv6_packet(ICMPV6, &ndp_message(kind, NODE_IPV6, &[])));
         assert!(verdict.notes.is_empty(), "{kind}");
         // The target of a message that is too short is not checked.
-        let verdict = ndp(&ipv6_packet(58, &ndp_message(kind, group, &[])[..23]));
+        let verdict = ndp(&ipv6_packet(ICMPV6, &ndp_message(kind, group, &[])[..23]));
         assert_eq!(verdict.notes, Notes::TOO_SHORT, "{kind}");
     }
     // At that offset, an RA has its reachable time, and a Redirect has a target with other rules.
-    for kind in [134, 137] {
-        let verdict = ndp(&ipv6_packet(58, &ndp_message(kind, group, &[0; 16])));
+    for kind in [RA, REDIRECT] {
+        let verdict = ndp(&ipv6_packet(ICMPV6, &ndp_message(kind, group, &[0; 16])));
         assert!(verdict.notes.is_empty(), "{kind}");
     }
 }
@@ -82,27 +82,33 @@ fn only_first_and_atomic_ndp_fragments_are_invalid() {
         ndp(&ipv6_packet(wire::NEXT_FRAGMENT, &payload))
     };
     let ndp_inside = Notes::FRAGMENTED | Notes::FRAGMENTED_NDP;
-    for kind in 133..=137 {
+    for kind in RS..=REDIRECT {
         for offset_and_flags in [0, 1, 6] {
-            let verdict = fragment(58, offset_and_flags, &icmpv6(kind, 24));
+            let verdict = fragment(ICMPV6, offset_and_flags, &icmpv6(kind, 24));
             assert_eq!(verdict.notes, ndp_inside, "{kind} {offset_and_flags:#x}");
             assert_eq!(verdict.kind, Kind::NotNeighbour, "not NDP for the flows");
             assert!(verdict.is_invalid());
         }
-        assert_eq!(fragment(58, 0, &[kind]).notes, ndp_inside, "one byte");
+        assert_eq!(fragment(ICMPV6, 0, &[kind]).notes, ndp_inside, "one byte");
         for offset_and_flags in [8, 9, 0xfff8] {
-            let verdict = fragment(58, offset_and_flags, &icmpv6(kind, 24));
+            let verdict = fragment(ICMPV6, offset_and_flags, &icmpv6(kind, 24));
             assert_eq!(verdict.notes, Notes::FRAGMENTED, "{offset_and_flags:#x}");
         }
     }
-    for (next, rest) in [(58, 128), (58, 132), (58, 138), (6, 136), (17, 136)] {
+    for (next, rest) in [
+        (ICMPV6, 128),
+        (ICMPV6, 132),
+        (ICMPV6, 138),
+        (TCP, NA),
+        (UDP, NA),
+    ] {
         let verdict = fragment(next, 1, &icmpv6(rest, 24));
         assert_eq!(verdict.notes, Notes::FRAGMENTED, "{next} {rest}");
     }
-    let options = join(&[&[58, 0, 1, 4, 0, 0, 0, 0], &icmpv6(136, 24)]);
+    let options = join(&[&[ICMPV6, 0, 1, 4, 0, 0, 0, 0], &icmpv6(NA, 24)]);
     let verdict = fragment(wire::NEXT_DESTINATION, 1, &options);
     assert_eq!(verdict.notes, ndp_inside, "behind options");
-    let nested_fragment = join(&[&[58, 0, 0, 1, 0, 0, 0, 8], &icmpv6(136, 24)]);
+    let nested_fragment = join(&[&[ICMPV6, 0, 0, 1, 0, 0, 0, 8], &icmpv6(NA, 24)]);
     let verdict = fragment(wire::NEXT_FRAGMENT, 0, &nested_fragment);
     assert_eq!(verdict.notes, ndp_inside, "two fragment headers");
     let verdict = fragment(wire::NEXT_DESTINATION, 1, &options[..1]);
@@ -111,8 +117,8 @@ fn only_first_and_atomic_ndp_fragments_are_invalid() {
 
 #[test]
 fn padding_is_not_mistaken_for_fragmented_ndp() {
-    let mut packet = ipv6_packet(wire::NEXT_FRAGMENT, &[58, 0, 0, 0, 0, 0, 0, 7]);
-    packet.extend([136; 24]);
+    let mut packet = ipv6_packet(wire::NEXT_FRAGMENT, &[ICMPV6, 0, 0, 0, 0, 0, 0, 7]);
+    packet.extend([NA; 24]);
     assert_eq!(ndp(&packet).notes, Notes::FRAGMENTED);
 }
 
@@ -140,23 +146,23 @@ fn foreign_arp_for_node_address_is_flagged() {
             join(&[&destination, &SENDER, ARP_TYPE, &body])
         };
         for (operation, sender, target, expected) in [
-            (1, NODE_IPV4, other, true),
-            (1, NODE_IPV4, NODE_IPV4, true),
-            (2, NODE_IPV4, other, true),
-            (1, other, NODE_IPV4, false),
-            (2, other, NODE_IPV4, false),
+            (REQUEST, NODE_IPV4, other, true),
+            (REQUEST, NODE_IPV4, NODE_IPV4, true),
+            (REPLY, NODE_IPV4, other, true),
+            (REQUEST, other, NODE_IPV4, false),
+            (REPLY, other, NODE_IPV4, false),
             // A probe checks whether the address is in use, and claims nothing.
-            (1, [0; 4], NODE_IPV4, false),
+            (REQUEST, [0; 4], NODE_IPV4, false),
         ] {
             let frame = arp(operation, sender, target);
             assert_eq!(is_announced(&frame, &node_policy), expected, "{frame:02x?}");
             assert!(!is_announced(&frame, &policy(None)), "no address is known");
         }
-        let mut ours = arp(2, NODE_IPV4, other);
-        ours[22..28].copy_from_slice(&BRIDGE);
+        let mut ours = arp(REPLY, NODE_IPV4, other);
+        ours[22..28].copy_from_slice(&BRIDGE); // ARP sender MAC
         assert!(!is_announced(&ours, &node_policy), "the bridge itself");
         let empty_policy = policy(None);
-        assert!(!is_announced(&arp(2, [0; 4], other), &empty_policy));
+        assert!(!is_announced(&arp(REPLY, [0; 4], other), &empty_policy));
     }
 }
 
@@ -164,7 +170,7 @@ fn foreign_arp_for_node_address_is_flagged() {
 fn foreign_na_for_node_address_is_flagged() {
     let node_policy = policy_with_addresses(None);
     let advertisement = |source: [u8; 6], target, options: &[u8]| {
-        let packet = ipv6_packet(58, &ndp_message(136, target, options));
+        let packet = ipv6_packet(ICMPV6, &ndp_message(NA, target, options));
         join(&[&ALL_NODES, &source, IPV6_TYPE, &packet])
     };
     let option = |mac: [u8; 6]| join(&[&[2, 1], &mac]);
@@ -181,8 +187,8 @@ fn foreign_na_for_node_address_is_flagged() {
         assert_eq!(is_announced(&frame, &node_policy), expected, "{frame:02x?}");
         assert!(!is_announced(&frame, &policy(None)));
     }
-    for kind in [133, 134, 135, 137] {
-        let packet = ipv6_packet(58, &ndp_message(kind, NODE_IPV6, &[0; 16]));
+    for kind in [RS, RA, NS, REDIRECT] {
+        let packet = ipv6_packet(ICMPV6, &ndp_message(kind, NODE_IPV6, &[0; 16]));
         let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &packet]);
         assert!(
             !is_announced(&frame, &node_policy),
@@ -192,8 +198,8 @@ fn foreign_na_for_node_address_is_flagged() {
     let after_options = ipv6_packet(
         wire::NEXT_DESTINATION,
         &join(&[
-            &[58, 0, 1, 4, 0, 0, 0, 0],
-            &ndp_message(136, NODE_IPV6, &[]),
+            &[ICMPV6, 0, 1, 4, 0, 0, 0, 0],
+            &ndp_message(NA, NODE_IPV6, &[]),
         ]),
     );
     let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &after_options]);
@@ -202,7 +208,7 @@ fn foreign_na_for_node_address_is_flagged() {
 
 #[test]
 fn node_address_check_applies_only_to_gateway_vlan() {
-    let body = arp_body(2, NODE_IPV4, [172, 18, 0, 1]);
+    let body = arp_body(REPLY, NODE_IPV4, [172, 18, 0, 1]);
     for (tags, without_vlan, with_vlan) in [
         (&[][..], true, false),
         (&[0x81, 0, 0, 0], true, false),

@@ -1,6 +1,40 @@
 //! Tests for recognising connection attempts, their replies and bulk traffic in IP packets.
 
+use super::{ESP, ICMP, ICMPV6, TCP, UDP};
 use crate::{Bytes, OuterTag, data};
+
+// TCP flags.
+const SYN: u8 = 0x02;
+const RST: u8 = 0x04;
+const ACK: u8 = 0x10;
+const ECN_SETUP: u8 = 0xc0;
+
+/// A test host, numbered by the last byte of its address.
+#[derive(Debug, PartialEq)]
+struct Host {
+    is_ipv6: bool,
+    number: u8,
+}
+
+impl Host {
+    fn from_address(address: [u8; 16]) -> Self {
+        // IPv4 is mapped to `::ffff:a.b.c.d`.
+        let [.., mapped_marker, _, _, _, number] = address;
+        Self {
+            is_ipv6: mapped_marker != 0xff,
+            number,
+        }
+    }
+}
+
+/// Returns the family's ICMP protocol number, echo request type and echo reply type.
+fn echo_numbers(is_ipv6: bool) -> (u8, u8, u8) {
+    if is_ipv6 {
+        (ICMPV6, 128, 129)
+    } else {
+        (ICMP, 8, 0)
+    }
+}
 
 /// An IP packet from host 1 to host 2.
 fn packet(is_ipv6: bool, is_tagged: bool, protocol: u8, body: &[u8]) -> Vec<u8> {
@@ -23,35 +57,41 @@ fn packet(is_ipv6: bool, is_tagged: bool, protocol: u8, body: &[u8]) -> Vec<u8> 
 fn only_syn_and_echo_request_are_attempts() {
     let tcp = |flags| [[0; 13].as_slice(), &[flags, 0]].concat();
     for (is_ipv6, is_tagged) in [(false, false), (false, true), (true, false), (true, true)] {
-        let (icmp, request, reply) = if is_ipv6 { (58, 128, 129) } else { (1, 8, 0) };
+        let (icmp, request, reply) = echo_numbers(is_ipv6);
         for (protocol, body, is_attempt) in [
-            (6, tcp(0x02), true),
-            (6, tcp(0xc2), true),
-            (6, tcp(0x12), false),
-            (6, tcp(0x10), false),
-            (6, vec![2; 13], false),
-            (17, tcp(0x02), false),
+            (TCP, tcp(SYN), true),
+            (TCP, tcp(SYN | ECN_SETUP), true),
+            (TCP, tcp(SYN | ACK), false),
+            (TCP, tcp(ACK), false),
+            (TCP, vec![2; 13], false),
+            (UDP, tcp(SYN), false),
             (icmp, vec![request, 0], true),
             (icmp, vec![reply, 0], false),
         ] {
             let frame = packet(is_ipv6, is_tagged, protocol, &body);
             let bytes = Bytes::from(frame.as_slice());
-            let host =
-                |address: Option<[u8; 16]>| address.map(|bytes| (bytes[11] == 0xff, bytes[15]));
+
             let expected = if is_attempt {
-                Some((!is_ipv6, 2))
+                Some(Host { is_ipv6, number: 2 })
             } else {
                 None
             };
-            assert_eq!(host(data::attempt(&bytes)), expected, "{frame:02x?}");
-            assert_eq!(host(data::source(&bytes)), Some((!is_ipv6, 1)));
+            assert_eq!(
+                data::attempt(&bytes).map(Host::from_address),
+                expected,
+                "{frame:02x?}"
+            );
+            assert_eq!(
+                data::source(&bytes).map(Host::from_address),
+                Some(Host { is_ipv6, number: 1 })
+            );
         }
     }
 }
 
 #[test]
 fn non_first_fragment_is_not_an_attempt() {
-    let mut frame = packet(false, false, 1, &[8, 0]);
+    let mut frame = packet(false, false, ICMP, &[8, 0]);
     frame[21] = 1; // Fragment offset
     assert_eq!(data::attempt(&Bytes::from(frame.as_slice())), None);
 }
@@ -63,18 +103,23 @@ fn swap_addresses(is_ipv6: bool, mut frame: Vec<u8>) -> Vec<u8> {
     frame
 }
 
-fn segment(ports: [u8; 2], flags: u8) -> Vec<u8> {
-    [[0, ports[0], 0, ports[1]].as_slice(), &[0; 9], &[flags, 0]].concat()
+fn segment(source_port: u8, destination_port: u8, flags: u8) -> Vec<u8> {
+    [
+        [0, source_port, 0, destination_port].as_slice(),
+        &[0; 9],
+        &[flags, 0],
+    ]
+    .concat()
 }
 
 #[test]
 fn attempt_and_reply_share_unique_service_id() {
     let mut ids = std::collections::BTreeSet::new();
     for is_ipv6 in [false, true] {
-        let (icmp, request, reply) = if is_ipv6 { (58, 128, 129) } else { (1, 8, 0) };
+        let (icmp, request, reply) = echo_numbers(is_ipv6);
         for (protocol, attempt, answer) in [
-            (6, segment([200, 80], 0x02), segment([80, 201], 0x12)),
-            (6, segment([200, 81], 0x02), segment([81, 200], 0x14)),
+            (TCP, segment(200, 80, SYN), segment(80, 201, SYN | ACK)),
+            (TCP, segment(200, 81, SYN), segment(81, 200, RST | ACK)),
             (icmp, vec![request, 0], vec![reply, 0]),
         ] {
             let attempt = packet(is_ipv6, false, protocol, &attempt);
@@ -105,7 +150,8 @@ fn fast_path_matches_only_bulk_traffic() {
                 &[[byte, 0].as_slice(), &[byte; 40]].concat(),
             );
             let bytes = Bytes::from(frame.as_slice());
-            let is_data = protocol == 17 || protocol == 50 || (protocol == 6 && byte & 6 == 0);
+            let is_data =
+                protocol == UDP || protocol == ESP || (protocol == TCP && byte & (SYN | RST) == 0);
             assert_eq!(data::is_bulk(&bytes), is_data, "{frame:02x?}");
             let is_needed = data::attempt(&bytes).is_some()
                 || data::answer(&bytes).is_some()
@@ -138,7 +184,7 @@ fn outermost_tag_determines_vlan() {
         (true, Some(300), 300),
     ] {
         let frame = Bytes {
-            frame: &packet(false, is_tagged, 1, &[8, 0]),
+            frame: &packet(false, is_tagged, ICMP, &[8, 0]),
             outer_tag: stripped.map(|tci| OuterTag { tpid: 0x8100, tci }),
         };
         for other in [0, 7, 300] {

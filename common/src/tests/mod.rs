@@ -22,6 +22,24 @@ const SENDER: [u8; 6] = [0x52, 0x54, 0x00, 0x12, 0x34, 0x56];
 const BROADCAST: [u8; 6] = [0xff; 6];
 const ALL_NODES: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
 
+// ICMPv6 types.
+const RS: u8 = 133;
+const RA: u8 = 134;
+const NS: u8 = 135;
+const NA: u8 = 136;
+const REDIRECT: u8 = 137;
+
+// IP protocol numbers.
+const ICMP: u8 = 1;
+const TCP: u8 = 6;
+const UDP: u8 = 17;
+const ESP: u8 = 50;
+const ICMPV6: u8 = 58;
+
+// ARP opcodes.
+const REQUEST: u16 = 1;
+const REPLY: u16 = 2;
+
 const ARP_TYPE: &[u8] = &[0x08, 0x06];
 const IPV6_TYPE: &[u8] = &[0x86, 0xdd];
 
@@ -54,7 +72,7 @@ fn arp_body(operation: u16, sender_ip: [u8; 4], target_ip: [u8; 4]) -> Vec<u8> {
 }
 
 fn arp_reply() -> Vec<u8> {
-    arp_body(2, [172, 18, 0, 1], [172, 18, 0, 3])
+    arp_body(REPLY, [172, 18, 0, 1], [172, 18, 0, 3])
 }
 
 /// Wraps `payload` in an IPv6 header with the correct length and a hop limit of 255.
@@ -77,19 +95,19 @@ fn icmpv6(kind: u8, length: usize) -> Vec<u8> {
 }
 
 fn advertisement() -> Vec<u8> {
-    ipv6_packet(wire::NEXT_ICMPV6, &icmpv6(136, 32))
+    ipv6_packet(wire::NEXT_ICMPV6, &icmpv6(NA, 32))
 }
 
 #[test]
 fn other_protocols_are_forwarded_normally() {
     let ipv4 = join(&[&BRIDGE, &SENDER, &[8, 0], &[0x45; 40]]);
     let rarp = join(&[&BRIDGE, &SENDER, &[0x80, 0x35], &arp_reply()]);
-    let tcp = join(&[&BRIDGE, &SENDER, IPV6_TYPE, &ipv6_packet(6, &[0; 20])]);
+    let tcp = join(&[&BRIDGE, &SENDER, IPV6_TYPE, &ipv6_packet(TCP, &[0; 20])]);
     let echo = join(&[
         &BRIDGE,
         &SENDER,
         IPV6_TYPE,
-        &ipv6_packet(58, &icmpv6(128, 8)),
+        &ipv6_packet(ICMPV6, &icmpv6(128, 8)),
     ]);
     for frame in [ipv4, rarp, tcp, echo] {
         let expected = Verdict {

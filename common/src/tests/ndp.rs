@@ -10,24 +10,24 @@ fn ndp(destination: [u8; 6], packet: &[u8]) -> Verdict {
 fn with_extension_headers(next: u8, header: &[u8], count: usize) -> Vec<u8> {
     let mut payload = Vec::new();
     for index in 0..count {
-        let following = if index + 1 == count { 58 } else { next };
+        let following = if index + 1 == count { ICMPV6 } else { next };
         payload.push(following);
         payload.extend_from_slice(&header[1..]);
     }
-    payload.extend_from_slice(&icmpv6(136, 32));
-    ipv6_packet(if count == 0 { 58 } else { next }, &payload)
+    payload.extend_from_slice(&icmpv6(NA, 32));
+    ipv6_packet(if count == 0 { ICMPV6 } else { next }, &payload)
 }
 
 #[test]
 fn icmpv6_type_determines_kind_and_decision() {
     for (number, length, kind, decision) in [
-        (133, 8, Kind::RouterSolicitation, Decision::Normal),
-        (134, 16, Kind::RouterAdvertisement, Decision::SteerRa),
-        (135, 24, Kind::NeighborSolicitation, Decision::SteerNs),
-        (136, 24, Kind::NeighborAdvertisement, Decision::SteerNa),
-        (137, 40, Kind::Redirect, Decision::Normal),
+        (RS, 8, Kind::RouterSolicitation, Decision::Normal),
+        (RA, 16, Kind::RouterAdvertisement, Decision::SteerRa),
+        (NS, 24, Kind::NeighborSolicitation, Decision::SteerNs),
+        (NA, 24, Kind::NeighborAdvertisement, Decision::SteerNa),
+        (REDIRECT, 40, Kind::Redirect, Decision::Normal),
     ] {
-        let packet = ipv6_packet(58, &icmpv6(number, length));
+        let packet = ipv6_packet(ICMPV6, &icmpv6(number, length));
         let expected = Verdict {
             kind,
             decision,
@@ -38,7 +38,7 @@ fn icmpv6_type_determines_kind_and_decision() {
         assert_eq!(ndp(SENDER, &packet).decision, Decision::Normal);
         // An RS cannot be shortened: its fixed part is the minimum that OVS accepts.
         if length > wire::ICMPV6_MIN {
-            let packet = ipv6_packet(58, &icmpv6(number, length - 1));
+            let packet = ipv6_packet(ICMPV6, &icmpv6(number, length - 1));
             let verdict = ndp(BRIDGE, &packet);
             assert_eq!((verdict.kind, verdict.decision), (kind, decision));
             assert_eq!(verdict.notes, Notes::TOO_SHORT);
@@ -48,10 +48,10 @@ fn icmpv6_type_determines_kind_and_decision() {
 
 #[test]
 fn icmpv6_under_eight_bytes_is_not_ndp() {
-    let verdict = ndp(BRIDGE, &ipv6_packet(58, &icmpv6(136, 7)));
+    let verdict = ndp(BRIDGE, &ipv6_packet(ICMPV6, &icmpv6(NA, 7)));
     assert_eq!(verdict.kind, Kind::NotNeighbour);
     assert_eq!(verdict.notes, Notes::TRUNCATED);
-    let verdict = ndp(BRIDGE, &ipv6_packet(58, &icmpv6(136, 8)));
+    let verdict = ndp(BRIDGE, &ipv6_packet(ICMPV6, &icmpv6(NA, 8)));
     assert_eq!(verdict.decision, Decision::SteerNa);
     assert_eq!(verdict.notes, Notes::TOO_SHORT);
 }

@@ -25,8 +25,8 @@ fn target(frame: &[u8]) -> Option<IpAddr> {
 #[test]
 fn target_is_extracted_only_from_requests() {
     let node = [172, 18, 0, 3];
-    let request = arp_body(1, node, [172, 18, 0, 9]);
-    let solicitation = ndp(135);
+    let request = arp_body(REQUEST, node, [172, 18, 0, 9]);
+    let solicitation = ndp(NS);
     for tag in [&[][..], &[0x81, 0, 0, 5]] {
         let target_of = |kind, body: &[u8]| target(&frame(tag, kind, body));
         assert_eq!(target_of(ARP_TYPE, &request), Some([172, 18, 0, 9].into()));
@@ -35,7 +35,7 @@ fn target_is_extracted_only_from_requests() {
             Some("fd00::1".parse().unwrap())
         );
         assert_eq!(target_of(ARP_TYPE, &arp_reply()), None);
-        assert_eq!(target_of(ARP_TYPE, &arp_body(1, node, node)), None);
+        assert_eq!(target_of(ARP_TYPE, &arp_body(REQUEST, node, node)), None);
         assert_eq!(target_of(ARP_TYPE, &request[..27]), None);
     }
 }
@@ -49,6 +49,8 @@ fn sender_matches_what_receiver_would_learn() {
     let reply = sender_of(&frame(&[], ARP_TYPE, &arp_reply())).unwrap();
     assert_eq!((reply.mac, reply.act), (SENDER, Act::Answers));
     assert_eq!(reply.address[10..], [0xff, 0xff, 172, 18, 0, 1]);
+
+    // A link-layer address option (1 for source, 2 for target) overrides the Ethernet source.
     let other = [2, 0, 0, 0, 0, 9];
     let with_option = |kind, length, option| {
         let mut message = icmpv6(kind, length);
@@ -60,17 +62,19 @@ fn sender_matches_what_receiver_would_learn() {
         ipv6_packet(wire::NEXT_ICMPV6, &message)
     };
     for (kind, length, option, address) in [
-        (133, 8, 1, 0xfd),
-        (134, 16, 1, 0xfd),
-        (135, 24, 1, 0xfd),
-        (136, 24, 2, 0xfe),
+        (RS, 8, 1, 0xfd),
+        (RA, 16, 1, 0xfd),
+        (NS, 24, 1, 0xfd),
+        (NA, 24, 2, 0xfe),
     ] {
         let sender = sender_of(&frame(&[], IPV6_TYPE, &with_option(kind, length, option))).unwrap();
         assert_eq!((sender.address[0], sender.mac), (address, other), "{kind}");
         let sender = sender_of(&frame(&[], IPV6_TYPE, &with_option(kind, length, 9))).unwrap();
         assert_eq!(sender.mac, SENDER, "{kind}");
     }
-    let mut mapped = icmpv6(136, 24);
+
+    // An NA with an IPv4-mapped target is ignored, and so is a Redirect.
+    let mut mapped = icmpv6(NA, 24);
     mapped[18] = 0xff;
     mapped[19] = 0xff;
     assert_eq!(
@@ -85,7 +89,7 @@ fn sender_matches_what_receiver_would_learn() {
         sender_of(&frame(
             &[],
             IPV6_TYPE,
-            &ipv6_packet(wire::NEXT_ICMPV6, &icmpv6(137, 40))
+            &ipv6_packet(wire::NEXT_ICMPV6, &icmpv6(REDIRECT, 40))
         )),
         None
     );

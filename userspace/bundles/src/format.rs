@@ -1,6 +1,6 @@
 //! Bundle format constants, and heuristics for recognising a bundle from its file names.
 
-use crate::place::split;
+use crate::place::file_name;
 
 /// The current bundle format version. Bump it only if an earlier release would misread new bundles,
 /// not when adding a file or field.
@@ -16,8 +16,10 @@ const TYPICAL_PARTS: [&str; 2] = ["agent/status.json", "rows/open-vswitch.jsonl"
 /// If `place` ends in one of [`TYPICAL_PARTS`], strips that suffix. If its last component looks
 /// like `neighsteer-NODE-20260101T000000Z`, returns it unchanged. Otherwise returns `None`.
 pub(crate) fn presumed_bundle(place: &str) -> Option<&str> {
-    let mut parts = TYPICAL_PARTS.iter();
-    match parts.find_map(|part| place.strip_suffix(part)) {
+    match TYPICAL_PARTS
+        .iter()
+        .find_map(|part| place.strip_suffix(part))
+    {
         Some("") => Some(""),
         Some(directory) => directory.strip_suffix('/'),
         None if has_bundle_dir_name(place) => Some(place),
@@ -28,7 +30,7 @@ pub(crate) fn presumed_bundle(place: &str) -> Option<&str> {
 /// Returns `true` if the file name suggests a bundle directory, a manifest, or a tar or zip
 /// archive.
 pub(crate) fn is_named_like_bundle(place: &str) -> bool {
-    let name = split(place).1.to_ascii_lowercase();
+    let name = file_name(place).to_ascii_lowercase();
     let mut extensions = name.split('.').skip(1);
     extensions.any(|extension| ["tar", "tgz", "zip"].contains(&extension))
         || name == MANIFEST
@@ -37,11 +39,11 @@ pub(crate) fn is_named_like_bundle(place: &str) -> bool {
 
 /// Returns `true` for the sidecar files in which macOS archives file attributes.
 pub(crate) fn is_macos_metadata(place: &str) -> bool {
-    place.split('/').any(|name| name == "__MACOSX") || split(place).1.starts_with("._")
+    place.split('/').any(|name| name == "__MACOSX") || file_name(place).starts_with("._")
 }
 
 /// Returns `true` if the last path component looks like `neighsteer-NODE-20260101T000000Z`.
 fn has_bundle_dir_name(place: &str) -> bool {
-    let name = split(place).1;
+    let name = file_name(place);
     name.starts_with("neighsteer-") && matches!(name.as_bytes(), [.., b'T', _, _, _, _, _, _, b'Z'])
 }

@@ -28,10 +28,15 @@ pub(crate) fn split(place: &str) -> (&str, &str) {
     place.rsplit_once('/').unwrap_or(("", place))
 }
 
+pub(crate) fn file_name(place: &str) -> &str {
+    let (_, name) = split(place);
+    name
+}
+
 /// Iterates over the ancestors of `place`, from its parent up to the root (`""`).
 pub(crate) fn ancestors(place: &str) -> impl Iterator<Item = &str> {
-    let places = std::iter::successors(Some(place), |inner| {
+    std::iter::successors(Some(place), |inner| {
         (!inner.is_empty()).then(|| split(inner).0)
-    });
-    places.skip(1)
+    })
+    .skip(1)
 }

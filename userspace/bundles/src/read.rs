@@ -90,7 +90,7 @@ fn read_exactly(size: u64, content: &mut dyn Read) -> Result<Vec<u8>, Error> {
 }
 
 /// Whether `places` has a key at or below `place`.
-fn leads_to<T>(place: &str, places: &BTreeMap<String, T>) -> bool {
+fn has_key_at_or_below<T>(place: &str, places: &BTreeMap<String, T>) -> bool {
     let directory = format!("{place}/");
     let mut later = places.range::<str, _>((Bound::Included(&*directory), Bound::Unbounded));
     places.contains_key(place)
@@ -200,7 +200,7 @@ impl Visitor for BundleReader<'_> {
 struct LimitCheck<'a>(BTreeMap<String, Tally<'a>>);
 
 impl<'a> LimitCheck<'a> {
-    fn innermost(&mut self, place: &str) -> Option<&mut Tally<'a>> {
+    fn enclosing_tally(&mut self, place: &str) -> Option<&mut Tally<'a>> {
         let directory = ancestors(place).find(|directory| self.0.contains_key(*directory))?;
         self.0.get_mut(directory)
     }
@@ -208,11 +208,11 @@ impl<'a> LimitCheck<'a> {
 
 impl Visitor for LimitCheck<'_> {
     fn visit(&mut self, place: &str, kind: Kind) -> Step {
-        let is_in_valid_bundle = self.innermost(place).is_some_and(|tally| {
+        let is_in_valid_bundle = self.enclosing_tally(place).is_some_and(|tally| {
             tally.count(place, kind);
             tally.refusal.is_none()
         });
-        if (is_in_valid_bundle && kind == Kind::Folder) || leads_to(place, &self.0) {
+        if (is_in_valid_bundle && kind == Kind::Folder) || has_key_at_or_below(place, &self.0) {
             Step::Enter
         } else {
             Step::Skip
@@ -243,7 +243,7 @@ impl<F: FnMut(&Found, Result<Vec<u8>, Error>)> Visitor for PartReader<'_, F> {
     fn visit(&mut self, place: &str, _: Kind) -> Step {
         if self.wanted.contains_key(place) {
             Step::Read
-        } else if leads_to(place, &self.wanted) {
+        } else if has_key_at_or_below(place, &self.wanted) {
             Step::Enter
         } else {
             Step::Skip

@@ -16,7 +16,7 @@ use crate::{
     format::{MANIFEST, is_macos_metadata, is_named_like_bundle, presumed_bundle},
     input::Input,
     limits::{MAX_BUNDLES, MAX_ENTRIES},
-    place::{ancestors, is_below, split},
+    place::{ancestors, file_name, is_below, split},
     walk::{Kind, Step, Visitor, walk},
 };
 
@@ -44,7 +44,7 @@ pub struct Found {
     pub(crate) parts: Vec<u64>,
     /// A hash of the manifest. This identifies the recording, since the manifest includes a
     /// timestamp for each part.
-    recording: u64,
+    manifest_hash: u64,
 }
 
 /// The result of searching an input for bundles.
@@ -94,7 +94,7 @@ struct Searcher<'a> {
     /// A `manifest.json` that is not ours.
     other_manifest: Option<PathBuf>,
     /// An error that affects the entire input.
-    refusal: Option<Error>,
+    fatal_error: Option<Error>,
 }
 
 impl Input {
@@ -111,7 +111,7 @@ impl Input {
             last_visited: String::new(),
             has_entry: self.within.is_empty(),
             other_manifest: None,
-            refusal: None,
+            fatal_error: None,
         };
         walk(self, &mut searcher);
         searcher.finish()
@@ -131,7 +131,7 @@ impl Searcher<'_> {
     }
 
     fn finish(mut self) -> Result<Search, Error> {
-        if let Some(error) = self.refusal.take() {
+        if let Some(error) = self.fatal_error.take() {
             if !error.spares_earlier_entries() || self.bundles.iter().all(|found| found.is_damaged)
             {
                 return Err(error);
@@ -148,9 +148,9 @@ impl Searcher<'_> {
         self.remove_path_conflicts();
         let mut recordings = BTreeSet::new();
         self.bundles
-            .retain(|found| recordings.insert(found.recording));
+            .retain(|found| recordings.insert(found.manifest_hash));
 
-        let lost = self.lost();
+        let lost = self.lost_bundles();
         let locate =
             |(place, error): (String, Error)| Error::Inside(self.input.path(&place), error.into());
         let mut failures = self.failures.into_iter().map(locate);
@@ -175,7 +175,7 @@ impl Searcher<'_> {
 
     /// Lists damaged archives and bundle directories that are not already reported as a damaged
     /// [`Found`].
-    fn lost(&self) -> Vec<(PathBuf, String)> {
+    fn lost_bundles(&self) -> Vec<(PathBuf, String)> {
         let is_lost = |(place, error): &&(String, Error)| {
             let is_bundle = place.is_empty()
                 || is_named_like_bundle(place)
@@ -215,7 +215,11 @@ impl Searcher<'_> {
         let mut recordings = BTreeMap::new();
         let mut shared = BTreeSet::new();
         for found in &self.bundles {
-            if *recordings.entry(&found.place).or_insert(found.recording) != found.recording {
+            if *recordings
+                .entry(&found.place)
+                .or_insert(found.manifest_hash)
+                != found.manifest_hash
+            {
                 shared.insert(found.place.clone());
             }
         }
@@ -242,7 +246,7 @@ impl Visitor for Searcher<'_> {
         }
 
         match kind {
-            Kind::File(_) if split(place).1 == MANIFEST => return Step::Read,
+            Kind::File(_) if file_name(place) == MANIFEST => return Step::Read,
             Kind::File(_) | Kind::Folder => return Step::Enter,
             Kind::LongPath => self.add_failure(place, Error::LongPath),
             Kind::BrokenLink | Kind::Other if !is_named_like_bundle(place) => {}
@@ -264,7 +268,7 @@ impl Visitor for Searcher<'_> {
             }
         };
         if self.bundles.len() == MAX_BUNDLES {
-            self.refusal = Some(Error::ManyBundles);
+            self.fatal_error = Some(Error::ManyBundles);
             return Ok(());
         }
 
@@ -280,7 +284,7 @@ impl Visitor for Searcher<'_> {
             is_damaged: false,
             place: directory.to_owned(),
             parts: parts.map(fingerprint).collect(),
-            recording: fingerprint(&bytes),
+            manifest_hash: fingerprint(&bytes),
         });
         Ok(())
     }
@@ -298,13 +302,13 @@ impl Visitor for Searcher<'_> {
         // an archive.
         let is_expected = matches!(error, Error::NoArchive) && !is_named_like_bundle(place);
         if place.is_empty() {
-            self.refusal.get_or_insert(error);
+            self.fatal_error.get_or_insert(error);
         } else if !is_expected && self.is_wanted(place) {
             self.add_failure(place, error);
         }
     }
 
     fn is_done(&self) -> bool {
-        self.refusal.is_some()
+        self.fatal_error.is_some()
     }
 }

@@ -52,8 +52,9 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 fn zip(entries: Entries<'_>) -> Vec<u8> {
     let mut archive = ZipArchiveWriter::new(Vec::new());
     for (path, bytes) in entries {
-        let file = archive.new_file(*path);
-        let file = file.compression_method(CompressionMethod::DEFLATE);
+        let file = archive
+            .new_file(*path)
+            .compression_method(CompressionMethod::DEFLATE);
         let (mut entry, config) = file.start().unwrap();
         let mut writer = config.wrap(DeflateEncoder::new(&mut entry, Compression::fast()));
         writer.write_all(bytes).unwrap();
@@ -243,8 +244,8 @@ fn oversized_bundle_is_rejected_before_reading() {
     let start = [
         tar(&[(MANIFEST, &manifest("a"))]),
         header("large", EntryType::Regular, size),
-    ];
-    let start = start.concat();
+    ]
+    .concat();
     file.write_all(&start).unwrap();
     file.as_file()
         .set_len(start.len() as u64 + size + 1_024)

@@ -225,8 +225,10 @@ impl Walk<'_> {
                 .ok_or(Error::LargeZip)?;
             self.visit_zip(place, Cursor::new(bytes), limits)
         } else {
-            let mut formats = UNSUPPORTED.iter();
-            match formats.find(|(magic, _)| head.starts_with(magic)) {
+            match UNSUPPORTED
+                .iter()
+                .find(|(magic, _)| head.starts_with(magic))
+            {
                 Some((_, name)) => Err(Error::Unsupported(name)),
                 None => self.visitor.read_plain(place, &mut stream),
             }
@@ -293,8 +295,10 @@ impl Walk<'_> {
             };
 
             entry_allowance.set(stored_size.saturating_add(MAX_HEADER_BYTES));
-            let last = entry.raw_file_position().saturating_add(stored_size);
-            *end = last.checked_next_multiple_of(BLOCK as u64).unwrap_or(last);
+            let data_end = entry.raw_file_position().saturating_add(stored_size);
+            *end = data_end
+                .checked_next_multiple_of(BLOCK as u64)
+                .unwrap_or(data_end);
 
             let Some(kind) = kind else { continue };
             let (place, kind) = locate_entry(

@@ -25,7 +25,7 @@ pub fn commit(_: TokenStream) -> TokenStream {
     let package = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
     let root = package.join("../..");
     let head = git(&root, &["rev-parse", "HEAD"]).unwrap_or_default();
-    let hash = short(ARCHIVED).or(short(&head));
+    let hash = abbreviate_hash(ARCHIVED).or(abbreviate_hash(&head));
     // Including these files makes Cargo rebuild when they change. They don't end up in the binary.
     let includes: String = head_files(&root)
         .map(|file| format!("const _: &[u8] = include_bytes!({file:?});"))
@@ -34,7 +34,7 @@ pub fn commit(_: TokenStream) -> TokenStream {
     code.parse().unwrap_or_default()
 }
 
-fn short(hash: &str) -> Option<&str> {
+fn abbreviate_hash(hash: &str) -> Option<&str> {
     let short = hash.get(..DIGITS)?;
     if short.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         Some(short)
@@ -63,8 +63,11 @@ fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     if !root.join(".git").exists() {
         return None;
     }
-    let mut git = Command::new("git");
-    let output = git.current_dir(root).args(arguments).output().ok()?;
+    let output = Command::new("git")
+        .current_dir(root)
+        .args(arguments)
+        .output()
+        .ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     output.status.success().then(|| text.trim().to_owned())
 }

@@ -10,6 +10,9 @@ use std::{
 use neighsteer_common::abi;
 use nix::errno::Errno;
 
+const BPF_MAP_TYPE_HASH: u32 = 1;
+const BPF_MAP_TYPE_PERCPU_HASH: u32 = 5;
+
 pub(crate) type BoxedError = Box<dyn Error + Send + Sync>;
 
 /// The type and sizes of a BPF map, which must match for a program to reuse the map.
@@ -28,8 +31,8 @@ pub struct MapShape {
 impl Display for MapShape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.map_type {
-            1 => f.write_str("hash")?,
-            5 => f.write_str("per-CPU hash")?,
+            BPF_MAP_TYPE_HASH => f.write_str("hash")?,
+            BPF_MAP_TYPE_PERCPU_HASH => f.write_str("per-CPU hash")?,
             other => write!(f, "map type {other}")?,
         }
         write!(
@@ -149,8 +152,7 @@ pub(crate) fn cannot_list(bpffs: &Path) -> impl FnOnce(io::Error) -> DatapathErr
 
 /// The first errno in an error's chain of causes, if there is one.
 pub(crate) fn errno_of(error: &(dyn Error + 'static)) -> Option<Errno> {
-    let causes = iter::successors(Some(error), |&error| error.source());
-    causes
+    iter::successors(Some(error), |&error| error.source())
         .filter_map(|error| error.downcast_ref::<io::Error>())
         .find_map(io::Error::raw_os_error)
         .map(Errno::from_raw)

@@ -33,7 +33,7 @@ pub struct Event {
 impl Event {
     /// Decodes an [`abi::FrameEvent`]. Returns `None` if it is truncated or contains an unknown
     /// value from a newer version.
-    pub(crate) fn read(mut event: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(mut event: &[u8]) -> Option<Self> {
         let rest = &mut event;
         let at_ns = u64::from_ne_bytes(take(rest)?);
         let mut read_u32 = || take(rest).map(u32::from_ne_bytes);
@@ -77,7 +77,7 @@ pub fn events(interface: &str, bpffs: &Path) -> Result<Vec<Event>, DatapathError
     let mut ring = read::open(interface, bpffs, abi::EVENTS, RingBuf::try_from)?;
     let mut events = Vec::new();
     while let Some(event) = ring.next() {
-        events.extend(Event::read(&event));
+        events.extend(Event::decode(&event));
     }
     Ok(events)
 }
@@ -96,9 +96,11 @@ mod tests {
             notes: Notes::ODD_SENDER,
         };
         let mut event = 7_u64.to_ne_bytes().to_vec();
+        // Verdict, length, interface index and lost events.
         for word in [verdict.pack(), 64, 2, 3] {
             event.extend(word.to_ne_bytes());
         }
+        // TPID, TCI, captured length and direction.
         for half in [0x8100_u16, 5, 4, 1] {
             event.extend(half.to_ne_bytes());
         }
@@ -116,11 +118,11 @@ mod tests {
             }),
             bytes: vec![9; 4],
         };
-        assert_eq!(Event::read(&event), Some(expected));
+        assert_eq!(Event::decode(&event), Some(expected));
         assert_eq!(
-            Event::read(&event[..40]).map(|event| event.bytes.len()),
+            Event::decode(&event[..40]).map(|event| event.bytes.len()),
             Some(4)
         );
-        assert_eq!(Event::read(&event[..34]), None);
+        assert_eq!(Event::decode(&event[..34]), None);
     }
 }

@@ -107,7 +107,7 @@ pub(crate) fn check_shape(
     name: &'static str,
     pin: &Path,
 ) -> Result<(), DatapathError> {
-    compare(&shapes(&parse(object)?), name, pin)
+    check_pinned_shape(&shapes(&parse(object)?), name, pin)
 }
 
 /// Fails unless the map at `pin` has the shape that the embedded object defines for `name`.
@@ -118,7 +118,7 @@ pub(crate) fn check_own_shape(name: &'static str, pin: &Path) -> Result<(), Data
             .map(|object| shapes(&object))
             .unwrap_or_default()
     });
-    compare(&SHAPES, name, pin)
+    check_pinned_shape(&SHAPES, name, pin)
 }
 
 fn shapes(object: &aya_obj::Object) -> BTreeMap<String, MapShape> {
@@ -137,7 +137,7 @@ fn shapes(object: &aya_obj::Object) -> BTreeMap<String, MapShape> {
         .collect()
 }
 
-fn compare(
+fn check_pinned_shape(
     shapes: &BTreeMap<String, MapShape>,
     name: &'static str,
     pin: &Path,
@@ -179,7 +179,7 @@ where
     let program = ebpf
         .program_mut(name)
         .ok_or(DatapathError::Missing { name })?;
-    program.try_into().map_err(refused)
+    program.try_into().map_err(program_error)
 }
 
 /// Loads a program, retrying if a pending signal interrupts the verifier. The retry limit matches
@@ -203,7 +203,7 @@ pub(crate) fn load_with_retries(
                 source: refusal::explain(hook, &kernel_release(), &io_error, &log).into(),
             }
         }
-        error => refused(error),
+        error => program_error(error),
     };
     for _ in 1..ATTEMPTS {
         match load() {
@@ -216,7 +216,7 @@ pub(crate) fn load_with_retries(
 
 /// Converts an error into "cannot load the program", or into `Permission`. Not for rejections by
 /// the verifier.
-pub(crate) fn refused(source: ProgramError) -> DatapathError {
+pub(crate) fn program_error(source: ProgramError) -> DatapathError {
     cannot("load the program")(source)
 }
 

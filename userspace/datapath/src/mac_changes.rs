@@ -86,7 +86,7 @@ impl MacChanges {
     )]
     pub fn next(&mut self) -> Option<MacChange> {
         let event = loop {
-            if let Some(event) = Event::read(&self.ring.next()?) {
+            if let Some(event) = Event::decode(&self.ring.next()?) {
                 break event;
             }
         };
@@ -181,8 +181,8 @@ pub(crate) fn reusable_maps(
     bpffs: &Path,
     bond: &[String],
 ) -> Vec<(&'static str, PathBuf)> {
-    let first = bond.first().map_or(interface, String::as_str);
-    let Some(maps) = MacChangeMaps::of(first, bpffs) else {
+    let first_member = bond.first().map_or(interface, String::as_str);
+    let Some(maps) = MacChangeMaps::of(first_member, bpffs) else {
         return Vec::new();
     };
 
@@ -193,16 +193,16 @@ pub(crate) fn reusable_maps(
             && MacChangeMaps::of(other, bpffs)
                 .is_some_and(|other_maps| other_maps.ring == maps.ring)
     };
-    let all = pins::interfaces_of_every_version(bpffs).unwrap_or_default();
+    let interfaces = pins::interfaces_of_every_version(bpffs).unwrap_or_default();
 
-    let names: &[_] = if first != interface {
+    let names: &[_] = if first_member != interface {
         &MAPS
-    } else if all.iter().any(is_former_member) {
+    } else if interfaces.iter().any(is_former_member) {
         &[]
     } else {
         &[abi::MAC_CHANGES, abi::MAC_LOSSES]
     };
-    let pins = Pins::new(bpffs, first);
+    let pins = Pins::new(bpffs, first_member);
     let candidates: Vec<_> = names.iter().map(|name| (*name, pins.map(name))).collect();
     let has_shape =
         |(name, pin): &(&'static str, PathBuf)| load::check_shape(object, name, pin).is_ok();

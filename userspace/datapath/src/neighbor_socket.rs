@@ -18,6 +18,10 @@ use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 const MAX_BYTES: u16 = 256;
 /// `TP_STATUS_VLAN_VALID` in the status of `tpacket_auxdata`.
 const HAS_TAG: u32 = 1 << 4;
+/// The offset of `tp_vlan_tci` in `tpacket_auxdata`.
+const TCI_OFFSET: usize = 16;
+/// The offset of a VLAN tag in a frame.
+const TAG_OFFSET: usize = 12;
 
 /// A classic BPF filter that accepts only ARP and ICMPv6. Otherwise a busy uplink's traffic would
 /// push the replies out of the socket's buffer.
@@ -105,7 +109,7 @@ impl NeighborSocket {
         let message =
             recvmsg::<LinkAddr>(socket, &mut buffers, Some(&mut control), MsgFlags::empty())?;
         let tag = message.cmsgs()?.find_map(|control| match control {
-            ControlMessageOwned::Unknown(data) => tag(&data.data_bytes),
+            ControlMessageOwned::Unknown(data) => vlan_tci(&data.data_bytes),
             _ => None,
         });
 
@@ -113,10 +117,10 @@ impl NeighborSocket {
         let address = message.address;
         frame.truncate(length);
         if let Some([high, low]) = tag
-            && length >= 12
+            && length >= TAG_OFFSET
         {
             // Put the 802.1Q tag back after the two MACs.
-            frame.splice(12..12, [0x81, 0, high, low]);
+            frame.splice(TAG_OFFSET..TAG_OFFSET, [0x81, 0, high, low]);
         }
         let is_leaving = |address: LinkAddr| address.pkttype() == libc::PACKET_OUTGOING;
         Ok(address.map(|address| (address.ifindex(), is_leaving(address), frame)))
@@ -124,9 +128,9 @@ impl NeighborSocket {
 }
 
 /// Extracts the VLAN TCI from a `tpacket_auxdata`, in network byte order.
-fn tag(data: &[u8]) -> Option<[u8; 2]> {
+fn vlan_tci(data: &[u8]) -> Option<[u8; 2]> {
     let status = u32::from_ne_bytes(*data.first_chunk()?);
-    let tci = u16::from_ne_bytes(*data.get(16..)?.first_chunk()?);
+    let tci = u16::from_ne_bytes(*data.get(TCI_OFFSET..)?.first_chunk()?);
     if status & HAS_TAG != 0 {
         Some(tci.to_be_bytes())
     } else {

@@ -57,6 +57,7 @@ impl Paths {
             scope: read::open(interface, bpffs, abi::PATH_SCOPE, TryFrom::try_from)?,
             probed: read::open(interface, bpffs, abi::PROBED, TryFrom::try_from)?,
             written: BTreeMap::new(),
+            // Never zero, which would disable tracking.
             seed: RandomState::new().hash_one(interface) | 1,
         };
         let stale_keys: Vec<_> = paths.probed.keys().flatten().collect();

@@ -129,8 +129,7 @@ impl Pins {
             .into_iter()
             .map(|attach_type| self.link(attach_type));
         for pin in links.chain([self.next_link()]).chain(others) {
-            let removed = remove(&pin);
-            let removed = removed.map_err(cannot(format!("remove the pin {}", pin.display())));
+            let removed = remove(&pin).map_err(cannot(format!("remove the pin {}", pin.display())));
             result = result.and_then(|found| Ok(found | removed?));
         }
         self.remove_empty_directories();

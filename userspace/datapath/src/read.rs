@@ -432,7 +432,10 @@ fn running_program(found: &PinDirectory) -> Option<(Mode, u32)> {
     {
         let mode = match link.link_type? {
             LinkType::Tcx => Mode::Tcx,
-            _ => netlink::xdp(interface_index).ok()??.0,
+            _ => {
+                let (mode, _program_ids) = netlink::xdp(interface_index).ok()??;
+                mode
+            }
         };
         return Some((mode, link.program_id));
     }

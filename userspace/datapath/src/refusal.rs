@@ -21,8 +21,8 @@ const fn min_kernel(hook: Hook) -> (u32, u32) {
 /// The release of the running kernel, such as `6.1.0-18-amd64`.
 #[must_use]
 pub fn kernel_release() -> String {
-    let name = nix::sys::utsname::uname();
-    name.map(|name| name.release().to_string_lossy().into_owned())
+    nix::sys::utsname::uname()
+        .map(|name| name.release().to_string_lossy().into_owned())
         .unwrap_or_default()
 }
 

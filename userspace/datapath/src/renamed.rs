@@ -20,6 +20,15 @@ use super::{
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// A pin directory that has to move because its interface was renamed.
+struct PinMove {
+    from: Pins,
+    /// A temporary location, used if `from` is the destination of another move.
+    aside: Pins,
+    to: Pins,
+    interface: String,
+}
+
 /// Moves an interface's pins to its new name, preserving the link and counters. Returns `true` if
 /// there were any. Existing pins at the destination are removed unless their link is still
 /// attached.
@@ -80,7 +89,12 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
         tracing::info!(%interface, former = entry.name, "a program is attached under a former name");
         if has_pins.insert(interface.clone()) {
             let aside = Pins::aside(bpffs, &version, &entry.name);
-            moves.push((entry.pins, aside, Pins::new(bpffs, &interface), interface));
+            moves.push(PinMove {
+                from: entry.pins,
+                aside,
+                to: Pins::new(bpffs, &interface),
+                interface,
+            });
         } else if let Err(error) = entry.pins.remove_all() {
             // The duplicate's program keeps running beside the first program.
             tracing::warn!(%error, %interface, "a second program stays");
@@ -89,7 +103,7 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
 
     let destinations: BTreeSet<_> = moves
         .iter()
-        .map(|(.., to, _)| to.directory().to_owned())
+        .map(|pin_move| pin_move.to.directory().to_owned())
         .collect();
     let mut result = Ok(());
     let mut record_error = |error, interface: &str| {
@@ -102,7 +116,13 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
 
     // Renames may form a cycle, so first move aside any directory that is the destination of
     // another move.
-    for (from, aside, _, interface) in &mut moves {
+    for PinMove {
+        from,
+        aside,
+        interface,
+        ..
+    } in &mut moves
+    {
         if destinations.contains(from.directory()) {
             match move_pins(from, aside) {
                 Ok(_) => from.clone_from(aside),
@@ -110,7 +130,13 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
             }
         }
     }
-    for (from, _, to, interface) in &moves {
+    for PinMove {
+        from,
+        to,
+        interface,
+        ..
+    } in &moves
+    {
         if let Err(error) = move_pins(from, to) {
             record_error(error, interface);
         }

@@ -65,9 +65,8 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
         .token_file
         .as_ref()
         .and_then(|path| fs::metadata(path).ok());
-    if token_file.is_some_and(|file| file.is_file() && file.len() > 0)
-        && user.token.take().is_some()
-    {
+    if token_file.is_some_and(|file| file.is_file() && file.len() > 0) && user.token.is_some() {
+        user.token = None;
         warn(
             "the kubeconfig has token and tokenFile, and tokenFile is used: to use token, remove tokenFile",
         );
@@ -81,7 +80,7 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     }
     let has_tls = server.to_ascii_lowercase().starts_with("https://");
     let authority = exec_cluster.certificate_authority_data.as_deref();
-    let authorities = authority.map(|pem| authorities(pem, warn));
+    let authorities = authority.map(|pem| decode_certificates(pem, warn));
     if has_tls && !is_insecure && authorities.as_ref().is_some_and(Vec::is_empty) {
         return Err(Error::Setting("the certificate authority is not valid PEM"));
     }
@@ -161,7 +160,7 @@ fn warn_about_conflicts(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
 
 /// Decodes the certificates in a PEM file to DER. Like Go, this skips blocks that are commented out
 /// or malformed.
-fn authorities(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
+fn decode_certificates(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
     let pem = String::from_utf8_lossy(pem);
     // Parse each block separately so that a missing END marker does not swallow the next one.
     let parts = pem.split("-----BEGIN CERTIFICATE-----");
@@ -211,7 +210,7 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
         &mut user.impersonate_uid,
     ]);
     for secret in [&mut user.token, &mut user.client_key_data] {
-        secret.take_if(|secret| secret.expose_secret().is_empty());
+        unset_secret_if_empty(secret);
     }
     // Keep an empty password only if a username is the sole other credential.
     if user.username.is_none()
@@ -219,8 +218,7 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
         || user.token_file.is_some()
         || user.exec.is_some()
     {
-        user.password
-            .take_if(|secret| secret.expose_secret().is_empty());
+        unset_secret_if_empty(&mut user.password);
     }
     // kubectl ignores a key without a certificate.
     if user.client_certificate.is_none() && user.client_certificate_data.is_none() {
@@ -244,7 +242,18 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
 
 fn unset_if_empty<const N: usize>(fields: [&mut Option<String>; N]) {
     for field in fields {
-        field.take_if(|text| text.is_empty());
+        if field.as_deref() == Some("") {
+            *field = None;
+        }
+    }
+}
+
+fn unset_secret_if_empty(field: &mut Option<SecretString>) {
+    if field
+        .as_ref()
+        .is_some_and(|secret| secret.expose_secret().is_empty())
+    {
+        *field = None;
     }
 }
 

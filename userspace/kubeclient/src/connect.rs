@@ -115,14 +115,15 @@ impl Connector {
             .map_err(|error| match self.advice {
                 "" => error,
                 _ => self.connection_error("the connection", &error),
-            });
-        self.start_tls_if_https(io?, server).await
+            })?;
+        self.start_tls_if_https(io, server).await
     }
 
     async fn connect_via_proxy(&self, proxy: &Proxy, server: &Uri) -> io::Result<Stream> {
-        let io = self.open_proxy_stream(proxy, server.clone()).await;
-        let io =
-            io.map_err(|error| self.connection_error(&format!("the proxy {}", proxy.url), &error))?;
+        let io = self
+            .open_proxy_stream(proxy, server.clone())
+            .await
+            .map_err(|error| self.connection_error(&format!("the proxy {}", proxy.url), &error))?;
         self.start_tls_if_https(io, server).await
     }
 

@@ -62,7 +62,7 @@ impl Proxy {
             .to_ascii_lowercase();
         let mut exceptions = exceptions.split(',').map(str::trim);
         let is_local = host == "localhost" || parse_ip(&host).is_some_and(|ip| ip.is_loopback());
-        if is_local || exceptions.any(|entry| matches(entry, &host, port)) {
+        if is_local || exceptions.any(|entry| no_proxy_entry_matches(entry, &host, port)) {
             return Ok(None);
         }
 
@@ -112,13 +112,14 @@ fn parse_ip(text: &str) -> Option<IpAddr> {
 }
 
 /// Returns `true` if a `NO_PROXY` entry matches the server. Malformed entries never match.
-fn matches(entry: &str, host: &str, port: u16) -> bool {
+fn no_proxy_entry_matches(entry: &str, host: &str, port: u16) -> bool {
     if entry == "*" {
         return true;
     }
     if let Ok(network) = entry.parse::<IpNet>() {
         return parse_ip(host).is_some_and(|ip| network.contains(&ip));
     }
+
     let with_port = match entry.strip_prefix('[') {
         Some(rest) => rest.split_once("]:"),
         None => entry
@@ -129,7 +130,8 @@ fn matches(entry: &str, host: &str, port: u16) -> bool {
     if name.is_empty() || !(entry_port.is_empty() || entry_port == port.to_string()) {
         return false;
     }
-    if parse_ip(name).or(parse_ip(host)).is_some() {
+
+    if parse_ip(name).is_some() || parse_ip(host).is_some() {
         return parse_ip(name) == parse_ip(host);
     }
     match name.strip_prefix("*.").or(name.strip_prefix('.')) {

@@ -31,7 +31,7 @@ pub fn redacted(error: &(dyn Error + 'static)) -> Option<String> {
 /// Describes a kubeconfig error without quoting the file's contents.
 #[must_use]
 pub fn describe(error: &KubeconfigError) -> String {
-    let load = |field: &str, error: &LoadDataError| match error {
+    let describe_load = |field: &str, error: &LoadDataError| match error {
         LoadDataError::DecodeBase64(_) => format!("{field}-data is not valid base64"),
         LoadDataError::ReadFile(error, _) => format!("cannot read the file in {field}: {error}"),
         LoadDataError::NoBase64DataOrFile => format!("{field} is missing"),
@@ -53,9 +53,11 @@ pub fn describe(error: &KubeconfigError) -> String {
         KubeconfigError::LoadClusterOfContext(_) => {
             "the context's cluster is not among its clusters".to_owned()
         }
-        KubeconfigError::LoadCertificateAuthority(error) => load("certificate-authority", error),
-        KubeconfigError::LoadClientCertificate(error) => load("client-certificate", error),
-        KubeconfigError::LoadClientKey(error) => load("client-key", error),
+        KubeconfigError::LoadCertificateAuthority(error) => {
+            describe_load("certificate-authority", error)
+        }
+        KubeconfigError::LoadClientCertificate(error) => describe_load("client-certificate", error),
+        KubeconfigError::LoadClientKey(error) => describe_load("client-key", error),
         KubeconfigError::ParseCertificates(_) => {
             "the certificate authority is not valid PEM".to_owned()
         }

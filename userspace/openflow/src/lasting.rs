@@ -54,7 +54,7 @@ impl Tci {
     }
 
     /// Returns the `vlan_tci` matches that make `flow` a lasting flow.
-    pub(crate) fn of(flow: &Flow) -> Vec<Self> {
+    pub(crate) fn for_flow(flow: &Flow) -> Vec<Self> {
         if is_pcp_flow(flow) {
             return vec![Self {
                 value: PCP,
@@ -132,7 +132,12 @@ mod tests {
 
     #[test]
     fn other_flow_at_pcp_flow_priority_has_two_halves() {
-        let masks = |flow| Tci::of(flow).iter().map(|tci| tci.mask).collect::<Vec<_>>();
+        let masks = |flow| {
+            Tci::for_flow(flow)
+                .iter()
+                .map(|tci| tci.mask)
+                .collect::<Vec<_>>()
+        };
         let pcp = pcp_flow(Cookie(7));
         let other = Flow {
             matches: Match::default(),

@@ -96,7 +96,7 @@ impl Match {
 }
 
 /// Sets `field` to `value` if `field` is `None` and `value` is not. Returns whether it did.
-pub(crate) fn set<T>(field: &mut Option<T>, value: Option<T>) -> bool {
+pub(crate) fn set_once<T>(field: &mut Option<T>, value: Option<T>) -> bool {
     let should_set = value.is_some() && field.is_none();
     if should_set {
         *field = value;

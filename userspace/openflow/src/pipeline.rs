@@ -11,7 +11,9 @@ use crate::{
 
 /// An open connection to the integration bridge.
 #[derive(Debug)]
-pub struct Pipeline(Session);
+pub struct Pipeline {
+    session: Session,
+}
 
 impl Pipeline {
     /// Connects to a bridge.
@@ -22,7 +24,7 @@ impl Pipeline {
         let operation = "maintain the shared lookup";
         let mut session = switch.connect(bridge, operation, Version::V1_3).await?;
         session.pipeline_events = Some(Vec::new());
-        Ok(Self(session))
+        Ok(Self { session })
     }
 
     /// Lists the flows whose match includes `fields`, optionally filtered by cookie. Call this
@@ -51,37 +53,42 @@ impl Pipeline {
 
     /// Subscribes to packet-ins sent by [`PipelineAction::PacketIn`].
     pub async fn watch_packet_ins(&mut self) -> Result<(), SwitchError> {
-        self.0.send(Request::ControllerId(CONTROLLER_ID))?;
-        self.0.send(Request::ChooseEvents(Events::Frames))?;
-        self.0.send(Request::SendEvents)?;
+        self.session.send(Request::ControllerId(CONTROLLER_ID))?;
+        self.session.send(Request::ChooseEvents(Events::Frames))?;
+        self.session.send(Request::SendEvents)?;
         self.request(Request::Barrier).await
     }
 
     /// Adds a meter limited to `rate` packets per second. It only applies to flows written after
     /// this call.
     pub async fn add_meter(&mut self, meter: u32, rate: u32) -> Result<(), SwitchError> {
-        self.0.send(Request::AddMeter(meter, rate))?;
+        self.session.send(Request::AddMeter(meter, rate))?;
         self.request(Request::Barrier).await
     }
 
     /// Resubmits an empty Ethernet frame to a table (packet-out).
     pub async fn resubmit(&mut self, table: u8) -> Result<(), SwitchError> {
         let frame = &[0; 14];
-        self.0.send(Request::Resubmit { table, frame })?;
+        self.session.send(Request::Resubmit { table, frame })?;
         self.request(Request::Barrier).await
     }
 
     /// Waits until at least one event is queued. Cancel-safe.
     pub async fn changed(&mut self) -> Result<(), SwitchError> {
-        while self.0.pipeline_events.as_ref().is_none_or(Vec::is_empty) {
-            self.0.next_event().await?;
+        while self
+            .session
+            .pipeline_events
+            .as_ref()
+            .is_none_or(Vec::is_empty)
+        {
+            self.session.next_event().await?;
         }
         Ok(())
     }
 
     /// Drains the events received since the last call.
     pub fn take_events(&mut self) -> Vec<PipelineEvent> {
-        self.0
+        self.session
             .pipeline_events
             .replace(Vec::new())
             .unwrap_or_default()
@@ -95,19 +102,19 @@ impl Pipeline {
         add: &[&PipelineFlow],
         idle_timeout: fn(&PipelineFlow) -> u16,
     ) -> Result<(), SwitchError> {
-        self.0.send(Request::OpenBundle)?;
+        self.session.send(Request::OpenBundle)?;
         for flow in delete {
-            self.0.send(Request::DeletePipeline(flow))?;
+            self.session.send(Request::DeletePipeline(flow))?;
         }
         for flow in add {
-            self.0
+            self.session
                 .send(Request::AddPipeline(flow, idle_timeout(flow)))?;
         }
         self.request(Request::CommitBundle).await
     }
 
     async fn request(&mut self, request: Request<'_>) -> Result<(), SwitchError> {
-        self.0.restart_timeout();
-        self.0.list(request).await.map(drop)
+        self.session.restart_timeout();
+        self.session.list(request).await.map(drop)
     }
 }

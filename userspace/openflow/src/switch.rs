@@ -80,7 +80,7 @@ impl Switch {
             idle: (self.idle_timeout)(flow),
             hard: hard_timeout(flow),
         };
-        let mut halves = Tci::of(flow);
+        let mut halves = Tci::for_flow(flow);
         if timeouts.idle > 0 {
             halves.truncate(1);
         }
@@ -464,7 +464,7 @@ pub(crate) fn deletions(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
     if !flow.cookie.is_own() {
         return Vec::new();
     }
-    Tci::of(flow)
+    Tci::for_flow(flow)
         .into_iter()
         .map(|tci| Request::DeleteLasting(flow, tci))
         .collect()
@@ -480,7 +480,7 @@ fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac
             _ => None,
         })
         .flatten()
-        .map(|entry| (entry.0.ofport, entry))
+        .map(|entry @ (port, ..)| (port.ofport, entry))
         .collect()
 }
 

@@ -16,7 +16,7 @@ pub struct Watch<E> {
     /// Events that were received but not returned yet.
     pending: VecDeque<E>,
     /// Extracts the events from a message; `None` for a message of another kind.
-    events: fn(Message) -> Option<Vec<E>>,
+    extract_events: fn(Message) -> Option<Vec<E>>,
     ignored: u64,
     /// The transaction ID of the last barrier request.
     barrier: Option<u32>,
@@ -52,13 +52,13 @@ impl Switch {
             .connect(bridge, "watch the flows", Version::V1_3)
             .await?;
         let parts = session.list(Request::FlowEvents(matches)).await?;
-        let events = |message| match message {
+        let extract_events = |message| match message {
             Message::FlowEvents(events) => Some(events),
             _ => None,
         };
         let mut flows = Vec::new();
-        let mut watch = Watch::new(session, events);
-        for event in parts.into_iter().filter_map(events).flatten() {
+        let mut watch = Watch::new(session, extract_events);
+        for event in parts.into_iter().filter_map(extract_events).flatten() {
             match event {
                 FlowEvent::Added(flow) => flows.push(flow),
                 event => watch.pending.push_back(event),
@@ -84,12 +84,16 @@ impl Switch {
         session.send(Request::SendEvents)?;
         let parts = session.list(Request::Ports).await?;
         let ports = switch::ports(&parts);
-        let events = |message| match message {
+        let extract_events = |message| match message {
             Message::PortEvents(events) => Some(events),
             _ => None,
         };
-        let mut watch = Watch::new(session, events);
-        watch.pending = parts.into_iter().filter_map(events).flatten().collect();
+        let mut watch = Watch::new(session, extract_events);
+        watch.pending = parts
+            .into_iter()
+            .filter_map(extract_events)
+            .flatten()
+            .collect();
         Ok((ports, watch))
     }
 
@@ -136,7 +140,7 @@ impl FlowWatch {
             }
         }
         let parts = self.session.list(Request::CommitBundle).await?;
-        let events = parts.into_iter().filter_map(self.events);
+        let events = parts.into_iter().filter_map(self.extract_events);
         self.pending.extend(events.flatten());
         Ok(())
     }
@@ -200,11 +204,11 @@ impl FrameWatch {
 }
 
 impl<E> Watch<E> {
-    fn new(session: Session, events: fn(Message) -> Option<Vec<E>>) -> Self {
+    fn new(session: Session, extract_events: fn(Message) -> Option<Vec<E>>) -> Self {
         Self {
             session,
             pending: VecDeque::new(),
-            events,
+            extract_events,
             ignored: 0,
             barrier: None,
         }
@@ -238,7 +242,7 @@ impl<E> Watch<E> {
             if self.barrier == Some(received.xid) {
                 return Ok(None);
             }
-            match (self.events)(received.message) {
+            match (self.extract_events)(received.message) {
                 Some(events) => self.pending.extend(events),
                 None => self.ignored = self.ignored.saturating_add(1),
             }

@@ -88,8 +88,9 @@ impl Client {
         }
         let assertion = lock.map(|lock| Operation::assert_lock(lock.to_owned()));
         let operations = || assertion.iter().chain(operations);
-        let params = std::iter::once(Param::Database(&self.options.database));
-        let params: Vec<_> = params.chain(operations().map(Param::Operation)).collect();
+        let params: Vec<_> = std::iter::once(Param::Database(&self.options.database))
+            .chain(operations().map(Param::Operation))
+            .collect();
 
         let (reply, reply_receiver) = oneshot::channel();
         let transaction = Transaction {
@@ -98,8 +99,10 @@ impl Client {
             reply,
         };
         let round_trip = async {
-            let sent = self.transactions.send(transaction).await;
-            sent.map_err(|_| TransactError::ShutDown)?;
+            self.transactions
+                .send(transaction)
+                .await
+                .map_err(|_| TransactError::ShutDown)?;
             reply_receiver.await.map_err(|_| TransactError::ShutDown)?
         };
         let after = self.options.transact_timeout;

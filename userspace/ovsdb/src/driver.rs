@@ -48,6 +48,7 @@ impl Driver {
         let mut cause = None;
         let mut failures = 0;
         loop {
+            // Try each server once, in random order.
             let remotes = shared.wanted_remotes();
             let mut shuffled: Vec<&Remote> = remotes.iter().collect();
             fastrand::shuffle(&mut shuffled);
@@ -79,6 +80,7 @@ impl Driver {
                     HandlesDropped = reject_transactions(transactions, cause.as_ref()) => return,
                 };
 
+                // Serve the connection until it fails.
                 let error = match connected {
                     Ok((connection, writer)) => {
                         tracing::info!(%remote, database = %options.database, "database connected");
@@ -135,6 +137,8 @@ impl Driver {
                 shared.disconnected(Arc::clone(&error));
                 cause = Some(error);
             }
+
+            // Back off before the next round, unless the server list changes.
             failures += 1;
             let wait = options.backoff.wait(failures, fastrand::f64());
             tokio::select! {

@@ -160,7 +160,7 @@ pub enum UnfitServer {
 }
 
 /// Returns a function that wraps a parse error in [`SessionError::Update`] for this database.
-pub(crate) fn unreadable(database: &str) -> impl Fn(serde_json::Error) -> SessionError {
+pub(crate) fn update_error(database: &str) -> impl Fn(serde_json::Error) -> SessionError {
     |source| SessionError::Update {
         database: database.to_owned(),
         source,

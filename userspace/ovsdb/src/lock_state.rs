@@ -76,7 +76,13 @@ impl WantedLocks {
 /// The OVSDB locks requested on a connection, whether granted or not. The value holds the request
 /// ID and send time while the reply is pending.
 #[derive(Debug, Default)]
-pub(crate) struct RequestedLocks(BTreeMap<Arc<str>, Option<(u64, Instant)>>);
+pub(crate) struct RequestedLocks(BTreeMap<Arc<str>, Option<PendingRequest>>);
+
+#[derive(Clone, Copy, Debug)]
+struct PendingRequest {
+    id: u64,
+    sent_at: Instant,
+}
 
 impl RequestedLocks {
     /// Sends `lock` for each newly wanted lock and `unlock` for each that is no longer wanted.
@@ -96,30 +102,36 @@ impl RequestedLocks {
         for name in wanted {
             if !self.0.contains_key(name) {
                 let id = request("lock", name);
-                self.0.insert(Arc::clone(name), Some((id, Instant::now())));
+                self.0.insert(
+                    Arc::clone(name),
+                    Some(PendingRequest {
+                        id,
+                        sent_at: Instant::now(),
+                    }),
+                );
             }
         }
     }
 
     /// Marks the lock request with this ID as answered, and returns the lock's name.
-    pub(crate) fn answered(&mut self, id: u64) -> Option<Arc<str>> {
+    pub(crate) fn mark_answered(&mut self, id: u64) -> Option<Arc<str>> {
         let (name, request) = self
             .0
             .iter_mut()
-            .find(|(_, request)| request.is_some_and(|(sent_id, _)| sent_id == id))?;
+            .find(|(_, request)| request.is_some_and(|pending| pending.id == id))?;
         *request = None;
         Some(Arc::clone(name))
     }
 
     /// Returns the send time of each pending lock request.
-    pub(crate) fn unanswered(&self) -> impl Iterator<Item = Instant> {
-        self.0.values().flatten().map(|(_, sent)| *sent)
+    pub(crate) fn pending_send_times(&self) -> impl Iterator<Item = Instant> {
+        self.0.values().flatten().map(|pending| pending.sent_at)
     }
 
     /// Returns `true` if the server has replied to the current request for this lock. Until then,
     /// any `locked` or `stolen` notification refers to an earlier request.
     pub(crate) fn is_answered(&self, name: &str) -> bool {
-        self.0.get(name) == Some(&None)
+        self.0.get(name).is_some_and(Option::is_none)
     }
 }
 
@@ -143,11 +155,11 @@ mod tests {
         reconcile(&mut requested_locks, &["b"]);
         reconcile(&mut requested_locks, &["a", "b"]);
         assert_eq!(sent, ["lock a", "lock b", "unlock a", "lock a"]);
-        assert_eq!(requested_locks.answered(1), None);
+        assert_eq!(requested_locks.mark_answered(1), None);
         assert!(!requested_locks.is_answered("a"));
-        assert_eq!(requested_locks.answered(4).as_deref(), Some("a"));
+        assert_eq!(requested_locks.mark_answered(4).as_deref(), Some("a"));
         assert!(requested_locks.is_answered("a"));
-        assert_eq!(requested_locks.answered(4), None);
+        assert_eq!(requested_locks.mark_answered(4), None);
     }
 
     #[test]

@@ -217,6 +217,7 @@ impl FromStr for Remote {
             Some(parts @ ("tcp" | "ssl", _)) => parts,
             _ => return Err(error(BAD_SCHEME)),
         };
+
         let invalid = || error("has no valid host and port");
         let (host, port) = if let Some(rest) = rest.strip_prefix('[') {
             let (host, port) = rest.split_once(']').ok_or_else(invalid)?;
@@ -231,9 +232,10 @@ impl FromStr for Remote {
                 Some((host, port)) => (host, Some(port)),
             }
         };
-        let port = port
-            .map_or(Ok(DEFAULT_PORT), str::parse)
-            .map_err(|_| invalid())?;
+        let port = match port {
+            Some(port) => port.parse().map_err(|_| invalid())?,
+            None => DEFAULT_PORT,
+        };
         if host.is_empty() || port == 0 {
             return Err(invalid());
         }

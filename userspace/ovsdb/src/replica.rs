@@ -4,7 +4,7 @@
 use super::{
     cache::{Cache, Change},
     connection::Connection,
-    error::{SessionError, unreadable},
+    error::{SessionError, update_error},
     options::Options,
     remote::Remote,
     served::LogPosition,
@@ -68,8 +68,10 @@ impl Replica {
         self.conditions = wanted;
         // Clear the ID first, so that a partially applied reply forces a new snapshot.
         self.last_transaction = Uuid::NIL;
-        let last_transaction = self.cache.monitor_reply(&result, changes);
-        self.last_transaction = last_transaction.map_err(unreadable(database))?;
+        self.last_transaction = self
+            .cache
+            .monitor_reply(&result, changes)
+            .map_err(update_error(database))?;
         Ok(connection)
     }
 
@@ -87,7 +89,7 @@ impl Replica {
         let last_transaction = std::mem::replace(&mut self.last_transaction, Uuid::NIL);
         let updated = self.cache.update3(params, MONITOR, changes);
         self.last_transaction = updated
-            .map_err(unreadable(&options.database))?
+            .map_err(update_error(&options.database))?
             .unwrap_or(last_transaction);
         Ok(())
     }

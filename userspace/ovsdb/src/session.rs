@@ -34,6 +34,13 @@ pub(crate) struct Transaction {
     pub(crate) reply: oneshot::Sender<Result<Vec<OperationResult>, TransactError>>,
 }
 
+/// A `monitor_cond_change` request that is waiting for its reply.
+struct PendingConditions {
+    id: u64,
+    conditions: Conditions,
+    sent_at: Instant,
+}
+
 /// The state of one established OVSDB connection, including its pending requests.
 pub(crate) struct Session<'a> {
     connection: Connection,
@@ -46,8 +53,7 @@ pub(crate) struct Session<'a> {
     shared: &'a Shared,
     /// In-flight transactions and their send times, keyed by request ID.
     in_flight: HashMap<u64, (Transaction, Instant)>,
-    /// The pending `monitor_cond_change`: its request ID, the new conditions and its send time.
-    pending_conditions: Option<(u64, Conditions, Instant)>,
+    pending_conditions: Option<PendingConditions>,
     /// The locks requested on the connection that sends transactions.
     locks: RequestedLocks,
 }
@@ -116,7 +122,7 @@ impl<'a> Session<'a> {
                     None => return Ok(()),
                 },
                 () = sleep_until_deadline(next_deadline.map(|(deadline, _)| deadline)) => {
-                    let after = next_deadline.unzip().1.unwrap_or_default();
+                    let after = next_deadline.map_or(Duration::ZERO, |(_, timeout)| timeout);
                     return Err(SessionError::Unanswered { after });
                 }
                 () = self.shared.wanted_changed() => self.reconcile()?,
@@ -142,10 +148,13 @@ impl<'a> Session<'a> {
         // transaction is just occupying a slot in `in_flight`.
         let timeout = self.options.transact_timeout.saturating_mul(2);
         let transactions = self.in_flight.values().map(|(_, sent)| (*sent, timeout));
-        let pending_conditions = self.pending_conditions.as_ref().map(|(.., sent)| *sent);
+        let pending_conditions = self
+            .pending_conditions
+            .as_ref()
+            .map(|pending| pending.sent_at);
         let others = self
             .locks
-            .unanswered()
+            .pending_send_times()
             .chain(pending_conditions)
             .map(|sent| (sent, self.options.snapshot_timeout));
         transactions
@@ -178,11 +187,8 @@ impl<'a> Session<'a> {
                 Err(SessionError::MonitorCanceled)
             }
             Incoming::Reply { id, result } => {
-                if let Some((_, conditions, _)) = self
-                    .pending_conditions
-                    .take_if(|(request_id, ..)| *request_id == id)
-                {
-                    return self.handle_conditions_reply(conditions, result);
+                if let Some(pending) = self.pending_conditions.take_if(|pending| pending.id == id) {
+                    return self.handle_conditions_reply(pending.conditions, result);
                 }
                 // Request IDs are per connection, so don't match this one against the writer's
                 // requests.
@@ -237,7 +243,7 @@ impl<'a> Session<'a> {
     /// Delivers a reply to the transaction or lock request with this ID.
     fn handle_reply(&mut self, id: u64, result: Result<Bytes, ServerError>) {
         let Some((sent, _)) = self.in_flight.remove(&id) else {
-            return match self.locks.answered(id) {
+            return match self.locks.mark_answered(id) {
                 Some(name) => self.handle_lock_reply(&name, result),
                 None => tracing::debug!(id, "ignoring a reply with an unknown id"),
             };
@@ -293,7 +299,11 @@ impl<'a> Session<'a> {
         }
         let params = write_params(&(MONITOR, MONITOR, changes));
         let id = self.connection.request("monitor_cond_change", &params);
-        self.pending_conditions = Some((id, wanted, Instant::now()));
+        self.pending_conditions = Some(PendingConditions {
+            id,
+            conditions: wanted,
+            sent_at: Instant::now(),
+        });
     }
 
     fn apply_conditions(&mut self, conditions: Conditions) {

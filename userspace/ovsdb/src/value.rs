@@ -392,8 +392,7 @@ impl Row {
         wanted: &'static str,
         read: impl Fn(&Atom) -> Option<T>,
     ) -> Result<Vec<T>, RowError> {
-        let atoms = self.atoms(column);
-        atoms
+        self.atoms(column)
             .and_then(|atoms| atoms.iter().map(read).collect())
             .ok_or_else(|| RowError::new(column, wanted))
     }

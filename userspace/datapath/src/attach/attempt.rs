@@ -127,7 +127,7 @@ impl Attempt<'_> {
     }
 
     /// Converts a kernel attach failure into an error that includes the interface name.
-    pub(super) fn refused(&self, source: impl Into<BoxedError>) -> DatapathError {
+    pub(super) fn attach_error(&self, source: impl Into<BoxedError>) -> DatapathError {
         let interface = self.options.interface.clone();
         let hook = self.options.hook;
         let source = source.into();

@@ -34,7 +34,7 @@ impl Attempt<'_> {
     ) -> Result<(Mode, u32), DatapathError> {
         let program: &mut SchedClassifier = load::program(ebpf, abi::TC_INGRESS)?;
         load::load_with_retries(Hook::Tc, || program.load())?;
-        let program_id = program.info().map_err(load::refused)?.id();
+        let program_id = program.info().map_err(load::program_error)?.id();
         self.begin(|pin| program.pin(pin))?;
 
         // One program serves both hooks, since it infers the direction from the frame.
@@ -67,10 +67,10 @@ impl Attempt<'_> {
         let (mode, old_link) = match earlier.link.take() {
             Some(link) if !self.options.clsact && link.link_type == Some(LinkType::Tcx) => {
                 let link = SchedClassifierLink::try_from(link.link)
-                    .map_err(|error| self.refused(error))?;
+                    .map_err(|error| self.attach_error(error))?;
                 let id = program
                     .attach_to_link(link)
-                    .map_err(|error| self.refused(error))?;
+                    .map_err(|error| self.attach_error(error))?;
                 self.pin_tcx_link(program, id, attach_type)?;
                 (Mode::Tcx, None)
             }
@@ -96,7 +96,7 @@ impl Attempt<'_> {
     ) -> Result<(), DatapathError> {
         if earlier.has_filter {
             filter::remove(&self.options.interface, attach_type)
-                .map_err(|error| self.refused(error))?;
+                .map_err(|error| self.attach_error(error))?;
         }
         Ok(())
     }
@@ -123,7 +123,7 @@ impl Attempt<'_> {
             Err(error) if errno_of(&error) == Some(Errno::EINVAL) => {
                 self.attach_clsact(program, has_filter, attach_type)
             }
-            Err(error) => Err(self.refused(error)),
+            Err(error) => Err(self.attach_error(error)),
         }
     }
 
@@ -133,8 +133,10 @@ impl Attempt<'_> {
         id: SchedClassifierLinkId,
         attach_type: TcAttachType,
     ) -> Result<(), DatapathError> {
-        let link = program.take_link(id).map_err(|error| self.refused(error))?;
-        let link = FdLink::try_from(link).map_err(|error| self.refused(error))?;
+        let link = program
+            .take_link(id)
+            .map_err(|error| self.attach_error(error))?;
+        let link = FdLink::try_from(link).map_err(|error| self.attach_error(error))?;
         self.pin_link(link, self.pins.link(attach_type))
     }
 
@@ -146,7 +148,8 @@ impl Attempt<'_> {
     ) -> Result<Mode, DatapathError> {
         let interface = &self.options.interface;
         let result = if has_filter {
-            let link = filter::link(interface, attach_type).map_err(|error| self.refused(error))?;
+            let link =
+                filter::link(interface, attach_type).map_err(|error| self.attach_error(error))?;
             program.attach_to_link(link)
         } else {
             if self.is_offloaded {
@@ -161,7 +164,7 @@ impl Attempt<'_> {
             } else if let Err(error) = qdisc_add_clsact(interface)
                 && errno_of(&error) != Some(Errno::EEXIST)
             {
-                return Err(self.refused(error));
+                return Err(self.attach_error(error));
             }
             let options = NlOptions {
                 priority: filter::PRIORITY,
@@ -170,8 +173,10 @@ impl Attempt<'_> {
             };
             program.attach_with_options(interface, attach_type, TcAttachOptions::Netlink(options))
         };
-        let id = result.map_err(|error| self.refused(error))?;
-        let link = program.take_link(id).map_err(|error| self.refused(error))?;
+        let id = result.map_err(|error| self.attach_error(error))?;
+        let link = program
+            .take_link(id)
+            .map_err(|error| self.attach_error(error))?;
         // Dropping the link would remove the filter.
         std::mem::forget(link);
         Ok(Mode::Clsact)

@@ -27,14 +27,15 @@ impl Attempt<'_> {
     ) -> Result<(Mode, u32), DatapathError> {
         let program: &mut Xdp = load::program(ebpf, abi::XDP_INGRESS)?;
         load::load_with_retries(Hook::Xdp, || program.load())?;
-        let program_id = program.info().map_err(load::refused)?.id();
+        let program_id = program.info().map_err(load::program_error)?.id();
         self.begin(|pin| program.pin(pin))?;
 
         let old_link = match earlier.link.take() {
             Some(link) if link.link_type == Some(LinkType::Xdp) => {
-                let link = XdpLink::try_from(link.link).map_err(|error| self.refused(error))?;
+                let link =
+                    XdpLink::try_from(link.link).map_err(|error| self.attach_error(error))?;
                 let result = program.attach_to_link(link);
-                self.pin_xdp_link(program, result.map_err(|error| self.refused(error))?)?;
+                self.pin_xdp_link(program, result.map_err(|error| self.attach_error(error))?)?;
                 None
             }
             old_link => {
@@ -66,11 +67,13 @@ impl Attempt<'_> {
             }
             result => result,
         };
-        self.pin_xdp_link(program, result.map_err(|error| self.refused(error))?)
+        self.pin_xdp_link(program, result.map_err(|error| self.attach_error(error))?)
     }
 
     fn pin_xdp_link(&mut self, program: &mut Xdp, id: XdpLinkId) -> Result<(), DatapathError> {
-        let link = program.take_link(id).map_err(|error| self.refused(error))?;
+        let link = program
+            .take_link(id)
+            .map_err(|error| self.attach_error(error))?;
         // A link without a file descriptor was created through netlink, and detaches on drop.
         let link = FdLink::try_from(link).map_err(|_| DatapathError::NoLinks)?;
         self.pin_link(link, self.pins.link(TcAttachType::Ingress))

@@ -30,6 +30,11 @@ const INGRESS: u32 = 0xffff_fff1;
 const GET_FILTER: u16 = 46;
 /// Length of `struct tcmsg`.
 const TRAFFIC_HEADER: usize = 20;
+// Field offsets in `struct tcmsg`.
+const INDEX_OFFSET: usize = 4;
+const HANDLE_OFFSET: usize = 8;
+const PARENT_OFFSET: usize = 12;
+const INFO_OFFSET: usize = 16;
 /// `TC_H_MAKE(TC_H_CLSACT, TC_H_MIN_INGRESS)`.
 const CLSACT_INGRESS: u32 = 0xffff_fff2;
 /// `TC_H_MAKE(TC_H_CLSACT, TC_H_MIN_EGRESS)`.
@@ -61,12 +66,12 @@ pub(crate) fn program_id(
         &[0; 4],
     ]);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
-    let program = |body: &Vec<u8>| {
+    let parse_program_id = |body: &Vec<u8>| {
         let attributes = body.get(TRAFFIC_HEADER..)?;
         let options = attribute(attributes, OPTIONS)?;
-        let handle = read_u32(body.get(8..)?)?;
+        let handle = read_u32(body.get(HANDLE_OFFSET..)?)?;
         // The upper half of `tcm_info` is the priority.
-        let priority = read_u32(body.get(16..)?)? >> 16;
+        let priority = read_u32(body.get(INFO_OFFSET..)?)? >> 16;
         let is_ours = handle == u32::from(HANDLE)
             && priority == u32::from(PRIORITY)
             && read_text(attribute(attributes, KIND)?) == "bpf"
@@ -76,7 +81,7 @@ pub(crate) fn program_id(
         }
         read_u32(attribute(options, BPF_ID)?)
     };
-    Ok(bodies.iter().find_map(program))
+    Ok(bodies.iter().find_map(parse_program_id))
 }
 
 /// Returns the type of the ingress qdisc (`ingress` or `clsact`), if there is one.
@@ -85,8 +90,8 @@ pub(crate) fn qdisc(interface_index: u32) -> io::Result<Option<String>> {
         .dump()
         .header(&[&[0; TRAFFIC_HEADER]]);
     let kind = |body: &Vec<u8>| {
-        let index = read_u32(body.get(4..)?)?;
-        let parent = read_u32(body.get(12..)?)?;
+        let index = read_u32(body.get(INDEX_OFFSET..)?)?;
+        let parent = read_u32(body.get(PARENT_OFFSET..)?)?;
         if index != interface_index || parent != INGRESS {
             return None;
         }

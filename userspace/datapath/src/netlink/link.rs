@@ -16,6 +16,9 @@ use crate::hook::Mode;
 const GET_LINK: u16 = 18;
 /// Length of `struct ifinfomsg`.
 const HEADER: usize = 16;
+// Field offsets in `struct ifinfomsg`.
+const INDEX_OFFSET: usize = 4;
+const FLAGS_OFFSET: usize = 8;
 /// `IFLA_ADDRESS`.
 const ADDRESS: u16 = 1;
 /// `IFLA_IFNAME`.
@@ -62,7 +65,7 @@ pub(super) fn links() -> io::Result<LinkTable> {
 }
 
 fn read_link(body: &[u8]) -> Option<(u32, Link)> {
-    let index = read_u32(body.get(4..)?)?;
+    let index = read_u32(body.get(INDEX_OFFSET..)?)?;
     let attributes = body.get(HEADER..)?;
     let mac = attribute(attributes, ADDRESS).and_then(|bytes| <[u8; 6]>::try_from(bytes).ok());
     let link = Link {
@@ -77,8 +80,10 @@ fn read_link(body: &[u8]) -> Option<(u32, Link)> {
 /// # Errors
 /// If the netlink dump fails.
 pub fn vlans() -> io::Result<Vec<(u32, u16)>> {
-    let request = Request::new(GET_LINK).dump().header(&[&[0; HEADER]]);
-    let request = request.nested(INFO, &[(INFO_KIND, b"vlan\0")]);
+    let request = Request::new(GET_LINK)
+        .dump()
+        .header(&[&[0; HEADER]])
+        .nested(INFO, &[(INFO_KIND, b"vlan\0")]);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     Ok(bodies.iter().filter_map(|body| read_vlan(body)).collect())
 }
@@ -106,7 +111,7 @@ pub fn carrier(interface: &str) -> io::Result<(bool, u32)> {
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     let read = |body: &Vec<u8>| {
         let losses = attribute(body.get(HEADER..)?, CARRIER_DOWN_COUNT).and_then(read_u32);
-        let flags = read_u32(body.get(8..)?)?;
+        let flags = read_u32(body.get(FLAGS_OFFSET..)?)?;
         Some((flags & RUNNING != 0, losses.unwrap_or(0)))
     };
     bodies.iter().find_map(read).ok_or_else(malformed)

@@ -16,6 +16,9 @@ const NEW_NEIGHBOUR: u16 = 28;
 const GET_NEIGHBOUR: u16 = 30;
 /// Length of `struct ndmsg`.
 const HEADER: usize = 12;
+// Field offsets in `struct ndmsg`.
+const INDEX_OFFSET: usize = 4;
+const STATE_OFFSET: usize = 8;
 /// `AF_INET` and `AF_INET6`.
 const IPV4: u8 = 2;
 const IPV6: u8 = 10;
@@ -76,8 +79,8 @@ fn neighbours_in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpA
         .attribute(INTERFACE, &interface_index.to_ne_bytes());
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     let neighbours = bodies.iter().filter_map(|body| {
-        let is_on_interface = read_u32(body.get(4..)?)? == interface_index;
-        let is_wanted = read_u16(body.get(8..)?)? & states != 0;
+        let is_on_interface = read_u32(body.get(INDEX_OFFSET..)?)? == interface_index;
+        let is_wanted = read_u16(body.get(STATE_OFFSET..)?)? & states != 0;
         let attributes = body.get(HEADER..)?;
         let address = attribute(attributes, DESTINATION)?;
         let address = match *address {

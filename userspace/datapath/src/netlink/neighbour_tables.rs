@@ -70,20 +70,18 @@ pub fn by_interface(family: AddressFamily) -> io::Result<BTreeMap<u32, Interface
         .header(&[&[family as u8], &[0; 11]]);
     let mut interfaces = BTreeMap::<u32, InterfaceEntries>::new();
     for body in query(SockProtocol::NetlinkRoute, &request)? {
-        let header = || {
-            Some((
-                read_u32(body.get(4..)?)?,
-                read_u16(body.get(8..)?)?,
-                *body.get(10)?,
-            ))
-        };
-        let (index, state, flags) = header().ok_or_else(malformed)?;
+        let index = body.get(4..).and_then(read_u32).ok_or_else(malformed)?;
+        let state = body.get(8..).and_then(read_u16).ok_or_else(malformed)?;
+        let flags = *body.get(10).ok_or_else(malformed)?;
+
         let entries = interfaces.entry(index).or_default();
         if state & PERMANENT != 0 || flags & EXTERNALLY_LEARNT != 0 {
             entries.exempt += 1;
         } else {
             entries.counted += 1;
-            entries.unresolved += u64::from(state & UNRESOLVED != 0);
+            if state & UNRESOLVED != 0 {
+                entries.unresolved += 1;
+            }
         }
     }
     Ok(interfaces)

@@ -46,8 +46,10 @@ pub(super) struct Certificate {
     pub(super) signed_in_copy: Vec<u8>,
     pub(super) issuer: Any,
     pub(super) subject: Any,
-    /// `[notBefore, notAfter]` as inclusive Unix timestamps in seconds.
-    pub(super) validity: [u64; 2],
+    /// The first second of the validity period, as a Unix timestamp.
+    pub(super) not_before: u64,
+    /// The last second of the validity period, as a Unix timestamp.
+    pub(super) not_after: u64,
     /// Whether the certificate has `CA:TRUE` or uses an X.509 version that predates extensions.
     pub(super) is_authority: bool,
     /// Whether the key usage allows `keyCertSign`.
@@ -87,15 +89,16 @@ impl Certificate {
             signed_in_copy: Vec::new(),
             issuer: issuer.clone(),
             subject: subject.clone(),
-            validity: [unix_seconds(&start)?, unix_seconds(&end)?],
+            not_before: unix_seconds(&start)?,
+            not_after: unix_seconds(&end)?,
             is_authority: !has_extensions,
             may_sign: true,
             may_serve: true,
         };
-        if certificate.validity[0] == 0 {
+        if certificate.not_before == 0 {
             start = Any::new(Tag::UtcTime, *b"700101000000Z").ok()?;
         }
-        *validity = parent(Tag::Sequence, &[start, end])?;
+        *validity = encode_constructed(Tag::Sequence, &[start, end])?;
 
         let mut retained = Vec::new();
         for extension in extensions {
@@ -107,7 +110,7 @@ impl Certificate {
                 Change::Remove => {}
                 Change::Replace(items) => {
                     parts.push(Any::new(Tag::OctetString, items.to_der().ok()?).ok()?);
-                    retained.push(parent(Tag::Sequence, &parts)?);
+                    retained.push(encode_constructed(Tag::Sequence, &parts)?);
                 }
             }
         }
@@ -115,7 +118,11 @@ impl Certificate {
         fields.insert(0, Any::new(VERSION, VERSION_3).ok()?);
         fields.push(Any::new(EXTENSIONS, retained.to_der().ok()?).ok()?);
         certificate.signed_in_copy = fields.to_der().ok()?;
-        let copy = vec![parent(Tag::Sequence, &fields)?, algorithm, signature];
+        let copy = vec![
+            encode_constructed(Tag::Sequence, &fields)?,
+            algorithm,
+            signature,
+        ];
         certificate.copy = copy.to_der().ok()?.into();
         Some(certificate)
     }
@@ -155,9 +162,13 @@ impl Certificate {
             (CERTIFICATE_POLICIES, _) => Change::Remove,
             (SUBJECT_ALT_NAME, _) => {
                 let names = decode_sequence(value)?.into_iter();
-                Change::Replace(names.filter_map(|name| host_name(name, role)).collect())
+                Change::Replace(
+                    names
+                        .filter_map(|name| normalize_alt_name(name, role))
+                        .collect(),
+                )
             }
-            (NAME_CONSTRAINTS, _) => Change::Replace(constraints(value, is_critical)?),
+            (NAME_CONSTRAINTS, _) => Change::Replace(filter_name_constraints(value, is_critical)?),
             _ => Change::Keep,
         })
     }
@@ -172,7 +183,7 @@ enum Change {
 
 /// Normalises a subject alternative name so that webpki can match it. Returns `None` if it does not
 /// identify a host.
-fn host_name(name: Any, role: Role<'_>) -> Option<Any> {
+fn normalize_alt_name(name: Any, role: Role<'_>) -> Option<Any> {
     if name.tag() == IP {
         let octets = <[u8; 16]>::try_from(name.value()).ok();
         return match octets.and_then(|octets| Ipv6Addr::from(octets).to_ipv4_mapped()) {
@@ -201,7 +212,7 @@ fn host_name(name: Any, role: Role<'_>) -> Option<Any> {
 /// Filters the permitted and excluded subtrees, dropping constraints that don't restrict host names
 /// or addresses. webpki rejects any chain with a directory name constraint, even a non-critical
 /// one.
-fn constraints(value: &[u8], is_critical: bool) -> Option<Vec<Any>> {
+fn filter_name_constraints(value: &[u8], is_critical: bool) -> Option<Vec<Any>> {
     let mut lists = Vec::new();
     for subtrees in decode_sequence(value)? {
         let mut retained = Vec::new();
@@ -212,7 +223,7 @@ fn constraints(value: &[u8], is_critical: bool) -> Option<Vec<Any>> {
             }
         }
         if !retained.is_empty() {
-            lists.push(parent(subtrees.tag(), &retained)?);
+            lists.push(encode_constructed(subtrees.tag(), &retained)?);
         }
     }
     Some(lists)
@@ -256,7 +267,7 @@ fn children(parent: &Any) -> Option<Vec<Any>> {
         .ok()
 }
 
-fn parent(tag: Tag, children: &[Any]) -> Option<Any> {
+fn encode_constructed(tag: Tag, children: &[Any]) -> Option<Any> {
     let children = children.iter().map(|child| child.to_der().ok());
     Any::new(tag, children.collect::<Option<Vec<_>>>()?.concat()).ok()
 }

@@ -44,14 +44,14 @@ impl Tls {
             .transpose()
             .map_err(|_| Error::Setting("tls-server-name is no name or address"))?;
 
-        let is_verified = !config.accept_invalid_certs;
+        let should_verify = !config.accept_invalid_certs;
         let roots = config.root_cert.take();
-        let roots = if is_verified {
+        let roots = if should_verify {
             roots.or_else(system_roots)
         } else {
             None
         };
-        let has_own_verifier = roots.is_some() || !is_verified;
+        let has_own_verifier = roots.is_some() || !should_verify;
         if has_own_verifier {
             // Stop kube from loading CAs itself. This means that after a CA rotation, requests fail
             // until the caller creates a new client.
@@ -105,12 +105,12 @@ fn with_identity(mut config: Config) -> Result<ClientConfig, Error> {
     };
     let user = std::mem::take(&mut config.auth_info);
     let mut tls = config.rustls_client_config()?;
-    let identity = identity(&user, &tls).ok_or(refusal)?;
+    let identity = load_identity(&user, &tls).ok_or(refusal)?;
     tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
     Ok(tls)
 }
 
-fn identity(user: &AuthInfo, tls: &ClientConfig) -> Option<CertifiedKey> {
+fn load_identity(user: &AuthInfo, tls: &ClientConfig) -> Option<CertifiedKey> {
     let load = |data: Option<&str>, file: &Option<String>| match data {
         Some(data) => STANDARD.decode(data).ok(),
         None => fs::read(file.as_ref()?).ok(),

@@ -40,9 +40,12 @@ impl Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let issuer =
+        let parse_issuer =
             |der: &[u8]| Certificate::parse(der, Role::Issuer).filter(|issuer| issuer.may_sign);
-        let intermediates: Vec<_> = intermediates.iter().filter_map(|der| issuer(der)).collect();
+        let intermediates: Vec<_> = intermediates
+            .iter()
+            .filter_map(|der| parse_issuer(der))
+            .collect();
         let sent: Vec<_> = intermediates.iter().chain([server]).collect();
 
         let mut anchors = RootCertStore::empty();
@@ -87,10 +90,8 @@ impl Verifier {
 
 /// Checks the dates and the purpose of a trusted certificate.
 fn check_trusted(trusted: &Certificate, time: UnixTime) -> Result<(), Error> {
-    let [not_before, not_after] = trusted
-        .validity
-        .map(Duration::from_secs)
-        .map(UnixTime::since_unix_epoch);
+    let not_before = UnixTime::since_unix_epoch(Duration::from_secs(trusted.not_before));
+    let not_after = UnixTime::since_unix_epoch(Duration::from_secs(trusted.not_after));
     if time < not_before {
         return Err(CertificateError::NotValidYetContext { time, not_before }.into());
     }

@@ -8,7 +8,7 @@ pub(crate) mod tests;
 use std::str::FromStr;
 
 use super::{Action, Cookie, Flow, InstalledFlow, LearnReply, Match, Port, Protocol};
-use crate::{OfPort, matching::set};
+use crate::{OfPort, matching::set_once};
 
 /// OpenFlow's default priority, which `dump-flows` omits from its output.
 const DEFAULT_PRIORITY: u16 = 32768;
@@ -76,11 +76,11 @@ fn parse_line(line: &str) -> Result<InstalledFlow, ParseFlowError> {
         let (name, value) = token.split_once('=').unwrap_or((token, ""));
         let flow = &mut installed.flow;
         match name {
-            "cookie" => flow.cookie = Cookie(number(name, value).map_err(fail)?),
-            "table" => flow.table = number(name, value).map_err(fail)?,
-            "priority" => flow.priority = number(name, value).map_err(fail)?,
-            "n_packets" => installed.packets = number(name, value).map_err(fail)?,
-            "n_bytes" => installed.bytes = number(name, value).map_err(fail)?,
+            "cookie" => flow.cookie = Cookie(parse_numeric_field(name, value).map_err(fail)?),
+            "table" => flow.table = parse_numeric_field(name, value).map_err(fail)?,
+            "priority" => flow.priority = parse_numeric_field(name, value).map_err(fail)?,
+            "n_packets" => installed.packets = parse_numeric_field(name, value).map_err(fail)?,
+            "n_bytes" => installed.bytes = parse_numeric_field(name, value).map_err(fail)?,
             "duration" | "idle_timeout" | "hard_timeout" | "idle_age" | "hard_age"
             | "importance" | "send_flow_rem" | "check_overlap" | "reset_counts"
             | "no_packet_counts" | "no_byte_counts" | "out_port" | "out_group" => {}
@@ -121,7 +121,7 @@ fn split_outside_parentheses(
 }
 
 /// Parses a decimal or `0x`-prefixed hexadecimal number. `field` is used in the error message.
-fn number<N: TryFrom<u64>>(field: &str, value: &str) -> Result<N, String> {
+fn parse_numeric_field<N: TryFrom<u64>>(field: &str, value: &str) -> Result<N, String> {
     read_number(value).ok_or_else(|| format!("{field} has the value {value:?}"))
 }
 
@@ -161,19 +161,19 @@ fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
         let is_typed = match name {
             "arp" | "ip" | "ipv6" | "icmp6" if value.is_empty() => true,
             "dl_type" | "eth_type" => protocol.is_some_and(|found| is_type(value, found)),
-            "in_port" => set(&mut matches.in_port, parse_port(value)),
-            "pkt_mark" => set(&mut matches.pkt_mark, read_number(value)),
-            "dl_vlan" => set(&mut matches.dl_vlan, read_number(value)),
-            "dl_src" | "eth_src" => set(&mut matches.dl_src, value.parse().ok()),
-            "dl_dst" | "eth_dst" => set(&mut matches.dl_dst, value.parse().ok()),
-            "arp_op" => set(&mut matches.arp_op, read_number(value)),
-            "arp_spa" => set(&mut matches.arp_spa, value.parse().ok()),
-            "arp_tpa" => set(&mut matches.arp_tpa, value.parse().ok()),
-            "icmpv6_type" => set(&mut matches.icmpv6_type, read_number(value)),
+            "in_port" => set_once(&mut matches.in_port, parse_port(value)),
+            "pkt_mark" => set_once(&mut matches.pkt_mark, read_number(value)),
+            "dl_vlan" => set_once(&mut matches.dl_vlan, read_number(value)),
+            "dl_src" | "eth_src" => set_once(&mut matches.dl_src, value.parse().ok()),
+            "dl_dst" | "eth_dst" => set_once(&mut matches.dl_dst, value.parse().ok()),
+            "arp_op" => set_once(&mut matches.arp_op, read_number(value)),
+            "arp_spa" => set_once(&mut matches.arp_spa, value.parse().ok()),
+            "arp_tpa" => set_once(&mut matches.arp_tpa, value.parse().ok()),
+            "icmpv6_type" => set_once(&mut matches.icmpv6_type, read_number(value)),
             "icmp_type" if protocol == Some(Protocol::Icmp6) => {
-                set(&mut matches.icmpv6_type, read_number(value))
+                set_once(&mut matches.icmpv6_type, read_number(value))
             }
-            "nd_target" => set(&mut matches.nd_target, value.parse().ok()),
+            "nd_target" => set_once(&mut matches.nd_target, value.parse().ok()),
             _ => false,
         };
         if !is_typed {

@@ -138,9 +138,8 @@ prop_compose! {
 }
 
 fn any_match() -> impl Strategy<Value = Match> {
-    let option = proptest::option::of::<BoxedStrategy<Port>>;
     let link = (
-        option(any_port().boxed()),
+        proptest::option::of(any_port().boxed()),
         proptest::option::of(1u16..4096),
         any::<Option<[u8; 6]>>(),
         any::<Option<[u8; 6]>>(),

@@ -142,8 +142,8 @@ impl Session {
     /// answered internally.
     pub(crate) async fn next(&mut self) -> Result<Received, SwitchError> {
         loop {
-            let received = Received::take_with(&mut self.received, self.pipeline_events.as_mut());
-            let received = received.map_err(|source| SwitchError::Malformed {
+            let received = Received::take_with(&mut self.received, self.pipeline_events.as_mut())
+                .map_err(|source| SwitchError::Malformed {
                 bridge: self.bridge.clone(),
                 operation: self.operation,
                 source,

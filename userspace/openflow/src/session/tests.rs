@@ -8,7 +8,11 @@ use crate::wire::Message::{Flows, Other};
 const TIMEOUT: Duration = Duration::from_secs(10);
 const HELLO: [u8; 8] = [4, 0, 0, 8, 0, 0, 0, 1];
 
-// OpenFlow 1.3 message types. The type is byte 1 of the header.
+// Offsets in the OpenFlow header.
+const TYPE_OFFSET: usize = 1;
+const XID_LOW_BYTE: usize = 7;
+
+// OpenFlow 1.3 message types.
 const ERROR: u8 = 1;
 const ECHO_REQUEST: u8 = 2;
 const ECHO_REPLY: u8 = 3;
@@ -24,7 +28,7 @@ async fn connect_pair() -> (tempfile::TempDir, Session, UnixStream) {
     let bridge = async {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.write_all(&HELLO).await.unwrap();
-        assert_eq!(receive(&mut stream).await[1], 0);
+        assert_eq!(receive(&mut stream).await[TYPE_OFFSET], 0);
         stream
     };
     let session = Session::connect(directory.path(), TIMEOUT, "br0", "look", Version::V1_3);
@@ -89,8 +93,9 @@ async fn list_waits_for_last_part_of_matching_reply() {
     let earlier = session.send(Request::Barrier).unwrap();
     let earlier = message(BARRIER_REPLY, earlier.try_into().unwrap(), &[]);
     let bridge_side = async {
-        assert_eq!(receive(&mut bridge).await[1], BARRIER_REQUEST);
-        let xid = receive(&mut bridge).await[7];
+        assert_eq!(receive(&mut bridge).await[TYPE_OFFSET], BARRIER_REQUEST);
+        let xid = receive(&mut bridge).await[XID_LOW_BYTE];
+        // An empty flow dump in two parts. Only the first has the "more" flag set.
         let first = message(MULTIPART_REPLY, xid, &[0, 1, 0, 1, 0, 0, 0, 0]);
         let last = message(MULTIPART_REPLY, xid, &[0, 1, 0, 0, 0, 0, 0, 0]);
         let replies = [earlier, first, last].concat();
@@ -108,7 +113,7 @@ async fn silent_bridge_is_probed_then_times_out() {
     let error = session.next_event().await.unwrap_err();
     assert!(matches!(error, SwitchError::Timeout { .. }), "{error:?}");
     assert!(start.elapsed() >= PROBE_INTERVAL + TIMEOUT);
-    assert_eq!(receive(&mut bridge).await[1], ECHO_REQUEST);
+    assert_eq!(receive(&mut bridge).await[TYPE_OFFSET], ECHO_REQUEST);
 }
 
 #[tokio::test]

@@ -268,7 +268,7 @@ impl UnixCtlSession {
             .await
             .map_err(|source| self.control.connection_error(source))?;
 
-        let reply = self.reply(command).await?;
+        let reply = self.read_reply(command).await?;
         if reply.id != Some(id) {
             return Err(self
                 .control
@@ -285,7 +285,7 @@ impl UnixCtlSession {
     }
 
     /// Reads until a whole reply has arrived.
-    async fn reply(&mut self, command: &str) -> Result<Reply, UnixCtlError> {
+    async fn read_reply(&mut self, command: &str) -> Result<Reply, UnixCtlError> {
         let mut received = Vec::new();
         loop {
             received.reserve(64 << 10);

@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     NICIRA,
-    fields::{Field, VLAN_VID, hex, number, port, reserved},
+    fields::{Field, VLAN_VID, hex, port_from_number, port_number, reserved_port_name},
     learn::{is_second_half, put_arguments, put_learn, put_lease, read_learn},
     meter::{put_controller, read_controller},
     padding,
@@ -50,12 +50,12 @@ pub(super) fn put_actions(
     if actions.is_empty() {
         return Ok(());
     }
-    with_length(to, 2, |to| {
+    with_length(to, |to| {
         to.put_u16(APPLY_ACTIONS);
         to.put_bytes(0, 6);
         for action in actions {
             let port = match action {
-                Action::Output(port) => number(*port),
+                Action::Output(port) => port_number(*port),
                 Action::Normal => NORMAL,
                 Action::Flood => FLOOD,
                 Action::PopVlan => {
@@ -84,8 +84,9 @@ pub(super) fn put_actions(
                     continue;
                 }
                 Action::Learn(learn) => {
-                    with_length(to, 2, |to| {
-                        to.put_u32(u32::from(EXPERIMENTER) << 16);
+                    with_length(to, |to| {
+                        to.put_u16(EXPERIMENTER);
+                        to.put_u16(0); // length, filled in by `with_length`
                         put_learn(learn, to);
                         Ok(())
                     })?;
@@ -109,8 +110,9 @@ pub(super) fn put_metered_controller(
     meter: u32,
     to: &mut BytesMut,
 ) -> Result<(), Unwritable> {
-    with_length(to, 2, |to| {
-        to.put_u32(u32::from(EXPERIMENTER) << 16);
+    with_length(to, |to| {
+        to.put_u16(EXPERIMENTER);
+        to.put_u16(0); // length, filled in by `with_length`
         put_controller(id, max_len, meter, to);
         Ok(())
     })
@@ -128,8 +130,9 @@ fn put_other(text: &str, is_lasting: bool, to: &mut BytesMut) -> Result<(), Unwr
         &[None]
     };
     for half in halves {
-        with_length(to, 2, |to| {
-            to.put_u32(u32::from(EXPERIMENTER) << 16);
+        with_length(to, |to| {
+            to.put_u16(EXPERIMENTER);
+            to.put_u16(0); // length, filled in by `with_length`
             put_lease(&lease, *half, to);
             Ok(())
         })?;
@@ -181,7 +184,7 @@ fn put_output(port: u32, to: &mut BytesMut) {
 }
 
 pub(super) fn put_set_field(field: u32, value: &[u8], to: &mut BytesMut) -> Result<(), Unwritable> {
-    with_length(to, 2, |to| {
+    with_length(to, |to| {
         to.put_u16(SET_FIELD);
         to.put_u16(0);
         to.put_u32(field);
@@ -242,7 +245,7 @@ pub(super) fn read_action(kind: u16, mut body: Reader<'_>) -> Result<Action, Wir
         OUTPUT => {
             let to = body.u32()?;
             let max_len = body.u16()?;
-            match (to, port(to), reserved(to)) {
+            match (to, port_from_number(to), reserved_port_name(to)) {
                 (NORMAL, ..) => return Ok(Action::Normal),
                 (FLOOD, ..) => return Ok(Action::Flood),
                 (_, Some(port), _) => return Ok(Action::Output(port)),
@@ -296,7 +299,8 @@ fn read_nicira_action(kind: u16, body: &Reader<'_>) -> Option<Action> {
             max_len: first,
         }),
         (12, NICIRA, RESUBMIT) if first == IN_PORT => {
-            Some(Action::Resubmit(second.to_be_bytes()[0]))
+            let [table, _padding] = second.to_be_bytes();
+            Some(Action::Resubmit(table))
         }
         (44, NICIRA, CLONE) => {
             // Each table number is the 13th byte of its resubmit.

@@ -7,6 +7,8 @@ use super::{
 
 /// The error type for experimenter-defined codes.
 const EXPERIMENTER: u16 = 0xffff;
+/// The ONF error code of the first name in `BUNDLE`.
+const FIRST_BUNDLE_CODE: u16 = 2300;
 
 /// Decodes an ERROR message body into a name such as `OFPBAC_BAD_OUT_PORT`. Falls back to the
 /// numeric codes for unknown errors.
@@ -16,7 +18,9 @@ pub(super) fn name(version: Version, mut body: Reader<'_>) -> Result<String, Wir
     if kind == EXPERIMENTER && version == Version::V1_3 {
         let experimenter = body.u32()?;
         let name = match experimenter {
-            ONF => code.checked_sub(2300).and_then(|code| nth(BUNDLE, code)),
+            ONF => code
+                .checked_sub(FIRST_BUNDLE_CODE)
+                .and_then(|code| nth(BUNDLE, code)),
             NICIRA => nth(NICIRA_REQUEST, code).filter(|name| *name != "-"),
             _ => None,
         };

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     Mac, Match, OfPort, Port, Protocol,
     lasting::Tci,
-    matching::{MULTICAST, set},
+    matching::{MULTICAST, set_once},
 };
 
 /// `OFPMT_OXM`: the match is a list of OXM fields.
@@ -43,7 +43,7 @@ const VLAN_TCI_MASKED: u32 = 4 << 9 | HAS_MASK | 4;
 const ETH_DST_MASKED: u32 = basic(3, 12) | HAS_MASK;
 const IN_PORT: u32 = basic(0, 4);
 /// `NXM_NX_PKT_MARK`, a Nicira extension.
-const PKT_MARK: u32 = 0x0001 << 16 | 33 << 9 | 4;
+const PKT_MARK: u32 = CLASS_NXM_1 << 16 | 33 << 9 | 4;
 pub(super) const ETH_DST: u32 = basic(3, 6);
 const ETH_SRC: u32 = basic(4, 6);
 pub(super) const ETH_TYPE: u32 = basic(5, 2);
@@ -55,17 +55,30 @@ const ARP_TPA: u32 = basic(23, 4);
 const ICMPV6_TYPE: u32 = basic(29, 1);
 const ND_TARGET: u32 = basic(31, 16);
 
+// OXM field classes.
+const CLASS_BASIC: u32 = 0x8000;
+const CLASS_NXM_1: u32 = 0x0001;
+
+// IP protocol numbers.
+const ICMP: u64 = 1;
+const TCP: u64 = 6;
+const UDP: u64 = 17;
+const ICMPV6: u64 = 58;
+const SCTP: u64 = 132;
+
+// Ethernet types.
+const RARP: u64 = 0x8035;
 const ARP: u64 = 0x0806;
 const IPV4: u64 = 0x0800;
 const IPV6: u64 = 0x86dd;
 
 /// Builds the header for an unmasked basic-class field that is `length` bytes long.
 pub(super) const fn basic(field: u32, length: u32) -> u32 {
-    0x8000 << 16 | field << 9 | length
+    CLASS_BASIC << 16 | field << 9 | length
 }
 
 /// Converts a port to its OpenFlow 1.3 port number.
-pub(super) fn number(port: Port) -> u32 {
+pub(super) fn port_number(port: Port) -> u32 {
     match port {
         Port::Number(number) => number.get().into(),
         Port::Local => LOCAL,
@@ -74,7 +87,7 @@ pub(super) fn number(port: Port) -> u32 {
 
 /// Converts an OpenFlow 1.3 port number to a port. Returns `None` for reserved ports other than
 /// LOCAL.
-pub(super) fn port(number: u32) -> Option<Port> {
+pub(super) fn port_from_number(number: u32) -> Option<Port> {
     match number {
         LOCAL => Some(Port::Local),
         number => OfPort::from_column(Some(number.into())).map(Port::Number),
@@ -82,7 +95,7 @@ pub(super) fn port(number: u32) -> Option<Port> {
 }
 
 /// Returns the name of a reserved port number.
-pub(super) fn reserved(number: u32) -> Option<&'static str> {
+pub(super) fn reserved_port_name(number: u32) -> Option<&'static str> {
     let from_last = usize::try_from(u32::MAX - number).ok()?;
     RESERVED_PORTS.iter().rev().nth(from_last).copied()
 }
@@ -114,10 +127,10 @@ pub(super) fn put_match_with(
     let ethertype = matches.protocol.map(Protocol::ethertype);
     let vlan = matches.dl_vlan.map(|vlan| VLAN_PRESENT | vlan);
     let is_icmpv6 = matches.protocol == Some(Protocol::Icmp6);
-    let length = with_length(to, 2, |to| {
+    let length = with_length(to, |to| {
         to.put_u16(MATCH_OXM);
         to.put_u16(0);
-        let in_port = matches.in_port.map(|port| number(port).to_be_bytes());
+        let in_port = matches.in_port.map(|port| port_number(port).to_be_bytes());
         put(to, IN_PORT, in_port);
         put(to, PKT_MARK, matches.pkt_mark.map(u32::to_be_bytes));
         put(to, ETH_DST, matches.dl_dst.map(|mac| mac.0));
@@ -139,7 +152,7 @@ pub(super) fn put_match_with(
             None => put(to, VLAN_VID, vlan.map(u16::to_be_bytes)),
         }
         if is_icmpv6 {
-            put(to, IP_PROTO, Some([58]));
+            put(to, IP_PROTO, Some([ICMPV6 as u8]));
         }
         put(to, ARP_OP, matches.arp_op.map(u16::to_be_bytes));
         put(to, ARP_SPA, matches.arp_spa.map(|address| address.octets()));
@@ -184,15 +197,15 @@ fn match_from_fields(fields: &[Field<'_>]) -> Match {
         (Some(ARP), None) => (Some(Protocol::Arp), None),
         (Some(IPV4), None) => (Some(Protocol::Ip), None),
         (Some(IPV6), None) => (Some(Protocol::Ipv6), None),
-        (Some(IPV6), Some(58)) => (Some(Protocol::Icmp6), None),
-        (Some(0x8035), None) => (None, Some("rarp")),
-        (Some(IPV4), Some(1)) => (None, Some("icmp")),
-        (Some(IPV4), Some(6)) => (None, Some("tcp")),
-        (Some(IPV4), Some(17)) => (None, Some("udp")),
-        (Some(IPV4), Some(132)) => (None, Some("sctp")),
-        (Some(IPV6), Some(6)) => (None, Some("tcp6")),
-        (Some(IPV6), Some(17)) => (None, Some("udp6")),
-        (Some(IPV6), Some(132)) => (None, Some("sctp6")),
+        (Some(IPV6), Some(ICMPV6)) => (Some(Protocol::Icmp6), None),
+        (Some(RARP), None) => (None, Some("rarp")),
+        (Some(IPV4), Some(ICMP)) => (None, Some("icmp")),
+        (Some(IPV4), Some(TCP)) => (None, Some("tcp")),
+        (Some(IPV4), Some(UDP)) => (None, Some("udp")),
+        (Some(IPV4), Some(SCTP)) => (None, Some("sctp")),
+        (Some(IPV6), Some(TCP)) => (None, Some("tcp6")),
+        (Some(IPV6), Some(UDP)) => (None, Some("udp6")),
+        (Some(IPV6), Some(SCTP)) => (None, Some("sctp6")),
         _ => (None, None),
     };
 
@@ -204,15 +217,15 @@ fn match_from_fields(fields: &[Field<'_>]) -> Match {
     for field in fields {
         let is_typed = match field.header {
             ETH_TYPE | IP_PROTO => protocol.is_some() || keyword.is_some(),
-            IN_PORT => field.set(&mut matches.in_port, |bytes| {
-                port(u32::from_be_bytes(bytes))
+            IN_PORT => field.set_once(&mut matches.in_port, |bytes| {
+                port_from_number(u32::from_be_bytes(bytes))
             }),
-            PKT_MARK => field.set(&mut matches.pkt_mark, |bytes| {
+            PKT_MARK => field.set_once(&mut matches.pkt_mark, |bytes| {
                 Some(u32::from_be_bytes(bytes))
             }),
-            ETH_DST => field.set(&mut matches.dl_dst, |bytes| Some(Mac(bytes))),
-            ETH_SRC => field.set(&mut matches.dl_src, |bytes| Some(Mac(bytes))),
-            VLAN_VID => field.set(&mut matches.dl_vlan, |bytes| {
+            ETH_DST => field.set_once(&mut matches.dl_dst, |bytes| Some(Mac(bytes))),
+            ETH_SRC => field.set_once(&mut matches.dl_src, |bytes| Some(Mac(bytes))),
+            VLAN_VID => field.set_once(&mut matches.dl_vlan, |bytes| {
                 let vid = u16::from_be_bytes(bytes);
                 if vid & VLAN_PRESENT != 0 {
                     Some(vid & !VLAN_PRESENT)
@@ -220,11 +233,13 @@ fn match_from_fields(fields: &[Field<'_>]) -> Match {
                     None
                 }
             }),
-            ARP_OP => field.set(&mut matches.arp_op, |bytes| Some(u16::from_be_bytes(bytes))),
-            ARP_SPA => field.set(&mut matches.arp_spa, |bytes: [u8; 4]| Some(bytes.into())),
-            ARP_TPA => field.set(&mut matches.arp_tpa, |bytes: [u8; 4]| Some(bytes.into())),
-            ICMPV6_TYPE => field.set(&mut matches.icmpv6_type, |[kind]| Some(kind)),
-            ND_TARGET => field.set(&mut matches.nd_target, |bytes: [u8; 16]| Some(bytes.into())),
+            ARP_OP => field.set_once(&mut matches.arp_op, |bytes| Some(u16::from_be_bytes(bytes))),
+            ARP_SPA => field.set_once(&mut matches.arp_spa, |bytes: [u8; 4]| Some(bytes.into())),
+            ARP_TPA => field.set_once(&mut matches.arp_tpa, |bytes: [u8; 4]| Some(bytes.into())),
+            ICMPV6_TYPE => field.set_once(&mut matches.icmpv6_type, |[kind]| Some(kind)),
+            ND_TARGET => {
+                field.set_once(&mut matches.nd_target, |bytes: [u8; 16]| Some(bytes.into()))
+            }
             _ => false,
         };
         if !is_typed {
@@ -252,12 +267,12 @@ impl<'a> Field<'a> {
 
     /// Decodes the value with `read` and stores it in `part`, unless that is already set. Returns
     /// whether it did.
-    fn set<T, const N: usize>(
+    fn set_once<T, const N: usize>(
         &self,
         part: &mut Option<T>,
         read: impl Fn([u8; N]) -> Option<T>,
     ) -> bool {
-        set(part, self.payload.try_into().ok().and_then(read))
+        set_once(part, self.payload.try_into().ok().and_then(read))
     }
 
     /// Returns the field's value if it is an unmasked `vlan_vid`.
@@ -277,44 +292,44 @@ impl<'a> Field<'a> {
         let class = self.header >> 16;
         let number = self.header >> 9 & 0x7f;
         let (name, format) = match (class, number) {
-            (0x8000, 0) => ("in_port", Format::Port),
-            (0x8000, 2) => ("metadata", Format::Hex),
-            (0x8000, 3) => ("dl_dst", Format::Address),
-            (0x8000, 4) => ("dl_src", Format::Address),
-            (0x8000, 5) => ("dl_type", Format::Ethertype),
-            (0x8000, 6) => ("vlan_vid", Format::Hex),
-            (0x8000, 7) => ("dl_vlan_pcp", Format::Decimal),
-            (0x8000, 8) => ("ip_dscp", Format::Decimal),
-            (0x8000, 9) => ("nw_ecn", Format::Decimal),
-            (0x8000, 10) => ("nw_proto", Format::Decimal),
-            (0x8000, 11) => ("nw_src", Format::Address),
-            (0x8000, 12) => ("nw_dst", Format::Address),
-            (0x8000, 13 | 15 | 17) => ("tp_src", Format::Decimal),
-            (0x8000, 14 | 16 | 18) => ("tp_dst", Format::Decimal),
-            (0x8000, 19) => ("icmp_type", Format::Decimal),
-            (0x8000, 20) => ("icmp_code", Format::Decimal),
-            (0x8000, 21) => ("arp_op", Format::Decimal),
-            (0x8000, 22) => ("arp_spa", Format::Address),
-            (0x8000, 23) => ("arp_tpa", Format::Address),
-            (0x8000, 24) => ("arp_sha", Format::Address),
-            (0x8000, 25) => ("arp_tha", Format::Address),
-            (0x8000, 26) => ("ipv6_src", Format::Address),
-            (0x8000, 27) => ("ipv6_dst", Format::Address),
-            (0x8000, 28) => ("ipv6_label", Format::Hex),
-            (0x8000, 29) => ("icmpv6_type", Format::Decimal),
-            (0x8000, 30) => ("icmpv6_code", Format::Decimal),
-            (0x8000, 31) => ("nd_target", Format::Address),
-            (0x8000, 32) => ("nd_sll", Format::Address),
-            (0x8000, 33) => ("nd_tll", Format::Address),
-            (0x8000, 38) => ("tun_id", Format::Hex),
-            (0x0001, 0..=15) => ("reg", Format::Hex),
-            (0x0001, 26) => ("ip_frag", Format::Hex),
-            (0x0001, 29) => ("nw_ttl", Format::Decimal),
-            (0x0001, 33) => ("pkt_mark", Format::Hex),
-            (0x0001, 105) => ("ct_state", Format::Hex),
-            (0x0001, 106) => ("ct_zone", Format::Decimal),
-            (0x0001, 107) => ("ct_mark", Format::Hex),
-            (0x0001, 108) => ("ct_label", Format::Hex),
+            (CLASS_BASIC, 0) => ("in_port", Format::Port),
+            (CLASS_BASIC, 2) => ("metadata", Format::Hex),
+            (CLASS_BASIC, 3) => ("dl_dst", Format::Address),
+            (CLASS_BASIC, 4) => ("dl_src", Format::Address),
+            (CLASS_BASIC, 5) => ("dl_type", Format::Ethertype),
+            (CLASS_BASIC, 6) => ("vlan_vid", Format::Hex),
+            (CLASS_BASIC, 7) => ("dl_vlan_pcp", Format::Decimal),
+            (CLASS_BASIC, 8) => ("ip_dscp", Format::Decimal),
+            (CLASS_BASIC, 9) => ("nw_ecn", Format::Decimal),
+            (CLASS_BASIC, 10) => ("nw_proto", Format::Decimal),
+            (CLASS_BASIC, 11) => ("nw_src", Format::Address),
+            (CLASS_BASIC, 12) => ("nw_dst", Format::Address),
+            (CLASS_BASIC, 13 | 15 | 17) => ("tp_src", Format::Decimal),
+            (CLASS_BASIC, 14 | 16 | 18) => ("tp_dst", Format::Decimal),
+            (CLASS_BASIC, 19) => ("icmp_type", Format::Decimal),
+            (CLASS_BASIC, 20) => ("icmp_code", Format::Decimal),
+            (CLASS_BASIC, 21) => ("arp_op", Format::Decimal),
+            (CLASS_BASIC, 22) => ("arp_spa", Format::Address),
+            (CLASS_BASIC, 23) => ("arp_tpa", Format::Address),
+            (CLASS_BASIC, 24) => ("arp_sha", Format::Address),
+            (CLASS_BASIC, 25) => ("arp_tha", Format::Address),
+            (CLASS_BASIC, 26) => ("ipv6_src", Format::Address),
+            (CLASS_BASIC, 27) => ("ipv6_dst", Format::Address),
+            (CLASS_BASIC, 28) => ("ipv6_label", Format::Hex),
+            (CLASS_BASIC, 29) => ("icmpv6_type", Format::Decimal),
+            (CLASS_BASIC, 30) => ("icmpv6_code", Format::Decimal),
+            (CLASS_BASIC, 31) => ("nd_target", Format::Address),
+            (CLASS_BASIC, 32) => ("nd_sll", Format::Address),
+            (CLASS_BASIC, 33) => ("nd_tll", Format::Address),
+            (CLASS_BASIC, 38) => ("tun_id", Format::Hex),
+            (CLASS_NXM_1, 0..=15) => ("reg", Format::Hex),
+            (CLASS_NXM_1, 26) => ("ip_frag", Format::Hex),
+            (CLASS_NXM_1, 29) => ("nw_ttl", Format::Decimal),
+            (CLASS_NXM_1, 33) => ("pkt_mark", Format::Hex),
+            (CLASS_NXM_1, 105) => ("ct_state", Format::Hex),
+            (CLASS_NXM_1, 106) => ("ct_zone", Format::Decimal),
+            (CLASS_NXM_1, 107) => ("ct_mark", Format::Hex),
+            (CLASS_NXM_1, 108) => ("ct_label", Format::Hex),
             _ => ("oxm", Format::Hex),
         };
         let name = match name {
@@ -352,7 +367,7 @@ impl Format {
             Self::Port => number.map(|number| {
                 u32::try_from(number)
                     .ok()
-                    .and_then(reserved)
+                    .and_then(reserved_port_name)
                     .map_or_else(|| number.to_string(), str::to_owned)
             }),
             Self::Address => address(bytes),

@@ -14,7 +14,7 @@ const DELETE_LEARNED: u16 = 2;
 
 /// Learn specs for ARP: match replies whose sender IP equals the request's target in the low ten
 /// bits, and output them to the request's ingress port.
-const ARP: [u8; 48] = [
+const ARP_SPECS: [u8; 48] = [
     0x20, 0x10, 0x08, 0x06, 0, 0, 0x06, 0x02, 0, 0, // Ethernet type
     0x20, 0x10, 0, 2, 0, 0, 0x1e, 0x02, 0, 0, // ARP operation
     0, 0x0a, 0, 0, 0x22, 0x04, 0, 0, 0, 0, 0x20, 0x04, 0, 0, // sender = target
@@ -23,7 +23,7 @@ const ARP: [u8; 48] = [
 ];
 /// Learn specs for NDP: match NAs whose target equals the NS target in the low ten bits, and output
 /// them to the NS ingress port.
-const NDP: [u8; 56] = [
+const NDP_SPECS: [u8; 56] = [
     0x20, 0x10, 0x86, 0xdd, 0, 0, 0x06, 0x02, 0, 0, // Ethernet type
     0x20, 0x08, 0, 58, 0, 0, 0x0c, 0x01, 0, 0, // protocol
     0x20, 0x08, 0, 136, 0, 1, 0x2a, 0x01, 0, 0, // ICMPv6 type
@@ -56,8 +56,8 @@ pub(super) fn is_second_half(body: &Reader<'_>) -> bool {
 pub(super) fn put_learn(learn: &LearnReply, to: &mut impl BufMut) {
     put_arguments(learn.table, learn.cookie, learn.hard_timeout, to);
     to.put_slice(match learn.request {
-        Request::Arp => &ARP,
-        Request::Ndp => &NDP,
+        Request::Arp => &ARP_SPECS,
+        Request::Ndp => &NDP_SPECS,
     });
 }
 
@@ -83,19 +83,19 @@ pub(super) fn put_arguments(table: u8, cookie: Cookie, hard_timeout: u16, to: &m
 /// Returns `None` for anything else.
 pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
     let mut fields = body.clone();
-    fields.skip(8).ok()?;
+    fields.skip(8).ok()?; // experimenter, subtype and idle timeout
     let hard_timeout = fields.u16().ok()?;
-    fields.skip(2).ok()?;
+    fields.skip(2).ok()?; // priority
     let cookie = Cookie(fields.u64().ok()?);
-    fields.skip(2).ok()?;
+    fields.skip(2).ok()?; // flags
     let table = fields.u8().ok()?;
 
     let mut arguments = Vec::new();
     put_arguments(table, cookie, hard_timeout, &mut arguments);
     let request = match body.rest().strip_prefix(arguments.as_slice())? {
         [] if hard_timeout == 0 => return Some(ExtraAction::Owns(table, cookie).into()),
-        specs if specs == ARP => Request::Arp,
-        specs if specs == NDP => Request::Ndp,
+        specs if specs == ARP_SPECS => Request::Arp,
+        specs if specs == NDP_SPECS => Request::Ndp,
         specs => {
             let lease = Lease {
                 table,

@@ -33,6 +33,7 @@ const MULTIPART_REPLY_1_3: u8 = 19;
 const ADDED: u16 = 0;
 const DELETED: u16 = 1;
 const MODIFIED: u16 = 2;
+const ABBREVIATED: u16 = 3;
 
 const FLOW_MONITOR_PAUSED: u32 = 1871;
 const FLOW_MONITOR_RESUMED: u32 = 1872;
@@ -304,7 +305,7 @@ fn read_update_head<'a>(
     let event = match reader.u16()? {
         event @ (ADDED | DELETED | MODIFIED) => event,
         // An abbreviated update, for a change that this connection made.
-        3 => return Ok(None),
+        ABBREVIATED => return Ok(None),
         _ => return Err(reader.error()),
     };
     // Skip the deletion reason.

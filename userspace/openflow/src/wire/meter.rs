@@ -40,12 +40,15 @@ pub(super) fn put_controller(id: u16, max_len: u16, meter: u32, to: &mut impl Bu
 /// The inverse of [`put_controller`]. Returns `None` for any other action.
 pub(super) fn read_controller(body: &Reader<'_>) -> Option<Action> {
     let mut fields = body.clone();
+    // Each value follows a 4-byte property header, and 16-bit values have 2 bytes of padding.
     fields.skip(12 + 4).ok()?;
     let max_len = fields.u16().ok()?;
     fields.skip(2 + 4).ok()?;
     let id = fields.u16().ok()?;
     fields.skip(2 + 4).ok()?;
     let meter = fields.u32().ok()?;
+
+    // Re-encode the action to check the bytes that were skipped.
     let mut expected = Vec::new();
     put_controller(id, max_len, meter, &mut expected);
     if expected == body.rest() {

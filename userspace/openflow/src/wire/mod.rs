@@ -52,5 +52,5 @@ pub enum Version {
 
 /// Returns the number of bytes needed to pad `length` to a multiple of eight.
 const fn padding(length: usize) -> usize {
-    length.wrapping_neg() & 7
+    (8 - length % 8) % 8
 }

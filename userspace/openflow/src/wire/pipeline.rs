@@ -62,7 +62,7 @@ pub(super) fn put_pipeline_actions(
     actions: &[PipelineAction],
     to: &mut BytesMut,
 ) -> Result<(), Unwritable> {
-    with_length(to, 2, |to| {
+    with_length(to, |to| {
         to.put_u16(APPLY_ACTIONS);
         to.put_bytes(0, 6);
         actions.iter().try_for_each(|action| put_action(action, to))

@@ -18,8 +18,24 @@ use crate::{
     pipeline_flow::{Fields, PipelineFlow},
 };
 
+// Message types (`OFPT_*`).
+const HELLO: u8 = 0;
+const ECHO_REQUEST: u8 = 2;
+const ECHO_REPLY: u8 = 3;
+const SET_CONFIG: u8 = 9;
+const PACKET_OUT: u8 = 13;
 const FLOW_MOD: u8 = 14;
+const PORT_MOD_1_0: u8 = 15;
+const STATS_REQUEST_1_0: u8 = 16;
+const BARRIER_REQUEST_1_0: u8 = 18;
+const MULTIPART_REQUEST_1_3: u8 = 18;
+const BARRIER_REQUEST_1_3: u8 = 20;
 const METER_MOD: u8 = 29;
+
+// Meter-mod commands.
+const METER_ADD: u16 = 0;
+const METER_DELETE: u16 = 2;
+
 const SET_ASYNC_CONFIG: u32 = 19;
 const SET_CONTROLLER_ID: u32 = 20;
 const BUNDLE_CONTROL: u32 = 2300;
@@ -174,7 +190,7 @@ impl Request<'_> {
         to: &mut BytesMut,
     ) -> Result<(), Unwritable> {
         let start = to.len();
-        let written = with_length(to, 2, |to| {
+        let written = with_length(to, |to| {
             put_header(to, version, self.kind(version), xid);
             self.put_body(version, xid, to)
         });
@@ -184,25 +200,24 @@ impl Request<'_> {
         written.map(drop)
     }
 
-    /// Returns the `OFPT_*` message type. 18 is a barrier request in 1.0, and a multipart request
-    /// in 1.3.
+    /// Returns the `OFPT_*` message type.
     const fn kind(self, version: Version) -> u8 {
         match (self, version) {
-            (Self::Hello, _) => 0,
-            (Self::Probe, _) => 2,
-            (Self::EchoReply(_), _) => 3,
-            (Self::SendEvents, _) => 9,
+            (Self::Hello, _) => HELLO,
+            (Self::Probe, _) => ECHO_REQUEST,
+            (Self::EchoReply(_), _) => ECHO_REPLY,
+            (Self::SendEvents, _) => SET_CONFIG,
             (
                 Self::Switch { .. }
                 | Self::Output { .. }
                 | Self::OutputLocal(_)
                 | Self::Resubmit { .. },
                 _,
-            ) => 13,
-            (Self::NoFlood { .. }, _) => 15,
-            (Self::Ports, _) => 16,
-            (Self::Barrier, Version::V1_0)
-            | (
+            ) => PACKET_OUT,
+            (Self::NoFlood { .. }, _) => PORT_MOD_1_0,
+            (Self::Ports, _) => STATS_REQUEST_1_0,
+            (Self::Barrier, Version::V1_0) => BARRIER_REQUEST_1_0,
+            (
                 Self::Flows(_)
                 | Self::FlowsMatching(_)
                 | Self::PipelineFlows(..)
@@ -212,10 +227,10 @@ impl Request<'_> {
                 | Self::Meters
                 | Self::MeterConfigs,
                 _,
-            ) => 18,
+            ) => MULTIPART_REQUEST_1_3,
             (Self::AddMeter(..) | Self::DeleteMeter(_), _) => METER_MOD,
             (Self::DeleteByCookie(_), _) => FLOW_MOD,
-            (Self::Barrier, Version::V1_3) => 20,
+            (Self::Barrier, Version::V1_3) => BARRIER_REQUEST_1_3,
             (
                 Self::ChooseEvents(_)
                 | Self::ControllerId(_)
@@ -299,11 +314,11 @@ impl Request<'_> {
             Self::Meters => put_meter_list(METERS, to),
             Self::MeterConfigs => put_meter_list(METER_CONFIGS, to),
             Self::AddMeter(meter, rate) => {
-                to.put_u16(0);
+                to.put_u16(METER_ADD);
                 put_config(meter, rate, to);
             }
             Self::DeleteMeter(meter) => {
-                to.put_u16(2);
+                to.put_u16(METER_DELETE);
                 to.put_u16(0);
                 to.put_u32(meter);
             }
@@ -471,7 +486,7 @@ fn put_bundled(
     to.put_u32(0);
     to.put_u16(0);
     to.put_u16(ATOMIC_AND_ORDERED);
-    with_length(to, 2, |to| {
+    with_length(to, |to| {
         // The bridge uses this xid when reporting errors for the flow-mod.
         put_header(to, Version::V1_3, FLOW_MOD, xid);
         body(to)

@@ -57,7 +57,7 @@ pub(super) fn put_rewrite_actions(flow: &RewriteFlow, to: &mut BytesMut) -> Resu
         Rewrite::Once(table) if *table == flow.table => (REG15, &[0, 0, 0, 1], &[*table]),
         Rewrite::Once(table) => (REG15, &[0, 0, 0, 1], &[*table, flow.table]),
     };
-    with_length(to, 2, |to| {
+    with_length(to, |to| {
         to.put_u16(APPLY_ACTIONS);
         to.put_bytes(0, 6);
         put_set_field(field, value, to)?;

@@ -9,6 +9,9 @@ use crate::{
     PortEvent, Protocol,
 };
 
+/// The offset of the match in a bundled flow-mod.
+const MATCH_OFFSET: usize = 72;
+
 fn hex(text: &str) -> BytesMut {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
@@ -266,7 +269,7 @@ fn unknown_fields_and_actions_are_shown_as_hex() {
     let instructions = hex("0004 0018 00000000 ffff 0010 00002320 00010002 00000000");
     let flow = decode_dumped_flow(&matches, &instructions).flow;
     assert_eq!(flow.matches.to_string(), "oxm(0x0001,100)=0xa/0xffff");
-    let text = "action(65535,0x2320000100020000_0000)".replace('_', "");
+    let text = "action(65535,0x23200001000200000000)";
     assert_eq!(flow.actions, [Action::Other(text.into())]);
 }
 
@@ -365,7 +368,7 @@ proptest! {
         let mut request = BytesMut::new();
         Request::Add(&flow).encode(Version::V1_3, 1, &mut request).unwrap();
         // Skip two headers, the bundle's fields and the fixed part of the FLOW_MOD.
-        let installed = decode_dumped_flow(&request[72..], &[]);
+        let installed = decode_dumped_flow(&request[MATCH_OFFSET..], &[]);
         prop_assert_eq!(installed.flow, flow);
         prop_assert_eq!((installed.packets, installed.bytes), (3, 180));
     }
@@ -405,7 +408,7 @@ proptest! {
         let mut bytes = hex("04130000 00000001 0001 0000 00000000 0000 01 00 00000000 00000000
                              0034 0000 0000 0000 00000000 0000000000000007 0000000000000003
                              00000000000000b4");
-        bytes.put_slice(&request[72..]);
+        bytes.put_slice(&request[MATCH_OFFSET..]);
         let length = u16::try_from(bytes.len()).unwrap();
         bytes[16..18].copy_from_slice(&(length - 16).to_be_bytes());
         for (index, byte) in changes {

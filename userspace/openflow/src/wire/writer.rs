@@ -2,15 +2,18 @@
 
 use bytes::BytesMut;
 
+/// The offset of the length field in a message, match, instruction or action.
+const LENGTH_OFFSET: usize = 2;
+
 /// An encoding error. Describes the unsupported field or action, or the oversized message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Unwritable(pub(crate) String);
 
-/// Appends a structure with `write`, then fills in its 16-bit length field at offset `at`. Returns
+/// Appends a structure with `write`, then fills in its 16-bit length field in the header. Returns
 /// the length.
 pub(super) fn with_length(
     to: &mut BytesMut,
-    at: usize,
+
     write: impl FnOnce(&mut BytesMut) -> Result<(), Unwritable>,
 ) -> Result<u16, Unwritable> {
     let start = to.len();
@@ -18,7 +21,8 @@ pub(super) fn with_length(
     let length = to.len() - start;
     let length = u16::try_from(length)
         .map_err(|_| Unwritable(format!("a message of {length} bytes or more")))?;
-    if let Some(field) = to.get_mut(start + at..start + at + 2) {
+    let offset = start + LENGTH_OFFSET;
+    if let Some(field) = to.get_mut(offset..offset + 2) {
         field.copy_from_slice(&length.to_be_bytes());
     }
     Ok(length)

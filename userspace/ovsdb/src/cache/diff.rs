@@ -12,7 +12,7 @@ pub(super) fn apply(old: &Datum, difference: Datum) -> Datum {
             Datum::Set(merge(old, difference, |atom| atom))
         }
         (Datum::Map(old), Datum::Map(difference)) => {
-            Datum::Map(merge(old, difference, |pair| &pair.0))
+            Datum::Map(merge(old, difference, |(key, _)| key))
         }
         (_, difference) => difference,
     }
@@ -25,7 +25,9 @@ fn merge<T: Clone + Eq>(old: &[T], difference: Vec<T>, key: impl Fn(&T) -> &Atom
         while let Some(kept) = old.next_if(|kept| key(kept) < key(&element)) {
             merged.push(kept.clone());
         }
-        if old.next_if(|same| key(same) == key(&element)) != Some(&element) {
+        // An identical element cancels out. Anything else is inserted or replaces the old value.
+        let existing = old.next_if(|existing| key(existing) == key(&element));
+        if existing != Some(&element) {
             merged.push(element);
         }
     }

@@ -217,8 +217,10 @@ fn read_row(
     interner: &mut Interner,
 ) -> Result<Row, Error> {
     let sent = layout.columns.iter().map(|name| {
-        let raw = columns.get(&**name);
-        raw.map(|raw| serde_json::from_str(raw.get())).transpose()
+        columns
+            .get(&**name)
+            .map(|raw| serde_json::from_str(raw.get()))
+            .transpose()
     });
     build_row(layout, old, sent, true, interner)
 }

@@ -250,8 +250,9 @@ fn change_to_unknown_row_is_an_error() {
     assert!(error.to_string().contains("not known"), "{error}");
     for change in [r#"{"modify":{"name":"x"}}"#, r#"{"delete":null}"#] {
         let reply = format!(r#"[false,"{NIL}",{{"T":{{"{}":{change}}}}}]"#, uuid(1));
-        let error = cache().monitor_reply(reply.as_bytes(), &mut changes);
-        let error = error.unwrap_err();
+        let error = cache()
+            .monitor_reply(reply.as_bytes(), &mut changes)
+            .unwrap_err();
         assert!(error.to_string().contains("not known"), "{error}");
     }
     assert_eq!(changes, []);

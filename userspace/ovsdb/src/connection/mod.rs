@@ -26,6 +26,8 @@ const READ_BYTES: usize = 64 * 1024;
 /// The maximum number of reply bytes to queue for a server that isn't reading them. Exceeding it
 /// fails the connection.
 const MAX_UNREAD_BYTES: usize = 1024 * 1024;
+/// The ID of our echo requests. Other requests are numbered from 1.
+const ECHO_ID: u64 = 0;
 
 /// A JSON-RPC connection. It holds all buffers itself, which makes [`Connection::next`]
 /// cancel-safe.
@@ -70,11 +72,12 @@ impl Connection {
         newest: Option<LogPosition>,
     ) -> Result<Self, SessionError> {
         let after = options.connect_timeout;
-        let stream = timeout(after, remote.connect(options.tls.as_ref())).await;
-        let stream = stream.map_err(|_| ConnectError::TimedOut {
-            remote: remote.clone(),
-            after,
-        })??;
+        let stream = timeout(after, remote.connect(options.tls.as_ref()))
+            .await
+            .map_err(|_| ConnectError::TimedOut {
+                remote: remote.clone(),
+                after,
+            })??;
         let interval = options.probe_interval.unwrap_or(match remote {
             Remote::Unix(_) => Options::LOCAL_PROBE_INTERVAL,
             _ => Options::PROBE_INTERVAL,
@@ -100,7 +103,7 @@ impl Connection {
         let reply = connection
             .call("monitor_cond_since", served::DATABASE, &params)
             .await?;
-        health.reply(&reply)?;
+        health.apply_reply(&reply)?;
         connection.health = Some(health);
         Ok(connection)
     }
@@ -204,7 +207,7 @@ impl Connection {
             && is_server_update(params)
             && let Some(health) = &mut self.health
         {
-            return health.update(params).map(|()| None);
+            return health.apply_update(params).map(|()| None);
         }
         match message {
             Incoming::Request { id, method, params } => {
@@ -223,7 +226,7 @@ impl Connection {
                 Ok(None)
             }
             // The reply to our echo request, whose arrival has already reset the probe.
-            Incoming::Reply { id: 0, .. } => Ok(None),
+            Incoming::Reply { id: ECHO_ID, .. } => Ok(None),
             message => Ok(Some(message)),
         }
     }
@@ -285,7 +288,7 @@ impl Connection {
 
     fn io_error(&self, error: io::Error) -> SessionError {
         if self.tls_unconfirmed {
-            return SessionError::Tls(Box::new(TlsError::of_first_read(error)));
+            return SessionError::Tls(Box::new(TlsError::from_first_read(error)));
         }
         SessionError::Io(error)
     }
@@ -301,7 +304,7 @@ impl Connection {
         }
         probe.echo_sent = true;
         probe.deadline = Instant::now() + probe.interval;
-        write_request(&mut self.output, 0, "echo", b"[]");
+        write_request(&mut self.output, ECHO_ID, "echo", b"[]");
         Ok(())
     }
 }

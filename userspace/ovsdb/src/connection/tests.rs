@@ -6,6 +6,7 @@ use super::*;
 use crate::wire::frame::FrameError;
 
 const PROBE: Duration = Duration::from_secs(5);
+const MAX_MESSAGE_BYTES: usize = 1000;
 
 fn pair(limit: usize) -> (Connection, DuplexStream) {
     let (ours, theirs) = tokio::io::duplex(1 << 20);
@@ -24,7 +25,7 @@ async fn read_from_client(server: &mut DuplexStream, bytes: usize) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn echo_is_answered_with_its_id_and_params() {
-    let (mut connection, mut server) = pair(1000);
+    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
     let echo = br#"{"id":"echo","method":"echo","params":[1,"a"]}"#;
     // Deliver the request one byte at a time.
     for byte in echo {
@@ -40,7 +41,7 @@ async fn echo_is_answered_with_its_id_and_params() {
 
 #[tokio::test(start_paused = true)]
 async fn unknown_server_requests_are_rejected() {
-    let (mut connection, mut server) = pair(1000);
+    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
     server
         .write_all(br#"{"id":5,"method":"steal","params":[]}"#)
         .await
@@ -55,7 +56,7 @@ async fn unknown_server_requests_are_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn silent_server_is_probed_once_then_disconnected() {
-    let (mut connection, mut server) = pair(1000);
+    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
     let start = Instant::now();
     let error = connection.next().await.unwrap_err();
     assert!(matches!(error, SessionError::Silent { .. }), "{error:?}");
@@ -68,7 +69,7 @@ async fn silent_server_is_probed_once_then_disconnected() {
 
 #[tokio::test(start_paused = true)]
 async fn any_received_byte_resets_the_probe() {
-    let (mut connection, mut server) = pair(1000);
+    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
     for byte in br#"{"method":"update3"#.iter() {
         server.write_all(&[*byte]).await.unwrap();
         let outcome = tokio::time::timeout(PROBE * 3 / 2, connection.next()).await;
@@ -78,7 +79,7 @@ async fn any_received_byte_resets_the_probe() {
 
 #[tokio::test(start_paused = true)]
 async fn answered_probes_keep_connection_alive() {
-    let (mut connection, mut server) = pair(1000);
+    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
     let serve = async {
         let probe = r#"{"id":0,"method":"echo","params":[]}"#;
         for _ in 0..100 {
@@ -97,7 +98,7 @@ async fn answered_probes_keep_connection_alive() {
 
 #[tokio::test(start_paused = true)]
 async fn eof_mid_message_reports_partial_length() {
-    let (mut connection, mut server) = pair(1000);
+    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
     server.write_all(b"{\"id\":1,").await.unwrap();
     drop(server);
     let error = connection.next().await.unwrap_err();
@@ -113,14 +114,16 @@ async fn eof_mid_message_reports_partial_length() {
 
 #[tokio::test(start_paused = true)]
 async fn oversized_message_is_rejected_early() {
-    let (mut connection, mut server) = pair(1000);
+    let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
     server.write_all(b"{\"params\":\"").await.unwrap();
     server.write_all(&[b'x'; 2000]).await.unwrap();
     let error = connection.next().await.unwrap_err();
     assert!(
         matches!(
             error,
-            SessionError::Frame(FrameError::Oversized { limit: 1000 })
+            SessionError::Frame(FrameError::Oversized {
+                limit: MAX_MESSAGE_BYTES
+            })
         ),
         "{error:?}"
     );
@@ -134,7 +137,7 @@ async fn malformed_message_fails_connection() {
         "{\"x\":1}",
         "{\"\u{0}\":1}",
     ] {
-        let (mut connection, mut server) = pair(1000);
+        let (mut connection, mut server) = pair(MAX_MESSAGE_BYTES);
         server.write_all(message.as_bytes()).await.unwrap();
         let error = connection.next().await.unwrap_err();
         assert!(matches!(error, SessionError::Message(_)), "{error:?}");

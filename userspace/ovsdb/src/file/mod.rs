@@ -17,7 +17,10 @@ use serde::{Deserialize, de::DeserializeSeed as _};
 use serde_json::value::RawValue;
 
 pub use self::records::is_database;
-use self::{records::Records, transaction::TransactionSeed};
+use self::{
+    records::Records,
+    transaction::{TransactionSeed, WrittenRow},
+};
 use crate::{
     Datum, MonitorRequest, Row, Snapshot,
     cache::{Interner, build_row},
@@ -179,7 +182,12 @@ impl<R: Read> DatabaseFile<R> {
                 return Err(FileError::ManyRows);
             }
 
-            for (table, uuid, values) in transaction.rows {
+            for WrittenRow {
+                table,
+                uuid,
+                values,
+            } in transaction.rows
+            {
                 let Some((layout, rows)) = layouts.get(table).zip(tables.get_mut(table)) else {
                     continue;
                 };

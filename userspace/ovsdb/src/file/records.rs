@@ -76,7 +76,7 @@ impl<R: Read> Records<R> {
         parse: impl FnOnce(&mut Json<'_, '_, R>) -> serde_json::Result<T>,
     ) -> Result<Option<T>, FileError> {
         self.number += 1;
-        let Some((length, checksum)) = self.header()? else {
+        let Some((length, checksum)) = self.read_header()? else {
             return Ok(None);
         };
         if length > max_bytes {
@@ -124,7 +124,7 @@ impl<R: Read> Records<R> {
 
     /// Reads the next record's length and checksum. Skips blank lines, as well as any output that
     /// tools like `kubectl exec` and `oc debug` print before the first record or after the last.
-    fn header(&mut self) -> Result<Option<(u64, String)>, FileError> {
+    fn read_header(&mut self) -> Result<Option<(u64, String)>, FileError> {
         let is_first = self.number == 1;
         let mut skipped = 0;
         loop {

@@ -10,7 +10,13 @@ use super::*;
 use crate::{Datum, TableRequest, Uuid};
 
 /// A row's optional scalar, set and map.
-type Values = (Option<i64>, BTreeSet<i64>, BTreeMap<i64, i64>);
+#[derive(Clone, Debug, Default)]
+struct Values {
+    one: Option<i64>,
+    set: BTreeSet<i64>,
+    map: BTreeMap<i64, i64>,
+}
+
 type State = BTreeMap<u8, Values>;
 
 fn record(json: &Value) -> String {
@@ -33,7 +39,7 @@ fn uuid(number: u8) -> Uuid {
     Uuid(uuid::Uuid::from_u128(number.into()))
 }
 
-fn datums((one, set, map): Values) -> [Datum; 3] {
+fn datums(Values { one, set, map }: Values) -> [Datum; 3] {
     [Datum::set(one), Datum::set(set), Datum::map(map)]
 }
 
@@ -48,13 +54,13 @@ fn transaction(old: &State, new: &State, is_diff: bool) -> String {
         let before = old.get(key).cloned().unwrap_or_default();
         let mut written = values.clone();
         if is_diff {
-            // Replace the set (`.1`) and the map (`.2`) with their diffs.
-            written.1 = &before.1 ^ &values.1;
-            written.2 = before.2.clone();
-            written.2.extend(&values.2);
+            // Replace the set and the map with their diffs.
+            written.set = &before.set ^ &values.set;
+            written.map = before.map.clone();
+            written.map.extend(&values.map);
             written
-                .2
-                .retain(|key, _| before.2.get(key) != values.2.get(key));
+                .map
+                .retain(|key, _| before.map.get(key) != values.map.get(key));
         }
         let columns = ["one", "set", "map"].into_iter().zip(datums(written));
         let changed: BTreeMap<_, _> = columns
@@ -89,7 +95,8 @@ fn history() -> impl Strategy<Value = (String, Vec<(usize, State)>)> {
         option::of(0..3_i64),
         set,
         collection::btree_map(0..4_i64, 0..2_i64, 0..4),
-    );
+    )
+        .prop_map(|(one, set, map)| Values { one, set, map });
     let state = collection::btree_map(0..4_u8, values, 0..4);
     collection::vec((state, any::<bool>()), 1..6).prop_map(|steps| {
         let mut file = schema();
@@ -186,7 +193,13 @@ fn truncation_with_trailing_message_drops_only_last_record() {
         "\nRemoving debug pod ...\n",
         "error: EOF\nexit code 137\n",
     ] {
-        for length in 0..last.len() - usize::from(!message.starts_with("error")) {
+        // A leading line break would complete a record that is only missing its newline.
+        let end = if message.starts_with("error") {
+            last.len()
+        } else {
+            last.len() - 1
+        };
+        for length in 0..end {
             let file = format!("{intact_records}{}{message}", &last[..length]);
             assert_eq!(read(file.as_bytes()).expect(&file).at_ms, Some(7), "{file}");
         }

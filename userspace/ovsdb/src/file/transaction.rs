@@ -12,9 +12,15 @@ use serde_json::value::RawValue;
 use super::MAX_ROWS;
 use crate::{Uuid, wire::schema::Layout};
 
-/// A row as `(table index, UUID, values)`. The values are a JSON array with one element per column,
-/// using `null` for columns that weren't written. They are `None` for a deleted row.
-type WrittenRow = (usize, Uuid, Option<Box<str>>);
+/// A row that a transaction inserts, modifies or deletes.
+pub(super) struct WrittenRow {
+    /// The table's index in the request.
+    pub(super) table: usize,
+    pub(super) uuid: Uuid,
+    /// A JSON array with one element per column, using `null` for columns that weren't written.
+    /// `None` for a deleted row.
+    pub(super) values: Option<Box<str>>,
+}
 
 /// A transaction's changes to the requested tables. It must be read in full before being applied,
 /// because `_is_diff` may appear last and the record may be truncated.
@@ -53,7 +59,7 @@ impl<'de> Visitor<'de> for TransactionSeed<'_> {
             match (&*key, layouts.find(|(_, layout)| *layout.table == *key)) {
                 ("_is_diff", _) => transaction.is_diff = map.next_value()?,
                 ("_date", _) => transaction.at_ms = Some(map.next_value()?),
-                (_, Some((index, layout))) => map.next_value_seed(Table {
+                (_, Some((index, layout))) => map.next_value_seed(TableSeed {
                     index,
                     layout,
                     rows: &mut transaction.rows,
@@ -66,13 +72,13 @@ impl<'de> Visitor<'de> for TransactionSeed<'_> {
 }
 
 /// Parses the rows of one table, and appends them to `rows`.
-struct Table<'a> {
+struct TableSeed<'a> {
     index: usize,
     layout: &'a Layout,
     rows: &'a mut Vec<WrittenRow>,
 }
 
-impl<'de> DeserializeSeed<'de> for Table<'_> {
+impl<'de> DeserializeSeed<'de> for TableSeed<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
@@ -80,7 +86,7 @@ impl<'de> DeserializeSeed<'de> for Table<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Table<'_> {
+impl<'de> Visitor<'de> for TableSeed<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -99,7 +105,11 @@ impl<'de> Visitor<'de> for Table<'_> {
                 ["[", &values.join(","), "]"].concat().into()
             });
             if self.rows.len() <= MAX_ROWS {
-                self.rows.push((self.index, uuid, values));
+                self.rows.push(WrittenRow {
+                    table: self.index,
+                    uuid,
+                    values,
+                });
             }
         }
         Ok(())

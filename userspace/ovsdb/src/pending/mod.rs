@@ -107,12 +107,15 @@ impl Queue {
             return;
         }
         if self.indexes.is_empty() {
-            let indexes = self.changes.iter().enumerate();
-            self.indexes = indexes
+            self.indexes = self
+                .changes
+                .iter()
+                .enumerate()
                 .map(|(index, change)| (key(change), index))
                 .collect();
         }
         for change in changes {
+            // A row that isn't queued yet gets the index just past the end, and is pushed below.
             let index = *self
                 .indexes
                 .entry(key(&change))

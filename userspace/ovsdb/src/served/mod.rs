@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{
     cache::Cache,
-    error::{SessionError, UnfitServer, unreadable},
+    error::{SessionError, UnfitServer, update_error},
     options::Options,
     remote::Remote,
     value::Uuid,
@@ -83,10 +83,10 @@ impl ServerHealth {
     ///
     /// # Errors
     /// Fails if the result is malformed, or the server is unhealthy.
-    pub(crate) fn reply(&mut self, result: &[u8]) -> Result<(), SessionError> {
+    pub(crate) fn apply_reply(&mut self, result: &[u8]) -> Result<(), SessionError> {
         self.cache
             .monitor_reply(result, &mut Vec::new())
-            .map_err(unreadable(DATABASE))?;
+            .map_err(update_error(DATABASE))?;
         Ok(self.check()?)
     }
 
@@ -94,10 +94,10 @@ impl ServerHealth {
     ///
     /// # Errors
     /// Fails if the update is malformed, or the server has become unhealthy.
-    pub(crate) fn update(&mut self, params: &[u8]) -> Result<(), SessionError> {
+    pub(crate) fn apply_update(&mut self, params: &[u8]) -> Result<(), SessionError> {
         self.cache
             .update3(params, MONITOR, &mut Vec::new())
-            .map_err(unreadable(DATABASE))?;
+            .map_err(update_error(DATABASE))?;
         Ok(self.check()?)
     }
 

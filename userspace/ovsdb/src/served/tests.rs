@@ -49,22 +49,22 @@ fn unfit(result: Result<(), SessionError>) -> UnfitServer {
 fn standalone_server_is_always_accepted() {
     let mut health = health(true, LogPosition::default());
     let row = r#"{"name":"D","model":"standalone","connected":false,"leader":false}"#;
-    health.reply(reply(row).as_bytes()).unwrap();
+    health.apply_reply(reply(row).as_bytes()).unwrap();
 }
 
 #[test]
 fn unlisted_database_does_not_fail_health_check() {
     let mut health = health(true, LogPosition::default());
     let empty_reply = format!(r#"[false,"{NIL}",{{}}]"#);
-    health.reply(empty_reply.as_bytes()).unwrap();
+    health.apply_reply(empty_reply.as_bytes()).unwrap();
 }
 
 #[test]
 fn follower_is_accepted_unless_leader_only() {
     let row = reply(&columns("clustered", true, false, CLUSTER, 7));
     let newest = LogPosition::default();
-    health(false, newest).reply(row.as_bytes()).unwrap();
-    let reason = unfit(health(true, newest).reply(row.as_bytes()));
+    health(false, newest).apply_reply(row.as_bytes()).unwrap();
+    let reason = unfit(health(true, newest).apply_reply(row.as_bytes()));
     assert_eq!(
         reason.to_string(),
         "tcp:10.0.0.1:6642 is not the leader of the cluster of database D, and the leader is required"
@@ -79,9 +79,11 @@ fn losing_leadership_or_cluster_fails_health_check() {
     ] {
         let mut health = health(true, LogPosition::default());
         let row = columns("clustered", true, true, CLUSTER, 7);
-        health.reply(reply(&row).as_bytes()).unwrap();
-        health.update(update(r#"{"index":8}"#).as_bytes()).unwrap();
-        let error = unfit(health.update(update(change).as_bytes())).to_string();
+        health.apply_reply(reply(&row).as_bytes()).unwrap();
+        health
+            .apply_update(update(r#"{"index":8}"#).as_bytes())
+            .unwrap();
+        let error = unfit(health.apply_update(update(change).as_bytes())).to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -90,7 +92,7 @@ fn losing_leadership_or_cluster_fails_health_check() {
 fn disconnected_relay_is_rejected() {
     let mut health = health(false, LogPosition::default());
     let row = r#"{"name":"D","model":"relay","connected":false,"leader":true}"#;
-    let reason = unfit(health.reply(reply(row).as_bytes()));
+    let reason = unfit(health.apply_reply(reply(row).as_bytes()));
     assert!(reason.to_string().contains("relay source"), "{reason}");
 }
 
@@ -98,10 +100,14 @@ fn disconnected_relay_is_rejected() {
 fn lagging_member_is_rejected_until_caught_up() {
     let mut first = health(false, LogPosition::default());
     let reply_at_index = |cluster, index| reply(&columns("clustered", true, false, cluster, index));
-    first.reply(reply_at_index(CLUSTER, 7).as_bytes()).unwrap();
-    first.update(update(r#"{"index":9}"#).as_bytes()).unwrap();
+    first
+        .apply_reply(reply_at_index(CLUSTER, 7).as_bytes())
+        .unwrap();
+    first
+        .apply_update(update(r#"{"index":9}"#).as_bytes())
+        .unwrap();
     let newest = first.newest();
-    let reason = unfit(health(false, newest).reply(reply_at_index(CLUSTER, 8).as_bytes()));
+    let reason = unfit(health(false, newest).apply_reply(reply_at_index(CLUSTER, 8).as_bytes()));
     assert!(
         matches!(
             reason,
@@ -114,11 +120,11 @@ fn lagging_member_is_rejected_until_caught_up() {
         "{reason:?}"
     );
     health(false, newest)
-        .reply(reply_at_index(CLUSTER, 9).as_bytes())
+        .apply_reply(reply_at_index(CLUSTER, 9).as_bytes())
         .unwrap();
     // A recreated cluster starts a new log, so a lower index is fine.
     health(false, newest)
-        .reply(reply_at_index(OTHER_CLUSTER, 1).as_bytes())
+        .apply_reply(reply_at_index(OTHER_CLUSTER, 1).as_bytes())
         .unwrap();
 }
 

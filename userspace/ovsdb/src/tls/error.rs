@@ -69,7 +69,7 @@ impl TlsError {
     }
 
     /// Classifies the error of a failed handshake with `host`.
-    pub(super) fn of_handshake(source: io::Error, host: &str, files: &TlsFiles) -> Self {
+    pub(super) fn from_handshake(source: io::Error, host: &str, files: &TlsFiles) -> Self {
         use CertificateError::{
             BadSignature, Expired, ExpiredContext, NotValidForNameContext, NotValidYet,
             NotValidYetContext, UnknownIssuer,
@@ -99,7 +99,7 @@ impl TlsError {
 
     /// Classifies an error that came before the server's first message. With TLS 1.3, the server
     /// checks our certificate only after our side of the handshake is complete.
-    pub(crate) fn of_first_read(source: io::Error) -> Self {
+    pub(crate) fn from_first_read(source: io::Error) -> Self {
         match source.downcast() {
             Ok(error) => Self::from_alert(error),
             Err(source) => Self::Dropped(Some(source)),

@@ -50,7 +50,7 @@ pub(crate) async fn connect(
     TlsConnector::from(Arc::new(config))
         .connect(name, stream)
         .await
-        .map_err(|source| TlsError::of_handshake(source, host, files))
+        .map_err(|source| TlsError::from_handshake(source, host, files))
 }
 
 /// Builds the client TLS configuration. This is cheaper than the handshake itself, so it isn't

@@ -87,7 +87,9 @@ impl ServerCertVerifier for AuthorityVerifier {
 fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option<Vec<String>> {
     const DNS: u32 = 2;
     const IP: u32 = 7;
-    let fields = children(*children(AnyRef::from_der(certificate).ok()?)?.first()?)?;
+
+    let signed_part = *children(AnyRef::from_der(certificate).ok()?)?.first()?;
+    let fields = children(signed_part)?;
     // webpki only accepts v3 certificates without unique identifiers, so the subject is always at
     // index 5 and the extensions at index 7.
     let subject = *fields.get(5)?;
@@ -95,6 +97,7 @@ fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option
         Some(extensions) => alternative_names(*extensions)?,
         None => Vec::new(),
     };
+
     if names.is_empty() {
         let name = common_name(subject)
             .filter(|name| is_ip_or_dotted_name(name) && !matches_server_name(server_name, name));

@@ -214,7 +214,11 @@ impl Publisher {
 
     /// Publishes all objects of both kinds.
     pub(super) fn replace_both(&self, all: Inventory) -> Result<(), NoNodes> {
-        self.edit(|draft| Ok(draft.replace(all.nodes)? | draft.replace(all.uplinks)?))
+        self.edit(|draft| {
+            let nodes_changed = draft.replace(all.nodes)?;
+            let uplinks_changed = draft.replace(all.uplinks)?;
+            Ok(nodes_changed || uplinks_changed)
+        })
     }
 
     /// Publishes an added or modified object, or a deletion if `object` is `None`. Does nothing
@@ -237,7 +241,7 @@ impl Publisher {
     }
 
     /// Returns how many objects of a kind are known.
-    pub(super) fn known<T: Object>(&self) -> usize {
+    pub(super) fn object_count<T: Object>(&self) -> usize {
         T::known(&mut self.draft())
             .as_ref()
             .map_or(0, BTreeMap::len)
@@ -249,13 +253,13 @@ impl Publisher {
     }
 
     /// Updates the status of one kind.
-    pub(super) fn count(&self, kind: Kind, change: impl FnOnce(&mut KindStatus)) {
+    pub(super) fn update_status(&self, kind: Kind, change: impl FnOnce(&mut KindStatus)) {
         self.status.send_modify(|status| change(status.kind(kind)));
     }
 
-    /// Like [`Publisher::interrupted`], but also logs a warning if the failure is new.
-    pub(super) fn failed(&self, kinds: &[Kind], error: String) {
-        if self.interrupted(kinds, error.clone()) {
+    /// Like [`Publisher::mark_stale`], but also logs a warning if the failure is new.
+    pub(super) fn report_failure(&self, kinds: &[Kind], error: String) {
+        if self.mark_stale(kinds, error.clone()) {
             tracing::warn!(?kinds, error, "cannot watch objects");
         } else {
             tracing::debug!(?kinds, error, "cannot watch objects");
@@ -264,12 +268,13 @@ impl Publisher {
 
     /// Records a failure and marks `kinds` as stale, without logging. Returns `true` if the failure
     /// is new, meaning that one of the kinds was up to date or the error has changed.
-    pub(super) fn interrupted(&self, kinds: &[Kind], error: String) -> bool {
+    pub(super) fn mark_stale(&self, kinds: &[Kind], error: String) -> bool {
         let mut is_new = false;
         self.status.send_modify(|status| {
             for kind in kinds {
                 let kind = status.kind(*kind);
-                is_new |= std::mem::take(&mut kind.current);
+                is_new |= kind.current;
+                kind.current = false;
                 kind.failures += 1;
             }
             is_new |= status.last_error.as_ref() != Some(&error);
@@ -279,7 +284,7 @@ impl Publisher {
     }
 
     /// Replaces the feed's warnings and logs any new entries in `skipped`. Entries in `refused`
-    /// have already been logged by [`Publisher::refused`].
+    /// have already been logged by [`Publisher::reject`].
     pub(super) fn warn(&self, skipped: Vec<String>, refused: Vec<String>) {
         for warning in skipped.iter().take(MAX_WARNINGS) {
             if !self.warnings.borrow().contains(warning) {
@@ -296,8 +301,8 @@ impl Publisher {
     }
 
     /// Records and logs an invalid or duplicate object that was skipped.
-    pub(super) fn refused(&self, kind: Kind, error: String) {
-        self.count(kind, |status| status.bad_objects += 1);
+    pub(super) fn reject(&self, kind: Kind, error: String) {
+        self.update_status(kind, |status| status.bad_objects += 1);
         if self.status.borrow().last_error.as_ref() == Some(&error) {
             tracing::debug!(%kind, error, "object left out");
         } else {
@@ -308,7 +313,7 @@ impl Publisher {
     }
 
     /// Marks a kind as up to date. If the kind is unavailable, `absent` holds the reason.
-    pub(super) fn current(&self, kind: Kind, absent: Option<String>) {
+    pub(super) fn mark_current(&self, kind: Kind, absent: Option<String>) {
         let mut known = 0;
         let is_new = self.status.send_if_modified(|status| {
             let kind = status.kind(kind);

@@ -115,10 +115,10 @@ async fn changed_fails_when_task_exits_or_panics() {
 #[tokio::test]
 async fn last_error_is_kept_after_recovery() {
     let (feed, publisher) = test_feed();
-    publisher.current(Kind::Node, None);
-    publisher.failed(&[Kind::Node], "away".to_owned());
+    publisher.mark_current(Kind::Node, None);
+    publisher.report_failure(&[Kind::Node], "away".to_owned());
     assert!(!feed.status().nodes.current);
-    publisher.current(Kind::Node, None);
+    publisher.mark_current(Kind::Node, None);
     let status = feed.status();
     assert!(status.nodes.current && !status.uplink_states.current);
     assert_eq!(status.last_error.as_deref(), Some("away"));

@@ -72,6 +72,7 @@ impl Files {
             };
             scanner = updated_scanner;
 
+            // `scan` is `Ok(true)` if files have changed. Let them settle before publishing.
             needs_publish |= !matches!(scan, Ok(false));
             if matches!(scan, Ok(true)) && unsettled_scans < MAX_UNSETTLED_SCANS {
                 unsettled_scans += 1;
@@ -88,9 +89,12 @@ impl Files {
                     } else {
                         format!("{path}: {error}")
                     };
-                    publisher.failed(&KINDS, error);
+                    publisher.report_failure(&KINDS, error);
                 }
-                Ok(_) if std::mem::take(&mut needs_publish) => scanner.publish(&publisher),
+                Ok(_) if needs_publish => {
+                    needs_publish = false;
+                    scanner.publish(&publisher);
+                }
                 Ok(_) => {}
             }
             sleep(self.scan_interval).await;

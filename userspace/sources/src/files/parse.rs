@@ -13,9 +13,9 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Manifest, String> {
     let text = text::decode(bytes).map_err(|error| error.to_string())?;
     let manifest = if text.trim_start().starts_with(['{', '[']) {
         // Flow-style YAML also starts with a bracket, so fall back to the YAML parser.
-        json(&text).or_else(|error| yaml(&text).map_err(|_| error))?
+        parse_json(&text).or_else(|error| parse_yaml(&text).map_err(|_| error))?
     } else {
-        yaml(&text)?
+        parse_yaml(&text)?
     };
     match manifest.not_objects {
         // Treat an empty file as an error, since an editor may have just truncated it before
@@ -27,7 +27,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Manifest, String> {
     }
 }
 
-fn json(text: &str) -> Result<Manifest, String> {
+fn parse_json(text: &str) -> Result<Manifest, String> {
     let mut manifest = Manifest::default();
     for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
         manifest.add(&document.map_err(|error| format!("it is not valid JSON: {error}"))?);
@@ -35,7 +35,7 @@ fn json(text: &str) -> Result<Manifest, String> {
     Ok(manifest)
 }
 
-fn yaml(text: &str) -> Result<Manifest, String> {
+fn parse_yaml(text: &str) -> Result<Manifest, String> {
     let documents = serde_saphyr::from_slice_multiple_with_options(text.as_bytes(), options());
     let documents: Vec<Value> = documents.map_err(|error| {
         let error = with_causes(&error).replace('\n', " ");
@@ -90,7 +90,8 @@ mod tests {
             '{\"default\":{\"mode\":\"shared\",\"mac-address\":\"02:00:00:00:00:01\",\"ip-address\":\"10.0.0.2/24\"}}'\n";
         assert_eq!(names(text), ["a", "b"]);
         let manifest = parse(text.as_bytes()).unwrap();
-        let mac = manifest.nodes[1].1.gateway.as_ref().unwrap().mac;
+        let (_, node_b) = &manifest.nodes[1];
+        let mac = node_b.gateway.as_ref().unwrap().mac;
         assert_eq!(mac.to_string(), "02:00:00:00:00:01");
     }
 

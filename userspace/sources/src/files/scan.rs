@@ -26,9 +26,15 @@ pub(super) const KINDS: [Kind; 2] = [Kind::Node, Kind::UplinkState];
 /// The maximum file size in bytes.
 const MAX_FILE_SIZE: u64 = 256 << 20;
 
-/// A file's device, inode, size and ctime (seconds, nanoseconds). It changes whenever the file is
-/// written or replaced.
-type Fingerprint = (u64, u64, u64, i64, i64);
+/// File metadata that changes whenever the file is written or replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Fingerprint {
+    device: u64,
+    inode: u64,
+    size: u64,
+    ctime: i64,
+    ctime_nsec: i64,
+}
 
 /// The manifest files under a path, as of the last scan.
 #[derive(Debug)]
@@ -43,7 +49,7 @@ pub(super) struct Scanner {
 #[derive(Debug, Default)]
 struct FileState {
     /// The file's fingerprint when it was last read.
-    read: Option<Fingerprint>,
+    fingerprint: Option<Fingerprint>,
     /// The file's objects from the last successful parse.
     manifest: Option<Manifest>,
     /// Why the last read failed, if it did.
@@ -67,7 +73,7 @@ impl Scanner {
     /// # Errors
     /// Fails if the path or its directory listing cannot be read. The scanner is then unchanged.
     pub(super) fn scan(&mut self) -> io::Result<bool> {
-        let (present, skipped) = files(&self.path)?;
+        let (present, skipped) = list_manifests(&self.path)?;
         let previous = std::mem::replace(&mut self.present, present);
         let mut has_changed = previous != self.present || skipped != self.skipped;
         self.skipped = skipped;
@@ -78,7 +84,7 @@ impl Scanner {
         for (path, current_fingerprint) in &self.present {
             let file = self.files.entry(path.clone()).or_default();
             if previous.get(path) == Some(current_fingerprint)
-                && file.read != Some(*current_fingerprint)
+                && file.fingerprint != Some(*current_fingerprint)
             {
                 file.reread(path, *current_fingerprint);
                 has_changed = true;
@@ -92,7 +98,7 @@ impl Scanner {
     /// wins.
     pub(super) fn publish(&self, publisher: &Publisher) {
         for kind in KINDS {
-            publisher.count(kind, |status| status.lists += 1);
+            publisher.update_status(kind, |status| status.lists += 1);
         }
 
         let mut all = Inventory::default();
@@ -109,6 +115,7 @@ impl Scanner {
             })
             .collect();
 
+        // Merge the files' objects, collecting a message for everything that is left out.
         for (path, file) in &self.files {
             let path = path.display();
             let mut is_first = |kind, name| match owners.entry((kind, name)) {
@@ -157,13 +164,14 @@ impl Scanner {
             .map(|warning| format!(" ({warning})"))
             .unwrap_or_default();
         for (kind, error) in &refused {
-            publisher.refused(*kind, error.clone());
+            publisher.reject(*kind, error.clone());
         }
         publisher.warn(
             skipped,
             refused.into_iter().map(|(_, error)| error).collect(),
         );
 
+        // Publish the inventory, then report any errors in the status.
         let mut errors: Vec<String> = self
             .files
             .values()
@@ -178,12 +186,12 @@ impl Scanner {
         match errors.as_slice() {
             [] => {
                 for kind in KINDS {
-                    publisher.current(kind, None);
+                    publisher.mark_current(kind, None);
                 }
             }
-            [error] => publisher.failed(&KINDS, error.clone()),
+            [error] => publisher.report_failure(&KINDS, error.clone()),
             [error, more @ ..] => {
-                publisher.failed(&KINDS, format!("{error} (and {} more)", more.len()));
+                publisher.report_failure(&KINDS, format!("{error} (and {} more)", more.len()));
             }
         }
     }
@@ -199,7 +207,7 @@ impl FileState {
             // The file changed while we were reading it. A later scan will retry.
             return;
         }
-        self.read = Some(current_fingerprint);
+        self.fingerprint = Some(current_fingerprint);
         match parsed {
             Ok(manifest) => {
                 self.manifest = Some(manifest);
@@ -217,19 +225,19 @@ impl FileState {
 }
 
 fn fingerprint(metadata: &Metadata) -> Fingerprint {
-    (
-        metadata.dev(),
-        metadata.ino(),
-        metadata.size(),
-        metadata.ctime(),
-        metadata.ctime_nsec(),
-    )
+    Fingerprint {
+        device: metadata.dev(),
+        inode: metadata.ino(),
+        size: metadata.size(),
+        ctime: metadata.ctime(),
+        ctime_nsec: metadata.ctime_nsec(),
+    }
 }
 
 /// Returns the manifest files at `path` and the entries that were skipped. Hidden entries are
 /// ignored and symlinks are followed. If `path` itself is a file, it is treated as a manifest
 /// regardless of its name.
-fn files(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BTreeSet<PathBuf>)> {
+fn list_manifests(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BTreeSet<PathBuf>)> {
     let mut files = BTreeMap::new();
     let mut skipped = BTreeSet::new();
     let metadata = fs::metadata(path)?;

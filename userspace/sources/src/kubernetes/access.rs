@@ -77,8 +77,7 @@ mod tests {
         mkfifo(&fifo, Mode::S_IRWXU).unwrap();
         for path in [fifo, PathBuf::from("/dev/zero")] {
             let access = Access::new(Some(path), None).unwrap();
-            let error = access.url().unwrap_err();
-            let error = error.to_string();
+            let error = access.url().unwrap_err().to_string();
             assert!(error.starts_with("cannot read the kubeconfig"), "{error}");
         }
     }

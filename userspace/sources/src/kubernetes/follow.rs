@@ -36,8 +36,8 @@ const CONFIRMATIONS: u32 = 3;
 /// The upper limit for a server's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// Lists and watches the Kubernetes objects of type `T`. Unrelated to follower routers.
-pub(super) struct Follower<'a, T> {
+/// Lists and watches the Kubernetes objects of type `T`.
+pub(super) struct Watcher<'a, T> {
     access: &'a Access,
     timeouts: Timeouts,
     publisher: &'a Publisher,
@@ -56,7 +56,7 @@ pub(super) struct Follower<'a, T> {
 }
 
 struct Outage {
-    since: Instant,
+    started_at: Instant,
     warned: bool,
     /// When a watch was re-established. The outage is over once the watch has stayed up for the
     /// maximum backoff interval.
@@ -99,13 +99,13 @@ const fn path(kind: Kind) -> &'static str {
     }
 }
 
-impl<'a, T: Object> Follower<'a, T> {
+impl<'a, T: Object> Watcher<'a, T> {
     /// Whether a server may lack this kind. Only `UplinkState` is optional.
     const IS_OPTIONAL: bool = matches!(T::KIND, Kind::UplinkState);
 
     /// Lists and watches the objects, and publishes them. Never returns.
     pub(super) async fn run(access: &'a Access, timeouts: Timeouts, publisher: &'a Publisher) {
-        let mut follower = Self {
+        let mut watcher = Self {
             access,
             timeouts,
             publisher,
@@ -118,17 +118,17 @@ impl<'a, T: Object> Follower<'a, T> {
             kind: PhantomData,
         };
         loop {
-            let since = Instant::now();
-            if let Err(failure) = follower.advance().await {
-                sleep(follower.recover(&failure, since)).await;
+            let started_at = Instant::now();
+            if let Err(failure) = watcher.advance().await {
+                sleep(watcher.recover(&failure, started_at)).await;
             }
         }
     }
 
-    /// Handles a failed attempt that started at `since`, and returns the retry delay. On
+    /// Handles a failed attempt that started at `started_at`. Returns the retry delay. On
     /// `Failure::Lost` or a 401, the API client is dropped so that its credentials are reloaded.
-    fn recover(&mut self, failure: &Failure, since: Instant) -> Duration {
-        if since.elapsed() >= self.timeouts.backoff.longest {
+    fn recover(&mut self, failure: &Failure, started_at: Instant) -> Duration {
+        if started_at.elapsed() >= self.timeouts.backoff.longest {
             self.failures = 0;
         }
         if matches!(failure, Failure::Lost(_)) || failure.status() == Some(401) {
@@ -172,7 +172,8 @@ impl<'a, T: Object> Follower<'a, T> {
         };
         let mut all = BTreeMap::new();
         let version = loop {
-            self.publisher.count(T::KIND, |status| status.lists += 1);
+            self.publisher
+                .update_status(T::KIND, |status| status.lists += 1);
             let bytes = server.list(path(T::KIND), &params).await?;
             // A single page can hold 5,000 nodes and take seconds to parse, so avoid blocking other
             // tasks.
@@ -194,7 +195,7 @@ impl<'a, T: Object> Follower<'a, T> {
             params.resource_version = None;
         };
 
-        let known = self.publisher.known::<T>();
+        let known = self.publisher.object_count::<T>();
         if Self::IS_OPTIONAL && all.is_empty() && known > 0 {
             self.denials += 1;
             if self.denials < CONFIRMATIONS {
@@ -207,29 +208,30 @@ impl<'a, T: Object> Follower<'a, T> {
         self.denials = 0;
         self.was_listed = true;
         self.version = Some(version);
-        self.publisher.current(T::KIND, None);
+        self.publisher.mark_current(T::KIND, None);
         Ok(())
     }
 
     async fn watch(&mut self, server: &Server, version: String) -> Result<(), Failure> {
-        self.publisher.count(T::KIND, |status| status.watches += 1);
+        self.publisher
+            .update_status(T::KIND, |status| status.watches += 1);
         // 290 s is the documented maximum of `Timeouts::watch`.
         let longest = self.timeouts.watch.as_secs().clamp(1, 290);
         // Add jitter so that watches on different nodes don't all expire together.
         let seconds = longest - fastrand::u64(0..=longest / 5);
         let seconds = u32::try_from(seconds).unwrap_or(290);
-        let since = Instant::now();
+        let started_at = Instant::now();
         let mut response = server.watch(path(T::KIND), &version, seconds).await?;
-        self.publisher.current(T::KIND, None);
+        self.publisher.mark_current(T::KIND, None);
         if let Some(outage) = &mut self.outage {
-            outage.recovered_at = Some(since);
+            outage.recovered_at = Some(started_at);
         }
 
-        while let Some(line) = response.line().await? {
+        while let Some(line) = response.next_line().await? {
             self.apply_event(serde_json::from_slice(&line)?)?;
         }
         // The server may close a watch at any time, but back off if it does so immediately.
-        if since.elapsed() < SHORTEST_WATCH {
+        if started_at.elapsed() < SHORTEST_WATCH {
             return Err(Failure::unusable("each watch ends at once"));
         }
         self.failures = 0;
@@ -276,7 +278,7 @@ impl<'a, T: Object> Follower<'a, T> {
         let refuse = |error| {
             let kind = T::KIND;
             let error = format!("a {kind} of the API server is left out: {error}");
-            self.publisher.refused(kind, error);
+            self.publisher.reject(kind, error);
         };
         T::read(object).map_err(refuse).ok()
     }
@@ -286,15 +288,16 @@ impl<'a, T: Object> Follower<'a, T> {
     fn handle_absence(&mut self, failure: &Failure) -> Duration {
         self.denials = self.denials.saturating_add(1);
         self.failures = 0;
-        let known = self.publisher.known::<T>();
+        let known = self.publisher.object_count::<T>();
         if known == 0 || self.denials >= CONFIRMATIONS {
             // This can only fail for Nodes, which are never optional.
             let _replaced = self.publisher.replace::<T>(BTreeMap::new());
-            self.publisher.current(T::KIND, Some(failure.to_string()));
+            self.publisher
+                .mark_current(T::KIND, Some(failure.to_string()));
             self.outage = None;
         } else {
             let text = format!("{failure} ({known} objects are known and kept)");
-            self.publisher.failed(&[T::KIND], text);
+            self.publisher.report_failure(&[T::KIND], text);
         }
         self.timeouts.absent.mul_f64(1.0 - fastrand::f64() / 5.0)
     }
@@ -309,7 +312,8 @@ impl<'a, T: Object> Follower<'a, T> {
             self.version = None;
         }
         if is_expired {
-            self.publisher.count(T::KIND, |status| status.expired += 1);
+            self.publisher
+                .update_status(T::KIND, |status| status.expired += 1);
             // An occasional 410 is normal, so list again at once.
             if self.failures == 1 {
                 return Duration::ZERO;
@@ -332,11 +336,15 @@ impl<'a, T: Object> Follower<'a, T> {
     fn log_failure(&mut self, failure: &Failure) {
         let kind = T::KIND;
         let mut error = failure.to_string();
-        let is_stable = |since: Instant| since.elapsed() >= self.timeouts.backoff.longest;
-        self.outage
-            .take_if(|outage| outage.recovered_at.is_some_and(is_stable));
+        let is_stable =
+            |recovered_at: Instant| recovered_at.elapsed() >= self.timeouts.backoff.longest;
+        if let Some(outage) = &self.outage
+            && outage.recovered_at.is_some_and(is_stable)
+        {
+            self.outage = None;
+        }
         let outage = self.outage.get_or_insert_with(|| Outage {
-            since: Instant::now(),
+            started_at: Instant::now(),
             warned: false,
             recovered_at: None,
         });
@@ -345,7 +353,7 @@ impl<'a, T: Object> Follower<'a, T> {
         let mut is_quiet = outage.warned;
         if matches!(failure.status(), Some(429 | 503)) {
             error = format!("waiting for it: {error}");
-            is_quiet |= outage.since.elapsed() < self.timeouts.busy;
+            is_quiet |= outage.started_at.elapsed() < self.timeouts.busy;
         }
         if is_quiet {
             tracing::debug!(%kind, error, "cannot watch objects");
@@ -353,6 +361,6 @@ impl<'a, T: Object> Follower<'a, T> {
             tracing::warn!(%kind, error, "cannot watch objects");
             outage.warned = true;
         }
-        self.publisher.interrupted(&[kind], error);
+        self.publisher.mark_stale(&[kind], error);
     }
 }

@@ -15,14 +15,14 @@ mod write_events;
 use super::feed::Publisher;
 use crate::nodes::{Node, UplinkState};
 use access::Access;
-use follow::Follower;
+use follow::Watcher;
 pub use timeouts::Timeouts;
 pub use write_events::{NodeEvent, Reporter};
 
 /// Watches Node and `UplinkState` objects and publishes them. Never returns.
 pub(super) async fn follow(access: Access, timeouts: Timeouts, publisher: Publisher) {
     tokio::join!(
-        Follower::<Node>::run(&access, timeouts, &publisher),
-        Follower::<UplinkState>::run(&access, timeouts, &publisher),
+        Watcher::<Node>::run(&access, timeouts, &publisher),
+        Watcher::<UplinkState>::run(&access, timeouts, &publisher),
     );
 }

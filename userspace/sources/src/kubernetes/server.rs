@@ -69,8 +69,9 @@ impl Server {
 
     /// Creates an object.
     pub(super) async fn create(&self, path: &str, object: &Value) -> Result<(), Failure> {
-        let request = http::Request::post(path).header("content-type", "application/json");
-        let request = request.body(object.to_string().into_bytes());
+        let request = http::Request::post(path)
+            .header("content-type", "application/json")
+            .body(object.to_string().into_bytes());
         let body = self.send(request.map_err(Failure::unusable)?).await?;
         body.read_to_end(MAX_EVENT_LEN).await.map(drop)
     }
@@ -134,7 +135,7 @@ impl Server {
 
 impl ResponseBody {
     /// Reads the next line, excluding the newline. Returns `None` at the end of the body.
-    pub(super) async fn line(&mut self) -> Result<Option<Bytes>, Failure> {
+    pub(super) async fn next_line(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
             let unsearched = self.buffer.get(self.searched..).unwrap_or_default();
             if let Some(end) = unsearched.iter().position(|byte| *byte == b'\n') {
@@ -144,7 +145,7 @@ impl ResponseBody {
                 return Ok(Some(line));
             }
             self.searched = self.buffer.len();
-            if !self.read(MAX_EVENT_LEN).await? {
+            if !self.read_chunk(MAX_EVENT_LEN).await? {
                 return if self.buffer.is_empty() {
                     Ok(None)
                 } else {
@@ -155,13 +156,13 @@ impl ResponseBody {
     }
 
     async fn read_to_end(mut self, max: usize) -> Result<Bytes, Failure> {
-        while self.read(max).await? {}
+        while self.read_chunk(max).await? {}
         Ok(self.buffer.freeze())
     }
 
     /// Appends the next chunk to the buffer, failing if it grows beyond `max` bytes. Returns
     /// `false` at the end of the body.
-    async fn read(&mut self, max: usize) -> Result<bool, Failure> {
+    async fn read_chunk(&mut self, max: usize) -> Result<bool, Failure> {
         let frame = timeout(self.read_timeout, self.body.frame())
             .await
             .map_err(|_| Failure::silent(self.read_timeout))?;

@@ -34,8 +34,9 @@ fn config_without_server_is_rejected() {
         "current-context: a",
         "apiVersion: v1\nkind: Config",
     ] {
-        let error = start(kubeconfig(directory.path(), config_yaml)).unwrap_err();
-        let error = error.to_string();
+        let error = start(kubeconfig(directory.path(), config_yaml))
+            .unwrap_err()
+            .to_string();
         assert!(error.ends_with("does not lead to an API server"), "{error}");
     }
 }

@@ -62,7 +62,7 @@ async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
                 Some(server) => server,
                 none => none.insert(Server::connect(&access, Timeouts::default()).await?),
             };
-            let object = object(&event, Timestamp::now());
+            let object = event_object(&event, Timestamp::now());
             server.create(EVENTS, &object).await
         };
         match send.await {
@@ -79,7 +79,7 @@ async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
 }
 
 /// Builds the `v1` `Event` object for `event`.
-fn object(event: &NodeEvent, now: Timestamp) -> serde_json::Value {
+fn event_object(event: &NodeEvent, now: Timestamp) -> serde_json::Value {
     let NodeEvent { node, reason, .. } = event;
     let end = event.message.floor_char_boundary(MAX_MESSAGE_LEN);
     let timestamp = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
@@ -116,7 +116,7 @@ mod tests {
             message: "ä".repeat(2_000),
             is_warning: true,
         };
-        let object = object(&event, Timestamp::UNIX_EPOCH);
+        let object = event_object(&event, Timestamp::UNIX_EPOCH);
         assert_eq!(object["message"].as_str().unwrap().len(), MAX_MESSAGE_LEN);
         assert_eq!(object["involvedObject"]["name"], "worker1");
         assert_eq!(object["lastTimestamp"], "1970-01-01T00:00:00Z");

@@ -52,7 +52,7 @@ struct Envelope<'a> {
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum WrittenError {
+enum RawError {
     Object {
         error: String,
         details: Option<String>,
@@ -63,8 +63,8 @@ enum WrittenError {
 /// Parses an `<error>`, falling back to the raw JSON as the message if the format isn't recognised.
 fn server_error(raw: &RawValue) -> ServerError {
     match serde_json::from_str(raw.get()) {
-        Ok(WrittenError::Object { error, details }) => ServerError::new(error, details),
-        Ok(WrittenError::Text(error)) => ServerError::new(error, None),
+        Ok(RawError::Object { error, details }) => ServerError::new(error, details),
+        Ok(RawError::Text(error)) => ServerError::new(error, None),
         Err(_) => ServerError::new(raw.get().to_owned(), None),
     }
 }

@@ -29,9 +29,7 @@ fn operations_serialise_to_rfc_7047_format() {
         ),
         (
             json(Operation::update("T").by_uuid(row()).set("a", "\"\n")),
-            format!(r#"{{"op":"update","table":"T",{by_uuid},"row":{{"a":"\"\n"}}}}"#)
-                .replace('\n', "\\n")
-                .replace("\"\"\\n\"", "\"\\\"\\n\""),
+            format!(r#"{{"op":"update","table":"T",{by_uuid},"row":{{"a":"\"\n"}}}}"#),
         ),
         (
             json(Operation::delete("T")),

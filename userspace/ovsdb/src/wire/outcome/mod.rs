@@ -155,6 +155,7 @@ pub fn parse_outcome(
 ) -> Result<Result<Vec<OperationResult>, Aborted>, OutcomeError> {
     let elements: Vec<Option<Element>> =
         serde_json::from_slice(result).map_err(|source| OutcomeError { operations, source })?;
+    // Successful operations start out as `Undone`, and are unwrapped below if nothing failed.
     let mut outcomes: Vec<Outcome> = elements
         .into_iter()
         .map(|element| element.map_or(Outcome::Skipped, Into::into))
@@ -162,6 +163,7 @@ pub fn parse_outcome(
     let mut failed = outcomes
         .iter()
         .any(|outcome| !matches!(outcome, Outcome::Undone(_)));
+
     // Any extra element after the per-operation results is a commit error.
     let commit =
         outcomes
@@ -174,6 +176,7 @@ pub fn parse_outcome(
         failed = true;
         outcomes.resize(operations, Outcome::Skipped);
     }
+
     if failed {
         return Ok(Err(Aborted {
             operations: outcomes,

@@ -193,7 +193,7 @@ impl ColumnType {
 }
 
 #[derive(Deserialize)]
-struct WrittenSchema<'a> {
+struct RawSchema<'a> {
     #[serde(default)]
     version: String,
     #[serde(borrow)]
@@ -201,13 +201,13 @@ struct WrittenSchema<'a> {
 }
 
 #[derive(Deserialize)]
-struct WrittenTable<'a> {
+struct RawTable<'a> {
     #[serde(borrow)]
-    columns: HashMap<String, WrittenColumn<'a>>,
+    columns: HashMap<String, RawColumn<'a>>,
 }
 
 #[derive(Deserialize)]
-struct WrittenColumn<'a> {
+struct RawColumn<'a> {
     #[serde(borrow, rename = "type")]
     kind: &'a RawValue,
 }
@@ -215,13 +215,13 @@ struct WrittenColumn<'a> {
 /// A column type as it appears in the schema's JSON (`<type>` in RFC 7047, 3.2).
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum WrittenType {
+enum RawType {
     Atomic(AtomicType),
     Full {
-        key: WrittenBase,
-        value: Option<WrittenBase>,
+        key: RawBase,
+        value: Option<RawBase>,
         min: Option<u64>,
-        max: Option<WrittenMax>,
+        max: Option<RawMax>,
     },
 }
 
@@ -229,7 +229,7 @@ enum WrittenType {
 /// ignored.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum WrittenBase {
+enum RawBase {
     Atomic(AtomicType),
     Constrained {
         #[serde(rename = "type")]
@@ -239,24 +239,24 @@ enum WrittenBase {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum WrittenMax {
+enum RawMax {
     Unlimited,
     #[serde(untagged)]
     Number(u64),
 }
 
-impl From<WrittenBase> for AtomicType {
-    fn from(raw: WrittenBase) -> Self {
-        let (WrittenBase::Atomic(kind) | WrittenBase::Constrained { kind }) = raw;
+impl From<RawBase> for AtomicType {
+    fn from(raw: RawBase) -> Self {
+        let (RawBase::Atomic(kind) | RawBase::Constrained { kind }) = raw;
         kind
     }
 }
 
-impl From<WrittenType> for ColumnType {
-    fn from(raw: WrittenType) -> Self {
+impl From<RawType> for ColumnType {
+    fn from(raw: RawType) -> Self {
         let (key, value, min, max) = match raw {
-            WrittenType::Atomic(key) => (key, None, None, None),
-            WrittenType::Full {
+            RawType::Atomic(key) => (key, None, None, None),
+            RawType::Full {
                 key,
                 value,
                 min,
@@ -269,8 +269,8 @@ impl From<WrittenType> for ColumnType {
             min: min.unwrap_or(1),
             max: match max {
                 None => 1,
-                Some(WrittenMax::Number(number)) => number,
-                Some(WrittenMax::Unlimited) => u64::MAX,
+                Some(RawMax::Number(number)) => number,
+                Some(RawMax::Unlimited) => u64::MAX,
             },
         }
     }
@@ -291,7 +291,7 @@ pub fn layouts(
         database: database.to_owned(),
         source,
     };
-    let schema: WrittenSchema<'_> = serde_json::from_slice(schema).map_err(malformed)?;
+    let schema: RawSchema<'_> = serde_json::from_slice(schema).map_err(malformed)?;
     let mut layouts = Vec::with_capacity(request.tables.len());
     for wanted in &request.tables {
         let name = &wanted.table;
@@ -301,7 +301,8 @@ pub fn layouts(
                 "database {database} (schema {version}) has no table {name}: is it too old?"
             )));
         };
-        let table: WrittenTable<'_> = serde_json::from_str(table.get()).map_err(malformed)?;
+        let table: RawTable<'_> = serde_json::from_str(table.get()).map_err(malformed)?;
+
         let mut columns = Vec::new();
         let mut types = Vec::new();
         for (column, required) in &wanted.columns {
@@ -313,7 +314,7 @@ pub fn layouts(
                     "table {name} (schema {version}) has no column {column}: is the database too old?"
                 )));
             };
-            let kind = serde_json::from_str::<WrittenType>(raw.kind.get()).map_err(|_| {
+            let kind = serde_json::from_str::<RawType>(raw.kind.get()).map_err(|_| {
                 SchemaError::UnknownType {
                     table: wanted.table.to_string(),
                     column: column.to_string(),
