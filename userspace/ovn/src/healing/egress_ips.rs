@@ -55,7 +55,7 @@ struct Entry {
     state: State,
     /// The path of the last reported packet.
     next_hop: Path,
-    reported: Millis,
+    reported_at: Millis,
     silent_since: Millis,
     /// Attempts made since return traffic stopped.
     attempts: u32,
@@ -66,10 +66,10 @@ struct Entry {
     poll_at: Option<Millis>,
     /// The host that replied for this address during the last attempt.
     other_mac: Option<Mac>,
-    /// When the latest attempt last announced the address. `next_packet` records the first packet
-    /// sent after that.
-    announced: Option<Millis>,
-    next_packet: Option<Millis>,
+    /// When the latest attempt last announced the address. `next_packet_at` records the first
+    /// packet sent after that.
+    announced_at: Option<Millis>,
+    next_packet_at: Option<Millis>,
 }
 
 #[derive(Debug, Default)]
@@ -116,15 +116,15 @@ impl EgressIps {
         let new_entry = |not_before| Entry {
             state: State::Stale,
             next_hop,
-            reported: now,
+            reported_at: now,
             silent_since,
             attempts: 0,
             is_postponed: false,
             not_before,
             poll_at: None,
             other_mac: None,
-            announced: None,
-            next_packet: None,
+            announced_at: None,
+            next_packet_at: None,
         };
         let entry = self.table.entry(ip).or_insert(new_entry(now));
         if entry.silent_since != silent_since && entry.state == State::Stale {
@@ -134,7 +134,7 @@ impl EgressIps {
         }
 
         entry.next_hop = next_hop;
-        entry.reported = now;
+        entry.reported_at = now;
         if may_send && entry.state == State::Stale && now >= entry.not_before {
             entry.state = State::Delay;
             entry.poll_at = Some(end_of_delay(silent_since, now));
@@ -151,11 +151,12 @@ impl EgressIps {
         now: Millis,
     ) {
         self.table
-            .retain(|_, entry| now.since(entry.reported) < MAX_BACKOFF_MS);
+            .retain(|_, entry| now.since(entry.reported_at) < MAX_BACKOFF_MS);
         for (&ip, entry) in &mut self.table {
-            if entry.poll_at.take_if(|at| *at <= now).is_none() {
+            if entry.poll_at.is_none_or(|at| at > now) {
                 continue;
             }
+            entry.poll_at = None;
             if entry.state == State::Delay {
                 entry.start_requests(ip, neighbours, prober, node, now);
             } else {
@@ -186,8 +187,8 @@ impl EgressIps {
                 entry.is_postponed = true;
                 return false;
             }
-            entry.announced = Some(now);
-            entry.next_packet = None;
+            entry.announced_at = Some(now);
+            entry.next_packet_at = None;
             entry.poll_at = Some(now.after(POLL_MS));
         }
         true
@@ -256,7 +257,7 @@ impl EgressIps {
             .filter(move |entry| {
                 entry.attempts == 1
                     && (matches!(entry.state, State::Probe | State::Announce)
-                        || entry.announced > Some(since))
+                        || entry.announced_at.is_some_and(|at| at > since))
             })
             .map(|entry| entry.next_hop)
     }
@@ -267,7 +268,7 @@ impl EgressIps {
         now: Millis,
     ) -> impl Iterator<Item = SilentEgressIp> {
         let silent = self.table.iter().filter(move |(ip, entry)| {
-            now.since(entry.reported) < LISTED_MS
+            now.since(entry.reported_at) < LISTED_MS
                 && traffic(**ip, node).silent_since == Some(entry.silent_since)
                 && node.is_egress_ip(**ip)
         });
@@ -276,7 +277,7 @@ impl EgressIps {
             silent_ms: now.since(entry.silent_since),
             was_answered: traffic(*ip, node).answers > 0,
             other_mac: entry.other_mac,
-            is_announced: entry.announced.is_some(),
+            is_announced: entry.announced_at.is_some(),
         })
     }
 
@@ -337,7 +338,7 @@ impl Entry {
 
         self.state = State::Probe;
         self.poll_at = None;
-        self.announced = None;
+        self.announced_at = None;
         self.is_postponed = false;
         self.attempts += 1;
         self.not_before = now.after(backoff_ms(self.attempts));
@@ -357,10 +358,13 @@ impl Entry {
 
     fn check_recovery(&mut self, ip: IpAddr, node: &impl Node, output: &mut Output, now: Millis) {
         let traffic = traffic(ip, node);
-        if Some(traffic.sent) > self.announced {
-            self.next_packet.get_or_insert(traffic.sent);
+        if self.announced_at.is_none_or(|at| traffic.sent > at) {
+            self.next_packet_at.get_or_insert(traffic.sent);
         }
-        if self.announced.is_none() || self.next_packet.is_some_and(|at| now.since(at) > EFFECT_MS)
+        if self.announced_at.is_none()
+            || self
+                .next_packet_at
+                .is_some_and(|at| now.since(at) > EFFECT_MS)
         {
             return;
         }

@@ -10,6 +10,8 @@ const MAX_NEXT_HOP_PAUSE_MS: u64 = 4_000;
 /// Minimum interval between probes to a replaced MAC that only ever had one-way traffic. In that
 /// case the address has probably really moved.
 const MIN_REPLACED_PAUSE_MS: u64 = 15_000;
+/// A host that is expected back soon is retried after this fraction of its outage so far.
+const QUICK_RETRY_DIVISOR: u64 = 32;
 /// How long results are retained. This is how long a replaced MAC could have stayed in the routers'
 /// rows without the agent.
 pub(super) const HISTORY_MS: u64 = 2 * BINDING_AGE_MS;
@@ -51,9 +53,9 @@ impl ResultKind {
     ) -> Self {
         let failed_for_ms = now.since(since);
         let pause = if is_next_hop && successor.is_none() {
-            (failed_for_ms / 32).min(MAX_NEXT_HOP_PAUSE_MS)
+            (failed_for_ms / QUICK_RETRY_DIVISOR).min(MAX_NEXT_HOP_PAUSE_MS)
         } else if was_two_way {
-            failed_for_ms / 32
+            failed_for_ms / QUICK_RETRY_DIVISOR
         } else if successor.is_some() {
             failed_for_ms.max(MIN_REPLACED_PAUSE_MS)
         } else {
@@ -77,14 +79,15 @@ impl LastResult {
         node: &impl Node,
         now: Millis,
     ) -> bool {
-        let has_new_answers = traffic.answered > Some(self.at);
+        let has_new_answers = traffic.is_answered_after(self.at);
         let is_due = match self.kind {
             ResultKind::Failed { retry_at, .. } => has_new_answers || now >= retry_at,
             _ if now.since(self.at) >= REACHABLE_TIME_MS => true,
             // A pod's unanswered packets to the gateway itself must not delay the healing of all
             // routed traffic.
-            ResultKind::Healthy(silent) => {
-                has_new_answers && silent != path && path.0.is_unspecified()
+            ResultKind::Healthy(silent_path) => {
+                let (destination, _) = path;
+                has_new_answers && silent_path != path && destination.is_unspecified()
             }
             ResultKind::Recovered { .. } => has_new_answers,
         };
@@ -102,7 +105,7 @@ impl LastResult {
     /// Returns when the MAC started failing, unless it has since answered a probe or a packet.
     pub(super) fn failed_since(&self, traffic: &Traffic) -> Option<Millis> {
         match self.kind {
-            ResultKind::Failed { since, .. } if traffic.answered <= Some(self.at) => Some(since),
+            ResultKind::Failed { since, .. } if !traffic.is_answered_after(self.at) => Some(since),
             _ => None,
         }
     }

@@ -43,17 +43,22 @@ pub struct Traffic {
 
 impl From<PathSlot> for Traffic {
     fn from(slot: PathSlot) -> Self {
-        let at = |tick: u32| Millis((u64::from(tick) << TICK_SHIFT) / 1_000_000);
+        let to_millis = |tick: u32| Millis((u64::from(tick) << TICK_SHIFT) / 1_000_000);
         Self {
-            sent: at(slot.sent),
-            answered: (slot.answered > 0).then(|| at(slot.answered)),
+            sent: to_millis(slot.sent),
+            answered: (slot.answered > 0).then(|| to_millis(slot.answered)),
             answers: slot.answers,
-            silent_since: (slot.silent_since > slot.answered).then(|| at(slot.silent_since)),
+            silent_since: (slot.silent_since > slot.answered).then(|| to_millis(slot.silent_since)),
         }
     }
 }
 
 impl Traffic {
+    /// Returns whether any return traffic arrived after `time`.
+    pub(super) fn is_answered_after(&self, time: Millis) -> bool {
+        self.answered.is_some_and(|at| at > time)
+    }
+
     /// Returns whether the path is still in use and has had no return traffic after `since`.
     pub(super) fn is_still_silent(&self, since: Millis, now: Millis) -> bool {
         self.silent_since == Some(since) && now.since(self.sent) < IDLE_MS

@@ -177,7 +177,8 @@ impl Prober {
 
         ready.sort_by_cached_key(|((_, mac), entry)| {
             let Probe { class, turn, .. } = entry.probe;
-            let rank = match class {
+            // The class with the earliest deadline is served first. `None` sorts before any time.
+            let class_deadline = match class {
                 Class::NextHop => None,
                 Class::Interrupted => Some(now),
                 _ => {
@@ -194,8 +195,10 @@ impl Prober {
                 turn => turn,
             };
             let is_crowded = !matches!(turn, Turn::Started(_))
-                && addresses_per_mac.get(mac) > Some(&MAX_ADDRESSES_PER_MAC);
-            (rank, class, is_crowded, turn)
+                && addresses_per_mac
+                    .get(mac)
+                    .is_some_and(|count| *count > MAX_ADDRESSES_PER_MAC);
+            (class_deadline, class, is_crowded, turn)
         });
         ready.into_iter().map(|(target, _)| *target).collect()
     }

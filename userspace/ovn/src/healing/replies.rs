@@ -17,9 +17,9 @@ const MAX_REPLIERS: usize = 8;
 #[derive(Debug)]
 pub(super) struct Replies {
     /// The MAC to which packets went unanswered.
-    pub(super) old: Mac,
-    /// Destination of the unicast probes: either `old` or the MAC that `old` replaced.
-    pub(super) probed: Mac,
+    pub(super) old_mac: Mac,
+    /// Destination of the unicast probes: either `old_mac` or the MAC that `old_mac` replaced.
+    pub(super) probed_mac: Mac,
     /// The routers' rows before the first probe; `None` until then.
     pub(super) rows_before: Option<BTreeMap<OfPort, Mac>>,
     /// The MACs that replied, in order of arrival.
@@ -31,27 +31,27 @@ pub(super) struct Replies {
     pub(super) announcer: Option<Mac>,
     /// When the silent MAC disappeared from the last row. If it reappears later, it was learnt from
     /// some other frame.
-    pub(super) healed: Option<Millis>,
+    pub(super) healed_at: Option<Millis>,
 }
 
 impl Replies {
-    pub(super) const fn new(old: Mac, probed: Mac) -> Self {
+    pub(super) const fn new(old_mac: Mac, probed_mac: Mac) -> Self {
         Self {
-            old,
-            probed,
+            old_mac,
+            probed_mac,
             rows_before: None,
             repliers: Vec::new(),
             last_replier: None,
             host_corrections: 0,
             announcer: None,
-            healed: None,
+            healed_at: None,
         }
     }
 
     pub(super) fn add(&mut self, mac: Mac) {
         self.last_replier = Some(mac);
         if !self.repliers.contains(&mac)
-            && (self.repliers.len() < MAX_REPLIERS || mac == self.probed)
+            && (self.repliers.len() < MAX_REPLIERS || mac == self.probed_mac)
         {
             self.repliers.push(mac);
         }
@@ -71,7 +71,7 @@ impl Replies {
     /// Returns whether `mac` is the probed MAC and its reply settles ownership. Such a host may
     /// ignore further unicast probes.
     pub(super) fn is_confirmed(&self, mac: Mac) -> bool {
-        mac == self.probed && self.announcer.is_none()
+        mac == self.probed_mac && self.announcer.is_none()
     }
 
     /// Whether the host needs the owner's reply again, because several MACs have replied.
@@ -91,13 +91,15 @@ impl Replies {
             .rows_before
             .iter()
             .flat_map(BTreeMap::values)
-            .filter(|mac| **mac != self.old)
+            .filter(|mac| **mac != self.old_mac)
             .collect();
-        let best_replier = self
-            .repliers
-            .iter()
-            .copied()
-            .min_by_key(|mac| (*mac != self.probed, !in_use.contains(mac), is_router(*mac)));
+        let best_replier = self.repliers.iter().copied().min_by_key(|mac| {
+            (
+                *mac != self.probed_mac,
+                !in_use.contains(mac),
+                is_router(*mac),
+            )
+        });
         self.announcer.or(best_replier)
     }
 
@@ -112,7 +114,7 @@ impl Replies {
         rows: impl FnOnce() -> BTreeMap<OfPort, Mac>,
         restores_rows: bool,
     ) -> BTreeMap<OfPort, Mac> {
-        let restores_rows = restores_rows && owner == self.old && self.announcer.is_none();
+        let restores_rows = restores_rows && owner == self.old_mac && self.announcer.is_none();
         let before = if restores_rows {
             self.rows_before.as_ref()
         } else {
@@ -124,14 +126,14 @@ impl Replies {
             .into_iter()
             .flat_map(BTreeMap::values)
             .chain(&self.repliers)
-            .chain([&self.old]);
+            .chain([&self.old_mac]);
         if seen_macs.all(|mac| *mac == owner) {
             return corrections;
         }
 
         for (port, mac) in &rows() {
             let correct_mac = before.and_then(|rows| rows.get(port)).unwrap_or(&owner);
-            let has_silent_mac = *mac == self.old && self.healed.is_none();
+            let has_silent_mac = *mac == self.old_mac && self.healed_at.is_none();
             if mac != correct_mac && (has_silent_mac || self.repliers.contains(mac)) {
                 corrections.insert(*port, *correct_mac);
             }

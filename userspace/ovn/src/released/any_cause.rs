@@ -39,10 +39,10 @@ impl AnyCause {
 
     #[must_use]
     pub fn runbook(self) -> String {
-        self.live().runbook()
+        self.to_live().runbook()
     }
 
-    fn live(self) -> live::Cause {
+    fn to_live(self) -> live::Cause {
         match self {
             Self::Added(AddedCause::NoCarrier) => live::Cause::NoCarrier,
             Self::Added(AddedCause::BfdDown) => live::Cause::BfdDown,
@@ -51,9 +51,9 @@ impl AnyCause {
         }
     }
 
-    fn of(cause: live::Cause) -> Self {
+    fn from_live(cause: live::Cause) -> Self {
         Self::all()
-            .find(|any| any.live() == cause)
+            .find(|any| any.to_live() == cause)
             .unwrap_or_default()
     }
 }
@@ -85,20 +85,20 @@ impl fmt::Display for AnyCause {
 impl Finding {
     #[doc(hidden)]
     pub fn cause(&self) -> AnyCause {
-        AnyCause::of(live::Finding::from(self.clone()).cause())
+        AnyCause::from_live(live::Finding::from(self.clone()).cause())
     }
 }
 
 impl Incident {
     #[doc(hidden)]
     pub fn cause(&self) -> AnyCause {
-        AnyCause::of(live::Incident::from(self.clone()).cause())
+        AnyCause::from_live(live::Incident::from(self.clone()).cause())
     }
 }
 
 impl Incidents {
     #[doc(hidden)]
     pub fn opened_of(&self, cause: AnyCause) -> u64 {
-        self.live.opened(cause.live())
+        self.live.opened(cause.to_live())
     }
 }

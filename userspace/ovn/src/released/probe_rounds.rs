@@ -25,11 +25,15 @@ impl Probe {
     /// so far.
     #[must_use]
     pub fn step(&self, rounds: u32, answered: &[Mac]) -> Step {
-        let first = self.macs.iter().position(|mac| answered.contains(mac));
-        if first == Some(0) || (first.is_some() && rounds >= SILENT_ROUNDS) || rounds >= MAX_ROUNDS
+        // `macs` is in order of preference, so a reply from the first one wins immediately.
+        let first_answered = self.macs.iter().position(|mac| answered.contains(mac));
+        if first_answered == Some(0)
+            || (first_answered.is_some() && rounds >= SILENT_ROUNDS)
+            || rounds >= MAX_ROUNDS
         {
-            return Step::Done(first.and_then(|at| self.macs.get(at).copied()));
+            return Step::Done(first_answered.and_then(|at| self.macs.get(at).copied()));
         }
+
         // Don't probe the new claimant until it is eligible to win, because its reply could write a
         // forged MAC into the source's row.
         let candidates = if rounds + 1 < SILENT_ROUNDS {
@@ -37,7 +41,7 @@ impl Probe {
         } else {
             self.macs.len()
         };
-        let silent = first.map_or(candidates, |at| at.min(candidates));
-        Step::Send(self.macs.iter().take(silent).copied().collect())
+        let silent_count = first_answered.map_or(candidates, |at| at.min(candidates));
+        Step::Send(self.macs.iter().take(silent_count).copied().collect())
     }
 }

@@ -21,9 +21,10 @@ impl RequestDrops {
         let has_drops = meters
             .into_iter()
             .any(|meter| meter.starts_with(ARP_RESOLVE));
-        if std::mem::replace(&mut self.had_drops, has_drops) && has_drops {
+        if self.had_drops && has_drops {
             self.until = now.after(DROPS_HOLD_MS);
         }
+        self.had_drops = has_drops;
         now < self.until
     }
 }

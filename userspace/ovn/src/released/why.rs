@@ -55,7 +55,7 @@ impl Evidence<'_> {
             reply_flow: details.reply_flow,
             lacks_lease: details.lacks_lease,
             is_standing_down: details.is_standing_down,
-            ..self.live()
+            ..self.to_live()
         };
         evidence.checks()
     }
@@ -63,17 +63,17 @@ impl Evidence<'_> {
     /// Checks the probe replies, binding, FDB, flows and reply path, stopping at the first failure.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
-        self.live().checks()
+        self.to_live().checks()
     }
 
     /// Whether `after` is still missing a MAC that the router or the source should learn from the
     /// probe reply.
     #[must_use]
     pub fn awaits_learning(&self) -> bool {
-        self.live().awaits_learning()
+        self.to_live().awaits_learning()
     }
 
-    fn live(&self) -> live::Evidence<'_> {
+    fn to_live(&self) -> live::Evidence<'_> {
         let copy = self.clone();
         live::Evidence {
             group: copy.group,

@@ -102,22 +102,25 @@ mod tests {
         }
     }
 
-    /// Returns `[may_change_rows, mirrors, expects_steering]` for each of the three test bridges.
-    fn decisions(duties: &Duties) -> [[bool; 3]; 3] {
-        ["new", "ours", "theirs"].map(|bridge| {
-            [
-                duties.may_change_rows(bridge),
-                duties.mirrors(bridge),
-                duties.expects_steering(bridge),
-            ]
-        })
+    /// Returns the test bridges for which `predicate` holds.
+    fn bridges_where(predicate: impl Fn(&str) -> bool) -> Vec<&'static str> {
+        ["new", "ours", "theirs"]
+            .into_iter()
+            .filter(|bridge| predicate(bridge))
+            .collect()
     }
 
     #[test]
     fn rows_are_only_written_after_ruling_out_foreign_steering() {
+        let duties = duties(true, false);
         assert_eq!(
-            decisions(&duties(true, false)),
-            [[false, false, true], [true; 3], [false; 3]]
+            bridges_where(|bridge| duties.may_change_rows(bridge)),
+            ["ours"]
+        );
+        assert_eq!(bridges_where(|bridge| duties.mirrors(bridge)), ["ours"]);
+        assert_eq!(
+            bridges_where(|bridge| duties.expects_steering(bridge)),
+            ["new", "ours"]
         );
     }
 
@@ -126,9 +129,11 @@ mod tests {
         for duties in [duties(true, true), duties(false, false)] {
             assert!(!duties.is_steering());
             assert_eq!(
-                decisions(&duties),
-                [[false; 3], [true, false, false], [false; 3]]
+                bridges_where(|bridge| duties.may_change_rows(bridge)),
+                ["ours"]
             );
+            assert!(bridges_where(|bridge| duties.mirrors(bridge)).is_empty());
+            assert!(bridges_where(|bridge| duties.expects_steering(bridge)).is_empty());
         }
     }
 

@@ -42,9 +42,9 @@ impl Neighbours {
         if previous_owner.is_none() {
             output
                 .outcomes
-                .push(probe_outcome((ip, entry.replies.probed), owner));
+                .push(probe_outcome((ip, entry.replies.probed_mac), owner));
         }
-        if owner != previous_owner.unwrap_or(entry.replies.old) {
+        if owner != previous_owner.unwrap_or(entry.replies.old_mac) {
             output.outcomes.push(Outcome::Resolved(ip, owner));
         }
         if entry.replies.take_conflict() {
@@ -55,7 +55,7 @@ impl Neighbours {
             .replies
             .corrections(owner, || node.rows(ip), !node.is_mirrored());
         if corrections.is_empty() {
-            entry.replies.healed.get_or_insert(now);
+            entry.replies.healed_at.get_or_insert(now);
             return true;
         }
 
@@ -70,10 +70,11 @@ impl Neighbours {
 
         // Round-robin: continue after the router that was corrected last.
         let mut corrections: Vec<_> = corrections.into_iter().collect();
-        corrections.sort_by_key(|(port, _)| Some(*port) <= entry.corrected);
+        corrections
+            .sort_by_key(|(port, _)| entry.last_corrected_port.is_some_and(|last| *port <= last));
         for (port, mac) in corrections.into_iter().take(MAX_CORRECTIONS) {
             output.frames.push(Frame::ReplyToRouter(ip, mac, port));
-            entry.corrected = Some(port);
+            entry.last_corrected_port = Some(port);
         }
         false
     }
@@ -94,9 +95,12 @@ impl Neighbours {
             return;
         };
 
-        let old = entry.replies.old;
+        let old = entry.replies.old_mac;
         let last_result = |mac| self.history.get(&(ip, mac)).map(|last| last.kind);
-        let is_answered = node.traffic(entry.path).answered >= Some(entry.silent_since);
+        let is_answered = node
+            .traffic(entry.path)
+            .answered
+            .is_some_and(|at| at >= entry.silent_since);
         let failed = |successor| {
             ResultKind::failed(
                 entry.failed_since.unwrap_or(now),
@@ -109,19 +113,22 @@ impl Neighbours {
         let recovered = ResultKind::Recovered { replaced: None };
 
         let results = match entry.owner {
+            // Traffic resumed before any probe was answered.
             None if is_answered && entry.failed_since.is_none() => {
                 vec![(old, ResultKind::Healthy(entry.path))]
             }
-            Some(owner) if owner == old && old != entry.replies.probed => {
-                vec![(entry.replies.probed, failed(Some(old)))]
+            // The probe went to a replaced MAC, but its successor still owns the address.
+            Some(owner) if owner == old && old != entry.replies.probed_mac => {
+                vec![(entry.replies.probed_mac, failed(Some(old)))]
             }
+            // Nobody replied.
             None if entry.has_timed_out => {
                 output
                     .outcomes
-                    .push(Outcome::Unreachable(ip, entry.replies.probed));
-                let probed = entry.replies.probed;
-                let successor = if old == probed { None } else { Some(old) };
-                vec![(probed, failed(successor))]
+                    .push(Outcome::Unreachable(ip, entry.replies.probed_mac));
+                let probed_mac = entry.replies.probed_mac;
+                let successor = if old == probed_mac { None } else { Some(old) };
+                vec![(probed_mac, failed(successor))]
             }
             // A reply may have carried a different MAC, for example with load sharing. Avoid
             // probing that MAC straight away.
@@ -130,9 +137,12 @@ impl Neighbours {
                 .into_iter()
                 .map(|mac| (mac, recovered))
                 .collect(),
+            // The MAC in use is still correct.
             Some(owner) if owner == old => {
-                let was_answered = node.traffic(entry.path).answered
-                    > self.history.get(&(ip, old)).map(|last| last.at);
+                let was_answered = node
+                    .traffic(entry.path)
+                    .answered
+                    .is_some_and(|at| self.history.get(&(ip, old)).is_none_or(|last| at > last.at));
                 let kind = match last_result(old) {
                     Some(kind @ ResultKind::Recovered { .. }) if !was_answered => kind,
                     _ if entry.failed_since.is_some() => recovered,
@@ -145,6 +155,7 @@ impl Neighbours {
                     .map(|mac| (mac, kind))
                     .collect()
             }
+            // The address has moved to another MAC.
             Some(owner) => {
                 let last_successor = match last_result(old) {
                     Some(ResultKind::Failed { successor, .. }) => successor,
@@ -152,7 +163,7 @@ impl Neighbours {
                 };
                 let is_reported = entry.failed_since.is_some() && last_successor == Some(owner);
                 let is_our_repair = entry.has_timed_out || entry.replies.announcer.is_none();
-                if let Some(healed) = entry.replies.healed
+                if let Some(healed) = entry.replies.healed_at
                     && is_our_repair
                     && !is_reported
                 {
@@ -166,11 +177,11 @@ impl Neighbours {
                 }
 
                 let may_return = entry.has_timed_out
-                    && owner != entry.replies.probed
+                    && owner != entry.replies.probed_mac
                     && entry.replies.announcer.is_none();
                 let replaced = if may_return { Some(old) } else { None };
                 vec![
-                    (old, failed(entry.replies.healed.and(Some(owner)))),
+                    (old, failed(entry.replies.healed_at.and(Some(owner)))),
                     (owner, ResultKind::Recovered { replaced }),
                 ]
             }
@@ -178,7 +189,7 @@ impl Neighbours {
 
         for (mac, kind) in results {
             let claimant = node.other_claim(ip, mac).map(|claim| claim.mac);
-            let at = entry.replies.healed.unwrap_or(now);
+            let at = entry.replies.healed_at.unwrap_or(now);
             let is_early = self.history.get(&(ip, mac)).is_some_and(|last| {
                 matches!(last.kind, ResultKind::Healthy(_)) && at.since(last.at) < REACHABLE_TIME_MS
             });

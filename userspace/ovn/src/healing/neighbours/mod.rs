@@ -89,7 +89,7 @@ struct Entry {
     /// have moved again.
     is_verifying_owner: bool,
     /// The most recently corrected router. The next round resumes after it.
-    corrected: Option<OfPort>,
+    last_corrected_port: Option<OfPort>,
 }
 
 #[derive(Debug, Default)]
@@ -158,8 +158,11 @@ impl Neighbours {
             return;
         }
 
+        // Decide whether a probe is allowed, and which MAC to send it to.
         let last = self.history.get(&(ip, mac));
-        let has_new_answers = traffic.answered > last.map(|last| last.at);
+        let has_new_answers = traffic
+            .answered
+            .is_some_and(|at| last.is_none_or(|last| at > last.at));
         let is_due =
             last.is_none_or(|last| last.allows_probe((ip, mac), path, &traffic, node, now));
         let is_forced = is_forced && !is_due && now >= self.next_forced;
@@ -172,7 +175,7 @@ impl Neighbours {
                 .get(&(ip, replaced))
                 .is_some_and(|last| last.may_be_back(now))
         };
-        let probed = match last.map(|last| last.kind) {
+        let probed_mac = match last.map(|last| last.kind) {
             // A proxy may have answered for a host that was only restarting.
             Some(ResultKind::Recovered {
                 replaced: Some(replaced),
@@ -181,9 +184,10 @@ impl Neighbours {
             _ => return,
         };
 
+        // Prioritise the probe by the neighbour's role and its past traffic.
         let failed_since = self
             .history
-            .get(&(ip, probed))
+            .get(&(ip, probed_mac))
             .and_then(|last| last.failed_since(&traffic));
         let is_next_hop = self
             .next_hops
@@ -238,10 +242,10 @@ impl Neighbours {
             is_next_hop,
             failed_since,
             has_timed_out: false,
-            replies: Replies::new(mac, probed),
+            replies: Replies::new(mac, probed_mac),
             owner: None,
             is_verifying_owner: false,
-            corrected: None,
+            last_corrected_port: None,
         };
         self.table.insert(ip, entry);
     }
@@ -300,8 +304,8 @@ impl Neighbours {
         };
 
         // Routers that share load answer with each other's MACs, and all of them work.
-        let mac = if are_forwarders(mac, entry.replies.probed) {
-            entry.replies.probed
+        let mac = if are_forwarders(mac, entry.replies.probed_mac) {
+            entry.replies.probed_mac
         } else {
             mac
         };
@@ -310,7 +314,7 @@ impl Neighbours {
         }
         if is_announcement {
             entry.replies.announcer = Some(mac);
-        } else if mac == entry.replies.probed || entry.has_timed_out {
+        } else if mac == entry.replies.probed_mac || entry.has_timed_out {
             entry.replies.add(mac);
             if let Some(owner) = entry.owner
                 && owner != mac
@@ -362,7 +366,9 @@ impl Neighbours {
         }
 
         entry.has_timed_out = true;
-        if mac == entry.replies.old || (mac == entry.replies.probed && entry.was_two_way(node)) {
+        if mac == entry.replies.old_mac
+            || (mac == entry.replies.probed_mac && entry.was_two_way(node))
+        {
             entry.state = State::Incomplete;
             entry
                 .replies
@@ -414,7 +420,7 @@ impl Neighbours {
                 now.since(since) >= timeout_ms
             } else if entry.is_suspect(ip, node, now) {
                 entry.state = State::Probe;
-                prober.start((ip, entry.replies.probed), entry.probe);
+                prober.start((ip, entry.replies.probed_mac), entry.probe);
                 false
             } else {
                 true
@@ -436,8 +442,8 @@ impl Neighbours {
         else {
             return false;
         };
-        let is_known = mac == entry.replies.probed
-            && (entry.owner == Some(mac) || entry.replies.healed.is_none());
+        let is_known = mac == entry.replies.probed_mac
+            && (entry.owner == Some(mac) || entry.replies.healed_at.is_none());
         if is_known && let Some(owner) = entry.owner {
             output.outcomes.push(probe_outcome((ip, mac), owner));
         }
@@ -459,7 +465,7 @@ impl Neighbours {
     /// The neighbours that are being healed, or were healed after `since`.
     pub(super) fn healing(&self, since: Millis) -> impl Iterator<Item = IpAddr> {
         let running = self.table.iter().filter(|(_, entry)| match entry.owner {
-            Some(owner) => owner != entry.replies.old,
+            Some(owner) => owner != entry.replies.old_mac,
             None => entry.failed_since.is_none(),
         });
         let healed = self.history.iter().filter(move |(_, last)| {
@@ -475,7 +481,7 @@ impl Neighbours {
         self.table
             .iter()
             .filter(|(_, entry)| entry.replies.rows_before.is_some())
-            .map(|(ip, entry)| (*ip, entry.replies.probed))
+            .map(|(ip, entry)| (*ip, entry.replies.probed_mac))
     }
 
     pub(super) fn next_deadline(&self) -> Option<Millis> {
@@ -495,7 +501,7 @@ impl Entry {
     /// Returns the destination MAC for frames sent in the current state.
     const fn destination(&self) -> Option<Mac> {
         match self.state {
-            State::Probe => Some(self.replies.probed),
+            State::Probe => Some(self.replies.probed_mac),
             State::Incomplete => Some(Mac::BROADCAST),
             State::Reachable { .. } if self.is_verifying_owner => self.owner,
             State::Delay { .. } | State::Reachable { .. } => None,
@@ -513,7 +519,7 @@ impl Entry {
     /// Returns whether the probed MAC has ever sent return traffic.
     fn was_two_way(&self, node: &impl Node) -> bool {
         let (destination, _) = self.path;
-        node.traffic((destination, self.replies.probed)).answers > 0
+        node.traffic((destination, self.replies.probed_mac)).answers > 0
     }
 
     fn is_suspect(&self, ip: IpAddr, node: &impl Node, now: Millis) -> bool {
@@ -523,6 +529,6 @@ impl Entry {
         let has_moved_on = has_not_started && now.since(traffic.sent) > ROUTINE_IDLE_MS;
         !has_moved_on
             && traffic.is_still_silent(self.silent_since, now)
-            && node.macs_in_use(ip).contains(&self.replies.old)
+            && node.macs_in_use(ip).contains(&self.replies.old_mac)
     }
 }

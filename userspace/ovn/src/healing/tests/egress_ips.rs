@@ -7,7 +7,7 @@ const EGRESS_IP: IpAddr = ip(60);
 
 /// Creates a world where the gateway has just learnt a wrong MAC for the EgressIP.
 fn misdirected() -> World {
-    let mut world = World::with(GATEWAY, Host::two_way(mac(1)));
+    let mut world = World::with_neighbour(GATEWAY, Host::two_way(mac(1)));
     world.streams[0].source = Some(EGRESS_IP);
     world.node.egress_ips.insert(EGRESS_IP);
     world.advance(5_000);
@@ -43,7 +43,7 @@ fn new_owner_keeps_address_despite_late_reply() {
         let mut world = misdirected();
         world
             .hosts
-            .insert(EGRESS_IP, vec![Host::one_way(NEW).after(delay_ms)]);
+            .insert(EGRESS_IP, vec![Host::one_way(NEW).with_delay(delay_ms)]);
         world.advance(300_000);
         assert_eq!(announcements(&world), 0);
         let silent = world.healer.silent_egress_ips(&world.node, world.now);
@@ -57,7 +57,7 @@ fn reconnected_node_does_not_steal_address() {
         let mut world = misdirected();
         world
             .hosts
-            .insert(EGRESS_IP, vec![Host::one_way(NEW).after(2_000)]);
+            .insert(EGRESS_IP, vec![Host::one_way(NEW).with_delay(2_000)]);
         world.is_uplink_down = true;
         world.advance(outage_ms);
         world.is_uplink_down = false;

@@ -66,7 +66,7 @@ impl Host {
         }
     }
 
-    const fn after(self, delay_ms: u64) -> Self {
+    const fn with_delay(self, delay_ms: u64) -> Self {
         Self { delay_ms, ..self }
     }
 }
@@ -184,7 +184,7 @@ impl World {
     }
 
     /// A world with a stream to one neighbour.
-    fn with(neighbour: IpAddr, host: Host) -> Self {
+    fn with_neighbour(neighbour: IpAddr, host: Host) -> Self {
         let mut world = Self::new();
         world.add(neighbour, host);
         world
@@ -254,7 +254,9 @@ impl World {
 
         // At most ten frames may be sent per second.
         for frames in self.wire.windows(11) {
-            assert!(frames[10].0.since(frames[0].0) >= 1_000, "{frames:?}");
+            let (first_at, _) = frames[0];
+            let (last_at, _) = frames[10];
+            assert!(last_at.since(first_at) >= 1_000, "{frames:?}");
         }
     }
 

@@ -6,7 +6,7 @@ use super::*;
 #[test]
 fn silent_mac_is_probed_three_times_and_healed_in_two_seconds() {
     for ip in [HOST, GATEWAY] {
-        let mut world = World::with(ip, Host::two_way(OLD));
+        let mut world = World::with_neighbour(ip, Host::two_way(OLD));
         world.advance(100_000);
         assert_eq!(world.healer.next_deadline(), None);
         world.hosts.insert(ip, vec![Host::two_way(NEW)]);
@@ -25,7 +25,7 @@ fn silent_mac_is_probed_three_times_and_healed_in_two_seconds() {
 
 #[test]
 fn flapping_host_is_healed_after_every_move() {
-    let mut world = World::with(HOST, Host::two_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::two_way(OLD));
     world.advance(5_000);
     for mac in [NEW, OLD].repeat(3) {
         world.hosts.insert(HOST, vec![Host::two_way(mac)]);
@@ -38,7 +38,7 @@ fn flapping_host_is_healed_after_every_move() {
 
 #[test]
 fn one_way_traffic_is_probed_once_per_minute_and_heals() {
-    let mut world = World::with(HOST, Host::one_way(OLD).after(300));
+    let mut world = World::with_neighbour(HOST, Host::one_way(OLD).with_delay(300));
     world.advance(260_000);
     assert_eq!(world.frames(), [Frame::Probe(HOST, OLD); 5]);
     world.hosts.insert(HOST, vec![Host::one_way(NEW)]);
@@ -48,7 +48,7 @@ fn one_way_traffic_is_probed_once_per_minute_and_heals() {
 
 #[test]
 fn intermittent_host_is_probed_once_per_minute() {
-    let mut world = World::with(HOST, Host::two_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::two_way(OLD));
     for host in [Host::two_way(OLD), Host::one_way(OLD)].repeat(6) {
         world.hosts.insert(HOST, vec![host]);
         world.advance(5_000);
@@ -58,7 +58,7 @@ fn intermittent_host_is_probed_once_per_minute() {
 
 #[test]
 fn claim_from_new_mac_triggers_early_probe() {
-    let mut world = World::with(HOST, Host::one_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::one_way(OLD));
     world.advance(10_000);
     world.hosts.insert(HOST, vec![Host::one_way(NEW)]);
     world.node.claims.insert(
@@ -75,7 +75,7 @@ fn claim_from_new_mac_triggers_early_probe() {
 
 #[test]
 fn unanswered_packets_to_gateway_do_not_delay_healing() {
-    let mut world = World::with(GATEWAY, Host::two_way(OLD));
+    let mut world = World::with_neighbour(GATEWAY, Host::two_way(OLD));
     for _ in 0..20 {
         if world.note_packet((GATEWAY, OLD), false) {
             world
@@ -98,14 +98,14 @@ fn proxy_does_not_displace_slow_or_broadcast_only_host() {
     };
     for host in [
         ignores_unicast,
-        ignores_unicast.after(600),
-        Host::one_way(OLD).after(1_500),
+        ignores_unicast.with_delay(600),
+        Host::one_way(OLD).with_delay(1_500),
     ] {
         for proxy_ms in [0, 300, 800] {
-            let mut world = World::with(HOST, host);
+            let mut world = World::with_neighbour(HOST, host);
             world
                 .hosts
-                .insert(HOST, vec![host, Host::one_way(PROXY).after(proxy_ms)]);
+                .insert(HOST, vec![host, Host::one_way(PROXY).with_delay(proxy_ms)]);
             world.advance(5_000);
             assert!(world.all_rows_have(HOST, OLD), "{proxy_ms}");
             world.advance(50_000);
@@ -117,11 +117,11 @@ fn proxy_does_not_displace_slow_or_broadcast_only_host() {
 
 #[test]
 fn late_proxy_does_not_displace_new_mac() {
-    let mut world = World::with(HOST, Host::two_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::two_way(OLD));
     world.advance(5_000);
     world.hosts.insert(
         HOST,
-        vec![Host::two_way(NEW), Host::one_way(PROXY).after(800)],
+        vec![Host::two_way(NEW), Host::one_way(PROXY).with_delay(800)],
     );
     world.advance(4_000);
     assert!(world.all_rows_have(HOST, NEW));
@@ -130,7 +130,7 @@ fn late_proxy_does_not_displace_new_mac() {
 #[test]
 fn restarted_host_reclaims_address_from_proxy() {
     for down_ms in [5_000, 30_000, 200_000] {
-        let mut world = World::with(HOST, Host::two_way(OLD));
+        let mut world = World::with_neighbour(HOST, Host::two_way(OLD));
         world.advance(5_000);
         world.hosts.insert(HOST, vec![Host::one_way(PROXY)]);
         world.advance(down_ms);
@@ -144,7 +144,7 @@ fn restarted_host_reclaims_address_from_proxy() {
 
 #[test]
 fn healthy_reply_preserves_rows_with_other_macs() {
-    let mut world = World::with(HOST, Host::one_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::one_way(OLD));
     let follower = world.node.group.followers[0].ofport;
     world
         .node
@@ -160,12 +160,15 @@ fn healthy_reply_preserves_rows_with_other_macs() {
 
 #[test]
 fn late_reply_from_old_owner_does_not_undo_announcement() {
-    let mut world = World::with(HOST, Host::one_way(OLD).after(300));
+    let mut world = World::with_neighbour(HOST, Host::one_way(OLD).with_delay(300));
     while world.wire.is_empty() {
         world.step();
     }
-    let hosts = world.hosts.entry(HOST).or_default();
-    hosts.push(Host::two_way(NEW));
+    world
+        .hosts
+        .entry(HOST)
+        .or_default()
+        .push(Host::two_way(NEW));
     world.learn(HOST, NEW);
     world.healer.reply(HOST, NEW, true, world.now);
     world.advance(5_000);
@@ -175,7 +178,7 @@ fn late_reply_from_old_owner_does_not_undo_announcement() {
 
 #[test]
 fn rapid_moves_settle_on_last_mac() {
-    let mut world = World::with(HOST, Host::two_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::two_way(OLD));
     world.advance(5_000);
     world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
     while !world.all_rows_have(HOST, NEW) {
@@ -197,7 +200,7 @@ fn rapid_moves_settle_on_last_mac() {
 #[test]
 fn load_sharing_is_not_reported_as_repair() {
     let [first, second] = [1, 2].map(|number| Mac([0, 7, 0xb4, 0, 1, number]));
-    let mut world = World::with(GATEWAY, Host::one_way(first));
+    let mut world = World::with_neighbour(GATEWAY, Host::one_way(first));
     world.hosts.insert(
         GATEWAY,
         vec![Host {
@@ -212,7 +215,7 @@ fn load_sharing_is_not_reported_as_repair() {
 
 #[test]
 fn dead_host_is_probed_with_backoff_and_heals_on_return() {
-    let mut world = World::with(HOST, Host::two_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::two_way(OLD));
     world.advance(5_000);
     world.hosts.insert(HOST, Vec::new());
     world.advance(240_000);
@@ -237,7 +240,7 @@ fn host_traffic_does_not_trigger_probes() {
 
 #[test]
 fn disabling_healing_cancels_running_probe() {
-    let mut world = World::with(HOST, Host::one_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::one_way(OLD));
     world.is_uplink_down = true;
     while world.wire.is_empty() {
         world.step();
@@ -254,8 +257,8 @@ fn interrupted_probe_counts_towards_rate_limit() {
         ignores_unicast: true,
         ..Host::one_way(OLD)
     };
-    for host in [ignores_unicast, Host::one_way(OLD).after(900)] {
-        let mut world = World::with(HOST, host);
+    for host in [ignores_unicast, Host::one_way(OLD).with_delay(900)] {
+        let mut world = World::with_neighbour(HOST, host);
         world.answer_rarely(HOST, host, 1_500);
         assert!((1..=4).contains(&world.wire.len()), "{:?}", world.wire);
     }
@@ -268,8 +271,8 @@ fn host_reclaims_address_from_proxy_after_idle_period() {
         ..Host::two_way(OLD)
     };
     for host in [Host::two_way(OLD), ignores_unicast, Host::two_way(NEW)] {
-        let proxy = Host::one_way(PROXY).after(300);
-        let mut world = World::with(HOST, Host::two_way(OLD));
+        let proxy = Host::one_way(PROXY).with_delay(300);
+        let mut world = World::with_neighbour(HOST, Host::two_way(OLD));
         world.advance(5_000);
         world.hosts.insert(HOST, vec![proxy]);
         world.advance(10_000);
@@ -285,7 +288,7 @@ fn host_reclaims_address_from_proxy_after_idle_period() {
 #[test]
 fn move_right_after_repair_is_not_undone() {
     for (mac, is_reply) in [(PROXY, true), (OLD, true), (OLD, false)] {
-        let mut world = World::with(HOST, Host::two_way(OLD));
+        let mut world = World::with_neighbour(HOST, Host::two_way(OLD));
         world.advance(5_000);
         world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
         world.advance(2_500);

@@ -31,7 +31,7 @@ impl World {
 
 #[test]
 fn gateway_has_priority_over_powered_off_rack() {
-    let mut world = World::with(GATEWAY, Host::two_way(OLD));
+    let mut world = World::with_neighbour(GATEWAY, Host::two_way(OLD));
     world.start_rack();
     world.power_off_rack();
     world.advance(3_000);
@@ -85,7 +85,7 @@ fn routine_probes_slow_down_with_large_fan_out() {
 
 #[test]
 fn probes_do_not_time_out_while_ovs_vswitchd_stalls() {
-    let mut world = World::with(HOST, Host::one_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::one_way(OLD));
     world.is_stalled = true;
     world.advance(10_000);
     world.is_stalled = false;
@@ -110,7 +110,7 @@ fn uplink_outage_leaves_no_changed_rows_or_running_probes() {
 
 #[test]
 fn requesters_use_unicast_probes_while_healing_is_off() {
-    let mut world = World::with(HOST, Host::two_way(NEW));
+    let mut world = World::with_neighbour(HOST, Host::two_way(NEW));
     world.healer.set_healing(false);
     for mac in [OLD, NEW] {
         world.node.awaited.insert((HOST, mac));
@@ -134,7 +134,7 @@ fn requesters_use_unicast_probes_while_healing_is_off() {
 
 #[test]
 fn stray_frame_flood_does_not_starve_healing() {
-    let mut world = World::with(HOST, Host::one_way(OLD));
+    let mut world = World::with_neighbour(HOST, Host::one_way(OLD));
     for host in 100..400 {
         world.node.awaited.insert((ip(host), mac(host)));
         world

@@ -98,8 +98,10 @@ impl Admission {
         for (ip, entry) in self.admitted.clone() {
             if entry.until.is_some_and(|until| until <= now) {
                 self.remove(ip);
-            } else if kept < self.max || is_next_hop(ip) {
-                kept += usize::from(!is_next_hop(ip));
+            } else if is_next_hop(ip) {
+                // Next hops stay, and do not count towards the limit.
+            } else if kept < self.max {
+                kept += 1;
             } else {
                 self.remove(ip);
                 if entry.until.is_none() {
@@ -121,7 +123,8 @@ impl Admission {
     /// reserved for MACs that have few addresses.
     fn has_room_for(&self, mac: Mac) -> bool {
         let address_count = self.by_mac.get(&mac).copied().unwrap_or(0);
-        let max = if address_count < (self.max / 32).max(8) {
+        let has_few_addresses = address_count < (self.max / 32).max(8);
+        let max = if has_few_addresses {
             self.max
         } else {
             self.max - self.max / 4
@@ -197,7 +200,8 @@ mod tests {
             let admitted = self
                 .admission
                 .expire_and_admit(|ip| next_hop == Some(ip), self.now);
-            assert!(self.admission.admitted.len() <= 100 + usize::from(next_hop.is_some()));
+            let limit = if next_hop.is_some() { 101 } else { 100 };
+            assert!(self.admission.admitted.len() <= limit);
             let total: usize = self.admission.by_mac.values().sum();
             assert_eq!(total, self.admission.admitted.len());
             admitted

@@ -18,6 +18,8 @@ const QUIET_MS: u64 = 50;
 /// Capacity of each router's token bucket, i.e. the largest burst of new addresses that is tracked.
 const REQUEST_BURST: u64 = 200;
 const REQUESTS_PER_SECOND: u64 = 20;
+/// The cost of one request. At this scale, requests per second equal tokens per millisecond.
+const TOKENS_PER_REQUEST: u64 = 1_000;
 
 /// A token bucket limiting how many requests are tracked per router, so that a scanning tenant only
 /// exhausts its own budget.
@@ -31,8 +33,8 @@ struct Budget {
 
 #[derive(Clone, Copy, Debug)]
 struct Request {
-    first: Millis,
-    last: Millis,
+    first_sent: Millis,
+    last_sent: Millis,
     /// Deadline for OVN to create the row.
     learns_until: Millis,
 }
@@ -51,14 +53,14 @@ impl Requests {
     /// Retries do not extend it. Returns `None` if the router has requested too many new addresses.
     pub(super) fn request(&mut self, key: Key, now: Millis) -> Option<Millis> {
         if let Some(request) = self.waiting.get_mut(&key)
-            && now.since(request.last) < BUFFER_TIMEOUT_MS
+            && now.since(request.last_sent) < BUFFER_TIMEOUT_MS
         {
-            request.last = now;
+            request.last_sent = now;
             return Some(request.learns_until);
         }
 
         let full = Budget {
-            tokens: REQUEST_BURST * 1_000,
+            tokens: REQUEST_BURST * TOKENS_PER_REQUEST,
             at: now,
             excess: 0,
         };
@@ -67,17 +69,17 @@ impl Requests {
         budget.tokens = budget
             .tokens
             .saturating_add(refill)
-            .min(REQUEST_BURST * 1_000);
+            .min(REQUEST_BURST * TOKENS_PER_REQUEST);
         budget.at = now;
-        let Some(tokens) = budget.tokens.checked_sub(1_000) else {
+        let Some(tokens) = budget.tokens.checked_sub(TOKENS_PER_REQUEST) else {
             budget.excess += 1;
             return None;
         };
         budget.tokens = tokens;
 
         let request = Request {
-            first: now,
-            last: now,
+            first_sent: now,
+            last_sent: now,
             learns_until: now.after(LEARNING_MS),
         };
         self.waiting.insert(key, request);
@@ -86,7 +88,7 @@ impl Requests {
 
     /// Records that the source has learnt a neighbour. OVN may now be creating rows for every
     /// router waiting for it.
-    pub(super) fn source_learnt(&mut self, ip: IpAddr, now: Millis) {
+    pub(super) fn record_source_row(&mut self, ip: IpAddr, now: Millis) {
         for (_, request) in self.waiting.range_mut(keys_for(ip)) {
             request.learns_until = now.after(LEARNING_MS);
         }
@@ -97,7 +99,7 @@ impl Requests {
     /// force a full recompute.
     pub(super) fn learns_until(&self, key: Key, now: Millis) -> Option<Millis> {
         let request = self.waiting.get(&key)?;
-        let is_waiting = now.since(request.last) < BUFFER_TIMEOUT_MS;
+        let is_waiting = now.since(request.last_sent) < BUFFER_TIMEOUT_MS;
         if is_waiting {
             Some(request.learns_until)
         } else {
@@ -108,10 +110,10 @@ impl Requests {
     /// Returns when copies for `ip` may be written, if OVN is currently creating rows for it.
     /// Requests from more routers may still be queued in ovs-vswitchd, and a copy for one of those
     /// would fail ovn-controller's transaction.
-    pub(super) fn delay(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
+    pub(super) fn copies_delayed_until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
         let is_learning = self.waiting.range(keys_for(ip)).any(|(_, request)| {
             request.learns_until.since(now) > LEARNING_MS - OTHERS_WAIT_MS
-                && now.since(request.last) < BUFFER_TIMEOUT_MS
+                && now.since(request.last_sent) < BUFFER_TIMEOUT_MS
         });
         let last = if is_learning {
             now
@@ -124,25 +126,26 @@ impl Requests {
 
     /// Returns whether any router is waiting for `ip`.
     pub(super) fn is_awaited(&self, ip: IpAddr, now: Millis) -> bool {
-        let mut waiting = self.waiting.range(keys_for(ip));
-        waiting.any(|(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
+        self.waiting
+            .range(keys_for(ip))
+            .any(|(_, request)| now.since(request.last_sent) < BUFFER_TIMEOUT_MS)
     }
 
     /// Records that a router has its row. Returns the time since its first request in ms, if it was
     /// waiting.
-    pub(super) fn answered(&mut self, key: Key, now: Millis) -> Option<u64> {
+    pub(super) fn record_answer(&mut self, key: Key, now: Millis) -> Option<u64> {
         let request = self.waiting.remove(&key)?;
         self.answered.insert(key.ip, now);
-        let is_waiting = now.since(request.last) < BUFFER_TIMEOUT_MS;
-        is_waiting.then(|| now.since(request.first))
+        let is_waiting = now.since(request.last_sent) < BUFFER_TIMEOUT_MS;
+        is_waiting.then(|| now.since(request.first_sent))
     }
 
     /// Returns the pending rows, with the milliseconds elapsed since each was first requested.
     pub(super) fn waiting(&self, now: Millis) -> impl Iterator<Item = (Key, u64)> {
         self.waiting
             .iter()
-            .filter(move |(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
-            .map(move |(key, request)| (*key, now.since(request.first)))
+            .filter(move |(_, request)| now.since(request.last_sent) < BUFFER_TIMEOUT_MS)
+            .map(move |(key, request)| (*key, now.since(request.first_sent)))
     }
 
     /// The number of stored requests, including expired ones until the next `purge`.
@@ -169,9 +172,10 @@ impl Requests {
     pub(super) fn purge(&mut self, now: Millis) {
         self.answered.retain(|_, at| now.since(*at) < QUIET_MS);
         self.waiting
-            .retain(|_, request| now.since(request.last) < BUFFER_TIMEOUT_MS);
-        self.budgets
-            .retain(|_, budget| now.since(budget.at) < REQUEST_BURST * 1_000 / REQUESTS_PER_SECOND);
+            .retain(|_, request| now.since(request.last_sent) < BUFFER_TIMEOUT_MS);
+        self.budgets.retain(|_, budget| {
+            now.since(budget.at) < REQUEST_BURST * TOKENS_PER_REQUEST / REQUESTS_PER_SECOND
+        });
     }
 }
 
@@ -193,7 +197,9 @@ mod tests {
         let mut tracked = 0;
         for number in 0..100_000 {
             now = Millis(1 + u64::from(number) / 10);
-            tracked += usize::from(requests.request(key(number, scanner), now).is_some());
+            if requests.request(key(number, scanner), now).is_some() {
+                tracked += 1;
+            }
         }
         // The scan lasted ten seconds at 10,000 requests per second.
         assert_eq!(tracked, 200 + 10 * 20 - 1);

@@ -79,8 +79,10 @@ impl BindingRow {
 
 /// The `logical_port` of a `MAC_Binding` or `Static_MAC_Binding` row.
 pub(crate) fn logical_port(row: &Row) -> Result<Arc<str>, RowSkip> {
-    let port = row.string("logical_port").ok();
-    port.filter(|port| !port.is_empty()).ok_or(RowSkip::NoPort)
+    row.string("logical_port")
+        .ok()
+        .filter(|port| !port.is_empty())
+        .ok_or(RowSkip::NoPort)
 }
 
 /// Returns whether a row was left behind by a previous router. `row` is the row's datapath, and

@@ -113,14 +113,15 @@ impl Table {
     /// Returns a follower's row for a neighbour. If there are several, prefers one whose MAC
     /// differs from `mac`, then the oldest.
     pub(super) fn follower_row(&self, key: Key, mac: Mac) -> Option<&StoredRow> {
-        let rows = self.rows.rows_at(key.slot, key.ip);
-        rows.min_by_key(|row| (row.mac == Some(mac), row.timestamp, row.uuid))
+        self.rows
+            .rows_at(key.slot, key.ip)
+            .min_by_key(|row| (row.mac == Some(mac), row.timestamp, row.uuid))
     }
 
     /// Returns whether `write` is redundant. An insert is redundant if any row exists at `key`. An
     /// update is redundant if the row is gone, or already has that MAC and an equal or newer
     /// timestamp.
-    pub(super) fn shows(&self, key: Key, write: &RowWrite) -> bool {
+    pub(super) fn is_redundant(&self, key: Key, write: &RowWrite) -> bool {
         match write {
             RowWrite::Insert { .. } => self.has(key),
             RowWrite::Update {
@@ -173,7 +174,7 @@ impl Table {
     }
 
     /// Returns the MACs stored for `ip` on every port except the source.
-    pub(super) fn others(&self, ip: IpAddr) -> impl Iterator<Item = Option<Mac>> {
+    pub(super) fn non_source_macs(&self, ip: IpAddr) -> impl Iterator<Item = Option<Mac>> {
         let source = self.source.map(|(slot, _)| slot);
         self.rows_for(ip)
             .filter(move |(slot, _)| Some(*slot) != source)

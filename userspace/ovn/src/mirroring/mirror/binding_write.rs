@@ -46,7 +46,7 @@ pub type Batch = writer::Batch<RowWrite, Reason>;
 
 impl RowWrite {
     /// Builds the write that satisfies `need`, or returns `None` if no write is required.
-    pub(super) fn of(
+    pub(super) fn for_need(
         need: Need,
         follower: &Member,
         source_binding: &SourceBinding,
@@ -93,8 +93,9 @@ impl RowChange for RowWrite {
                 mac,
                 timestamp,
             } => {
-                let update = Operation::update(TABLE).by_uuid(*uuid);
-                let update = update.set("timestamp", *timestamp);
+                let update = Operation::update(TABLE)
+                    .by_uuid(*uuid)
+                    .set("timestamp", *timestamp);
                 match mac {
                     Some(mac) => update.set("mac", mac.to_string()).into(),
                     None => update.into(),
@@ -177,7 +178,7 @@ mod tests {
             "identical values (rtoe-GR_net9_node and \"10.0.0.1\") for index on",
             "references nonexistent row ",
         ] {
-            assert_eq!(batch().blame(details), [0; 0], "{details}");
+            assert_eq!(batch().blame(details), Vec::<usize>::new(), "{details}");
         }
     }
 }

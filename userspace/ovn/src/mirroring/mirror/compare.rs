@@ -141,7 +141,7 @@ pub fn recompute<'a>(
             members,
             now,
         );
-        let write = RowWrite::of(
+        let write = RowWrite::for_need(
             compared.need,
             compared.follower,
             &compared.source_binding,
@@ -173,7 +173,8 @@ fn source_bindings(
         for row in rows.iter().filter(|row| row.belongs_to(source)) {
             let Some(mac) = row.mac else { continue };
             let newest = newest_rows.entry(row.ip).or_insert((row, mac));
-            if (newest.0.timestamp, newest.0.uuid) < (row.timestamp, row.uuid) {
+            let (newest_row, _) = *newest;
+            if (newest_row.timestamp, newest_row.uuid) < (row.timestamp, row.uuid) {
                 *newest = (row, mac);
             }
         }

@@ -72,7 +72,7 @@ pub enum ClockState {
 
 impl ClockState {
     /// Derives the state from the apparent age of a freshly written timestamp.
-    pub(super) const fn of_age(ms: i64) -> Self {
+    pub(super) const fn from_age(ms: i64) -> Self {
         match ms {
             ..-5_000 => Self::Behind(ms.saturating_neg()),
             5_001.. => Self::Ahead(ms),

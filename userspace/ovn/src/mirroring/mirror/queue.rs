@@ -74,6 +74,13 @@ pub(super) enum Lane {
     Refresh,
 }
 
+/// One end of a lane.
+#[derive(Clone, Copy)]
+enum End {
+    Front,
+    Back,
+}
+
 /// A neighbour's entry in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiting {
@@ -145,16 +152,16 @@ impl Queue {
     /// Appends a neighbour to the lane for `cause`, covering followers from `from` onwards. If it
     /// is already queued at the same or a higher priority, it keeps its position.
     pub(super) fn push(&mut self, ip: IpAddr, cause: Cause, from: Slot) {
-        self.insert(ip, cause, from, 1);
+        self.insert(ip, cause, from, End::Back);
     }
 
     /// Like [`push`](Self::push), but at the front of the lane.
     pub(super) fn push_first(&mut self, ip: IpAddr, cause: Cause, from: Slot) {
-        self.insert(ip, cause, from, -1);
+        self.insert(ip, cause, from, End::Front);
     }
 
-    /// Queues a neighbour: at the end of its lane if `direction` is 1, at the front if it is -1.
-    fn insert(&mut self, ip: IpAddr, cause: Cause, mut from: Slot, direction: i64) {
+    /// Queues a neighbour, adding it at the given end of its lane.
+    fn insert(&mut self, ip: IpAddr, cause: Cause, mut from: Slot, end: End) {
         let lane = match cause {
             Cause::NewBinding if self.requests_go_first => Lane::Backfill,
             _ => cause.lane(),
@@ -168,7 +175,10 @@ impl Queue {
             self.remove(ip);
         }
         self.insertions += 1;
-        let position = self.insertions * direction;
+        let position = match end {
+            End::Front => -self.insertions,
+            End::Back => self.insertions,
+        };
         self.lanes.entry(lane).or_default().insert(position, ip);
         let waiting = Waiting {
             cause,
@@ -215,6 +225,8 @@ pub(super) struct Turns {
 }
 
 impl Turns {
+    const MAX_URGENT_STREAK: u8 = 15;
+
     /// Returns whether to serve the urgent lane next. It has priority, but yields one transaction
     /// in sixteen if other lanes have work.
     pub(super) const fn is_urgent_next(
@@ -222,7 +234,7 @@ impl Turns {
         has_urgent_work: bool,
         has_other_work: bool,
     ) -> bool {
-        if !has_urgent_work || has_other_work && self.urgent >= 15 {
+        if !has_urgent_work || (has_other_work && self.urgent >= Self::MAX_URGENT_STREAK) {
             self.urgent = 0;
             return false;
         }

@@ -28,10 +28,10 @@ pub(super) struct Regrouping {
     /// The new followers, including those whose router was recreated.
     pub(super) added: Vec<Slot>,
     /// Existing followers whose age threshold changed.
-    pub(super) aged: Vec<Slot>,
+    pub(super) age_changed: Vec<Slot>,
     /// Whether the source, the on-link addresses, the recipients or the nodes without static
     /// bindings have changed.
-    pub(super) source: bool,
+    pub(super) affects_all_rows: bool,
     /// The addresses that were added to or removed from `GroupMembers::node_ips`.
     pub(super) nodes: Vec<IpAddr>,
 }
@@ -48,10 +48,14 @@ impl Group {
         mut members: GroupMembers,
         table: &mut Table,
     ) -> Option<Regrouping> {
-        let source = members.source.iter();
-        let mut seen: BTreeSet<Arc<str>> = source.map(|member| Arc::clone(&member.port)).collect();
-        let followers = &mut members.followers;
-        followers.retain(|member| seen.insert(Arc::clone(&member.port)));
+        let mut seen: BTreeSet<Arc<str>> = members
+            .source
+            .iter()
+            .map(|member| Arc::clone(&member.port))
+            .collect();
+        members
+            .followers
+            .retain(|member| seen.insert(Arc::clone(&member.port)));
         if members == self.members {
             return None;
         }
@@ -60,7 +64,7 @@ impl Group {
             .node_ips
             .symmetric_difference(&self.members.node_ips);
         let mut change = Regrouping {
-            source: members.source != self.members.source
+            affects_all_rows: members.source != self.members.source
                 || members.on_link != self.members.on_link
                 || members.recipients != self.members.recipients
                 || members.nodes != self.members.nodes,
@@ -76,7 +80,7 @@ impl Group {
             match old_followers.remove(&slot) {
                 Some(existing) if existing.datapath == member.datapath => {
                     if existing.age != member.age {
-                        change.aged.push(slot);
+                        change.age_changed.push(slot);
                     }
                 }
                 other => {

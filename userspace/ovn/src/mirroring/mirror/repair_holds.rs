@@ -61,8 +61,10 @@ impl Holds {
     pub(super) fn record_deletion(&mut self, key: Key, cooldown: u64, now: Millis) -> Millis {
         let hold = self.rows.entry(key).or_default();
         let cooldown_end = hold.reinserted_at.map(|at| at.after(cooldown));
-        let until = now.after(REINSERT_DELAY_MS);
-        let until = until.max(cooldown_end.max(hold.reinsert_at).unwrap_or_default());
+        let until = now
+            .after(REINSERT_DELAY_MS)
+            .max(cooldown_end.unwrap_or_default())
+            .max(hold.reinsert_at.unwrap_or_default());
         hold.reinsert_at = Some(until);
         until
     }

@@ -50,12 +50,12 @@ impl<'a> RouterRows<'a> {
 
     /// The routers that have a binding for an address, each with its MAC and timestamp.
     fn bindings(&self, ip: IpAddr) -> impl Iterator<Item = (&Router<'a>, Mac, i64)> {
-        // A port's rows are adjacent.
-        let mut last = None;
+        // A port's rows are adjacent, so skipping repeated slots visits each port once.
+        let mut previous_slot = None;
         self.table
             .rows_for(ip)
             .map(|(slot, _)| slot)
-            .filter(move |slot| last.replace(*slot) != Some(*slot))
+            .filter(move |slot| previous_slot.replace(*slot) != Some(*slot))
             .filter_map(move |slot| {
                 let router = self.routers.get(&slot)?;
                 let (row, mac) = self.table.binding(Key { ip, slot }, router.datapath)?;

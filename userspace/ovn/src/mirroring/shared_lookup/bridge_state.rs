@@ -7,7 +7,9 @@ use std::{
 };
 
 use super::{
-    lookup_flows::{self, COOKIE, FOLLOWER_TABLE, LEASE_TABLE, REPORT_TABLE, SOURCE_TABLE, missed},
+    lookup_flows::{
+        self, COOKIE, FOLLOWER_TABLE, LEASE_TABLE, REPORT_TABLE, SOURCE_TABLE, miss_fields,
+    },
     ovn_flows::{DYNAMIC_PRIORITY, PortKeys, address, lookup_fields, next_hop},
     used_pairs::{MeterCounts, UsedPairs},
     wanted::Groups,
@@ -120,11 +122,14 @@ impl Lookup {
     pub fn next_monitor(&mut self) -> Option<(u8, Fields)> {
         let whole_table = |table| (table, Fields::new());
         let sources = self.routers.values().map(|routers| routers.source.fields());
-        [whole_table(self.port_table), (self.binding_table, missed())]
-            .into_iter()
-            .chain(sources.map(|fields| (self.binding_table, fields)))
-            .chain([FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE, LEASE_TABLE].map(whole_table))
-            .find(|monitor| self.monitors.insert(monitor.clone()))
+        [
+            whole_table(self.port_table),
+            (self.binding_table, miss_fields()),
+        ]
+        .into_iter()
+        .chain(sources.map(|fields| (self.binding_table, fields)))
+        .chain([FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE, LEASE_TABLE].map(whole_table))
+        .find(|monitor| self.monitors.insert(monitor.clone()))
     }
 
     /// Applies a flow monitor's event or a packet-in. Returns whether the flows have to be planned
@@ -141,10 +146,10 @@ impl Lookup {
                 return Ok(false);
             }
         };
-        match (flow.cookie, PortKeys::of(&flow.fields)) {
+        match (flow.cookie, PortKeys::from_fields(&flow.fields)) {
             (COOKIE | LEASE_COOKIE, _) if is_present => Ok(self.installed.insert(flow)),
             (COOKIE | LEASE_COOKIE, _) => Err(LookupError::FlowsDeleted),
-            _ if flow.table == self.port_table => Ok(match PortKeys::of_output_flow(&flow) {
+            _ if flow.table == self.port_table => Ok(match PortKeys::from_output_flow(&flow) {
                 Some(keys) if is_present => {
                     self.ports.insert(keys, flow.cookie) != Some(flow.cookie)
                 }
@@ -159,9 +164,10 @@ impl Lookup {
     }
 
     fn apply_packet_in(&mut self, fields: &Fields, now: Millis) {
-        let (Some(follower), Some(ip)) =
-            (PortKeys::of(fields), next_hop(fields, self.ipv6_register))
-        else {
+        let (Some(follower), Some(ip)) = (
+            PortKeys::from_fields(fields),
+            next_hop(fields, self.ipv6_register),
+        ) else {
             return;
         };
         self.meter_counts.packet_in(follower, now);

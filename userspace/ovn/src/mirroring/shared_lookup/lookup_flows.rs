@@ -64,21 +64,26 @@ fn flow(table: u8, priority: u16, fields: Fields, actions: Vec<PipelineAction>) 
 
 /// Matches a lookup miss. Routers also use this table for `lookup_arp_ip`, to decide whether to
 /// learn, but that action does not clear `eth.dst`.
-pub(super) fn missed() -> Fields {
+pub(super) fn miss_fields() -> Fields {
     [(Field::EthDst, 0)].into()
 }
 
 /// The flows that all routers share.
 pub(super) fn common(binding_table: u8) -> [PipelineFlow; 4] {
     [
-        flow(binding_table, 1, missed(), vec![Resubmit(FOLLOWER_TABLE)]),
+        flow(
+            binding_table,
+            1,
+            miss_fields(),
+            vec![Resubmit(FOLLOWER_TABLE)],
+        ),
         flow(
             SOURCE_TABLE,
             1,
             Fields::new(),
             vec![Resubmit(binding_table)],
         ),
-        flow(REPORT_TABLE, 2, missed(), Vec::new()),
+        flow(REPORT_TABLE, 2, miss_fields(), Vec::new()),
         // A forged binding must not make a follower flood its packets. The follower resolves
         // instead.
         flow(

@@ -11,6 +11,8 @@ pub(super) const DYNAMIC_PRIORITY: u16 = 100;
 /// The first of the four registers holding an IPv6 next hop: 4 since OVN 25.03, and 0 in older
 /// versions.
 const IPV6_REGISTERS: [u8; 2] = [4, 0];
+const ETH_TYPE_IPV4: u64 = 0x0800;
+const ETH_TYPE_IPV6: u64 = 0x86dd;
 
 /// The tunnel keys of a logical port and of its datapath.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,19 +23,19 @@ pub struct PortKeys {
 }
 
 impl PortKeys {
-    pub(super) fn of(fields: &Fields) -> Option<Self> {
+    pub(super) fn from_fields(fields: &Fields) -> Option<Self> {
         Some(Self {
             datapath: *fields.get(&Field::Metadata)?,
             port: *fields.get(&OUTPORT)?,
         })
     }
 
-    /// Like [`of`](Self::of), for a flow that matches nothing else.
-    pub(super) fn of_output_flow(flow: &PipelineFlow) -> Option<Self> {
+    /// Like [`from_fields`](Self::from_fields), for a flow that matches nothing else.
+    pub(super) fn from_output_flow(flow: &PipelineFlow) -> Option<Self> {
         if flow.fields.len() != 2 {
             return None;
         }
-        Self::of(&flow.fields)
+        Self::from_fields(&flow.fields)
     }
 
     pub(super) fn fields(self) -> Fields {
@@ -45,7 +47,8 @@ impl PortKeys {
 /// cookie. The table has one flow per local port.
 #[must_use]
 pub fn port_table(flows: &[PipelineFlow]) -> Option<(u8, PortKeys)> {
-    let table_and_keys = |flow: &PipelineFlow| Some((flow.table, PortKeys::of_output_flow(flow)?));
+    let table_and_keys =
+        |flow: &PipelineFlow| Some((flow.table, PortKeys::from_output_flow(flow)?));
     flows.iter().filter_map(table_and_keys).max()
 }
 
@@ -92,11 +95,12 @@ pub(super) fn next_hop(fields: &Fields, ipv6_register: u8) -> Option<IpAddr> {
             .get(&Field::Reg(number))
             .map_or(0, |value| *value as u32)
     };
-    match fields.get(&Field::EthType)? {
-        0x0800 => Some(Ipv4Addr::from_bits(register(0)).into()),
-        0x86dd => {
-            let words = (ipv6_register..ipv6_register + 4).map(register);
-            let bits = words.fold(0, |bits: u128, word| bits << 32 | u128::from(word));
+    match *fields.get(&Field::EthType)? {
+        ETH_TYPE_IPV4 => Some(Ipv4Addr::from_bits(register(0)).into()),
+        ETH_TYPE_IPV6 => {
+            let bits = (ipv6_register..ipv6_register + 4)
+                .map(register)
+                .fold(0, |bits: u128, word| bits << 32 | u128::from(word));
             Some(Ipv6Addr::from_bits(bits).into())
         }
         _ => None,

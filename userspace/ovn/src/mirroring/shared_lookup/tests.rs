@@ -22,11 +22,13 @@ const FOLLOWER: PortKeys = PortKeys {
     datapath: 7,
     port: 3,
 };
+const PORT_TABLE: u8 = 65;
+const BINDING_TABLE: u8 = 66;
 const START: Millis = Millis(0);
 
 fn port(cookie: u64, keys: PortKeys) -> PipelineFlow {
     PipelineFlow {
-        table: 65,
+        table: PORT_TABLE,
         priority: 100,
         cookie: Cookie(cookie),
         fields: keys.fields(),
@@ -36,7 +38,7 @@ fn port(cookie: u64, keys: PortKeys) -> PipelineFlow {
 
 fn binding(keys: PortKeys, ip: &str, register: u8) -> PipelineFlow {
     PipelineFlow {
-        table: 66,
+        table: BINDING_TABLE,
         fields: lookup_fields(keys, ip.parse().unwrap(), register),
         ..port(9, keys)
     }
@@ -49,7 +51,7 @@ fn setup() -> (Lookup, Groups) {
         exceptions: Exceptions::new(),
         muted: [].into(),
     };
-    let mut lookup = Lookup::new(65, 66);
+    let mut lookup = Lookup::new(PORT_TABLE, BINDING_TABLE);
     let groups = [("br-ex".into(), group)].into();
     for flow in [port(1, SOURCE), port(2, FOLLOWER)] {
         lookup.apply(Present(flow), START).unwrap();
@@ -106,8 +108,9 @@ fn occupied_table_is_rejected() {
         table: 201,
         ..port(9, SOURCE)
     };
+    let (mut lookup, _) = setup();
     assert_eq!(
-        setup().0.apply(Present(flow), START),
+        lookup.apply(Present(flow), START),
         Err(LookupError::TableTaken(201))
     );
 }
@@ -180,6 +183,7 @@ fn additions_end_with_lease_and_spacer() {
     assert_eq!(lookup.changes(&flows, false), (vec![], vec![]));
     let report = lookup_flows::report(FOLLOWER);
     lookup.installed.remove(&report);
-    let [lease, spacer] = lookup_flows::lease_and_spacer(66);
-    assert_eq!(lookup.changes(&flows, false).1, [&report, &lease, &spacer]);
+    let [lease, spacer] = lookup_flows::lease_and_spacer(BINDING_TABLE);
+    let (_, additions) = lookup.changes(&flows, false);
+    assert_eq!(additions, [&report, &lease, &spacer]);
 }

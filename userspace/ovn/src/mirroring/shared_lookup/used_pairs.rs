@@ -26,7 +26,7 @@ const SECOND_MS: u64 = 1_000;
 
 #[derive(Debug)]
 struct Use {
-    first: Millis,
+    first_seen: Millis,
     packet_ins: u32,
 }
 
@@ -44,11 +44,11 @@ impl UsedPairs {
             neighbours.pop_first();
         }
         let usage = neighbours.entry(ip).or_insert(Use {
-            first: now,
+            first_seen: now,
             packet_ins: 0,
         });
         usage.packet_ins = usage.packet_ins.saturating_add(1);
-        if now.since(usage.first) >= LASTING_MS || usage.packet_ins >= MAX_PACKET_INS {
+        if now.since(usage.first_seen) >= LASTING_MS || usage.packet_ins >= MAX_PACKET_INS {
             self.lasting.insert((follower, ip));
         }
     }
@@ -56,7 +56,7 @@ impl UsedPairs {
     /// Returns the pairs that have qualified for a row since the last call.
     pub(super) fn take_lasting(&mut self, now: Millis) -> BTreeSet<(PortKeys, IpAddr)> {
         self.neighbours.retain(|_, neighbours| {
-            neighbours.retain(|_, usage| now.since(usage.first) < MEMORY_MS);
+            neighbours.retain(|_, usage| now.since(usage.first_seen) < MEMORY_MS);
             !neighbours.is_empty()
         });
         std::mem::take(&mut self.lasting)
@@ -67,15 +67,15 @@ impl UsedPairs {
 /// packet-in for every packet.
 #[derive(Debug, Default)]
 pub(super) struct MeterCounts {
-    since: Millis,
+    window_start: Millis,
     counts: BTreeMap<u32, u32>,
     pub(super) is_exceeded: bool,
 }
 
 impl MeterCounts {
     pub(super) fn packet_in(&mut self, follower: PortKeys, now: Millis) {
-        if now.since(self.since) >= SECOND_MS {
-            self.since = now;
+        if now.since(self.window_start) >= SECOND_MS {
+            self.window_start = now;
             self.counts.clear();
         }
         let count = self.counts.entry(meter(follower)).or_default();

@@ -68,6 +68,7 @@ impl Confirmations {
         let mut planned = wanted.clone();
         for (bridge, bindings) in &mut planned.bridges {
             let previous = previous.remove(bridge).unwrap_or_default();
+            // An IP family is represented by the result of `is_ipv4`.
             let families_with = |state| -> BTreeSet<bool> {
                 previous
                     .iter()
@@ -223,10 +224,14 @@ mod tests {
             })
             .into_iter()
             .collect();
-        let mac = |ip: IpAddr| resolved.iter().find(|entry| entry.0 == ip.to_string());
+        let mac = |ip: IpAddr| {
+            resolved
+                .iter()
+                .find(|(address, _)| *address == ip.to_string())
+        };
         let next_hops = NEXT_HOP.parse().into_iter();
         confirmations.observe("breth0", next_hops, &failovers, |ip| {
-            [mac(ip).map(|entry| entry.1), None]
+            [mac(ip).map(|(_, mac)| *mac), None]
         });
         let planned = confirmations.plan(&wanted, |_| true);
         planned.bridges["breth0"]

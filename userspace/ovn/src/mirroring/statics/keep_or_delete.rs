@@ -137,12 +137,11 @@ pub(super) fn decide<'a>(
 }
 
 /// Whether the monitored rows already contain the result of a write.
-pub(super) fn shows(table: &Table<PortId, Known>, key: Key, write: &RowWrite) -> bool {
+pub(super) fn is_applied(table: &Table<PortId, Known>, key: Key, write: &RowWrite) -> bool {
     match write {
-        RowWrite::Insert { mac } | RowWrite::Update { mac, .. } => {
-            let mut rows = table.rows_at(key.port, key.ip);
-            rows.any(|row| row.is_ours_with(*mac))
-        }
+        RowWrite::Insert { mac } | RowWrite::Update { mac, .. } => table
+            .rows_at(key.port, key.ip)
+            .any(|row| row.is_ours_with(*mac)),
         RowWrite::Delete { uuid } => table
             .find(*uuid)
             .is_none_or(|(port, ip, _)| (port, ip) != (key.port, key.ip)),

@@ -39,7 +39,7 @@ pub(super) struct Port {
 impl Port {
     /// Returns the row counter for `owner`, if any. Rows from earlier releases are counted under
     /// `ours`.
-    pub(super) fn rows_of(&mut self, owner: Option<Owner>) -> Option<&mut usize> {
+    pub(super) fn counter_for(&mut self, owner: Option<Owner>) -> Option<&mut usize> {
         Some(match owner? {
             Owner::Ours | Owner::Earlier => &mut self.ours,
             Owner::Foreign => &mut self.foreign,

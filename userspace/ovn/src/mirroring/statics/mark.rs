@@ -43,12 +43,12 @@ pub fn marked_uuid(mac: Mac) -> Uuid {
 #[must_use]
 pub fn marked_mac(uuid: Uuid) -> Option<String> {
     let (head, mac) = uuid.0.as_bytes().split_last_chunk()?;
-    head.ends_with(&TAG).then(|| spelling(Mac(*mac)))
+    head.ends_with(&TAG).then(|| upper_case_mac(Mac(*mac)))
 }
 
 /// A MAC in upper case, as in our static bindings. OVN-Kubernetes writes lower case, so its updates
 /// can be detected.
-pub(super) fn spelling(mac: Mac) -> String {
+pub(super) fn upper_case_mac(mac: Mac) -> String {
     mac.to_string().to_ascii_uppercase()
 }
 

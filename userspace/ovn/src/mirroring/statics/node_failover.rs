@@ -166,9 +166,10 @@ impl Failovers {
     pub fn inherit(&mut self, other_mac: impl Fn(&str, IpAddr, Mac) -> Option<Mac>) -> bool {
         let mut is_changed = false;
         for key in std::mem::take(&mut self.unchecked) {
+            let (bridge, ip) = &key;
             let address = self.addresses.get_mut(&key);
             if let Some(address) = address.filter(|address| address.wire.is_none())
-                && let Some(mac) = other_mac(&key.0, key.1, address.node)
+                && let Some(mac) = other_mac(bridge, *ip, address.node)
             {
                 address.wire = Some(mac);
                 address.is_inherited = true;
@@ -203,7 +204,8 @@ impl Failovers {
         let Some(address) = self.addresses.get_mut(&key) else {
             return;
         };
-        let is_new = mac != address.wire.unwrap_or(address.node) && Some(at) > address.last_change;
+        let is_new = mac != address.wire.unwrap_or(address.node)
+            && address.last_change.is_none_or(|changed_at| at > changed_at);
         if is_new && !mac.is_multicast() && !mac.is_zero() {
             address.retries = 0;
             address.last_change = Some(at);
@@ -252,9 +254,11 @@ impl Failovers {
     pub fn settle(&mut self, probe: &Probe, winner: Option<Mac>) -> bool {
         self.probing = self.probing.saturating_sub(1);
         let key = (Arc::clone(&probe.bridge), probe.ip);
-        let address = self.addresses.get_mut(&key);
         // The Node object may have changed meanwhile.
-        let address = address.filter(|address| probe.macs.first() == Some(&address.node));
+        let address = self
+            .addresses
+            .get_mut(&key)
+            .filter(|address| probe.macs.first() == Some(&address.node));
         let Some(address) = address else {
             return false;
         };
@@ -277,11 +281,13 @@ impl Failovers {
 
         // The winner's reply may itself have been recorded as a claim. There is no need to probe it
         // again.
-        if address.claimant.take_if(|mac| *mac == winner).is_some()
-            && let Some(due) = address.due.take()
-        {
-            self.waiting.remove(&(due, key));
+        if address.claimant == Some(winner) {
+            address.claimant = None;
+            if let Some(due) = address.due.take() {
+                self.waiting.remove(&(due, key));
+            }
         }
+
         let wire = if winner == address.node {
             None
         } else {

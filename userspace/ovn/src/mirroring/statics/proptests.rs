@@ -249,7 +249,7 @@ impl World {
 
     /// Sends one transaction, asserting that it only touches our own rows.
     fn send(&mut self) -> bool {
-        let Some(batch) = self.harness.take() else {
+        let Some(batch) = self.harness.take_batch() else {
             return false;
         };
         for operation in &batch.operations {
@@ -337,7 +337,7 @@ proptest! {
     ) {
         let mut world = run(&steps, reports_faulty_rows, chunk_rows);
         world.converge();
-        prop_assert_eq!(world.harness.due(), []);
+        prop_assert_eq!(world.harness.recomputed_writes(), []);
         prop_assert!(world.harness.machine.is_idle());
         prop_assert_eq!(world.harness.machine.next_deadline(), None);
         let transactions = world.harness.server.transactions;
@@ -354,10 +354,10 @@ proptest! {
         world.reconnect(0);
         while world.harness.read() {}
         world.retarget();
-        let due = world.harness.due();
+        let due = world.harness.recomputed_writes();
         world.harness.now = world.harness.now.after(700_000);
         let mut planned = Vec::new();
-        while let Some(batch) = world.harness.take() {
+        while let Some(batch) = world.harness.take_batch() {
             planned.extend(batch.operations);
         }
         prop_assert_eq!(sorted(planned), due);

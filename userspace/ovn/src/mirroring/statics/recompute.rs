@@ -21,14 +21,15 @@ pub fn recompute<'a>(
     let mut rows_by_port: BTreeMap<&str, BTreeMap<IpAddr, Vec<Known>>> = BTreeMap::new();
     for row in rows {
         if let Some(ip) = row.ip {
-            let rows = rows_by_port
+            rows_by_port
                 .entry(&*row.port)
                 .or_default()
                 .entry(ip)
-                .or_default();
-            rows.push(row.into());
+                .or_default()
+                .push(row.into());
         }
     }
+
     let mut operations = Vec::new();
     for target in targets {
         let mut rows = rows_by_port.remove(&*target.port).unwrap_or_default();
@@ -42,6 +43,7 @@ pub fn recompute<'a>(
         {
             rows.entry(*ip).or_default();
         }
+
         for (ip, mut rows) in rows {
             if masquerade.contains(ip) {
                 continue;
@@ -54,6 +56,7 @@ pub fn recompute<'a>(
             }
         }
     }
+
     operations.sort();
     operations
 }

@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use serde::Serialize;
 
 use super::{
-    mark::{marked_mac, marked_uuid, spelling},
+    mark::{marked_mac, marked_uuid, upper_case_mac},
     static_row::TABLE,
 };
 use crate::{
@@ -90,7 +90,7 @@ impl RowChange for RowWrite {
                 .uuid(marked_uuid(*mac))
                 .set("logical_port", port.clone())
                 .set("ip", ip.to_string())
-                .set("mac", spelling(*mac))
+                .set("mac", upper_case_mac(*mac))
                 .set("override_dynamic_mac", true)
                 .into(),
             Self::Update { uuid, mac } => Operation::update(TABLE)
@@ -164,7 +164,7 @@ mod tests {
             "identical values (",
             "identical values (rtoe-GR_net9_node and \"10.0.0.1\") for index on",
         ] {
-            assert_eq!(batch().blame(details), [0; 0], "{details}");
+            assert_eq!(batch().blame(details), Vec::<usize>::new(), "{details}");
         }
     }
 }

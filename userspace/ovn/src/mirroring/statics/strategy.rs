@@ -103,10 +103,11 @@ pub fn strategy(
     if wanted == Strategy::Asked {
         return (wanted, Why::Configured);
     }
-    if let Some(version) = version.filter(|version| is_linear(version)) {
+    if let Some(version) = version.filter(|version| scales_linearly(version)) {
         let version = version.to_owned();
         return (Strategy::Static, Why::NewOvn { version });
     }
+
     let bound = match current {
         Some(Strategy::Asked) => bound - bound / 5,
         _ => bound,
@@ -126,7 +127,7 @@ pub fn strategy(
 
 /// Returns whether northd scales linearly with the number of static bindings. This is the case
 /// since OVN 25.03, which uses the same UUID for a static binding in both databases.
-fn is_linear(version: &str) -> bool {
+fn scales_linearly(version: &str) -> bool {
     let mut parts = version.trim().split(['.', '-']);
     let mut number = || parts.next()?.parse::<u32>().ok();
     number()
@@ -139,7 +140,8 @@ mod tests {
     use super::*;
 
     fn choose(version: Option<&str>, rows: usize, current: Option<Strategy>) -> Strategy {
-        strategy(Strategy::Static, version, rows, 5_000, current).0
+        let (chosen, _) = strategy(Strategy::Static, version, rows, 5_000, current);
+        chosen
     }
 
     #[test]
@@ -187,9 +189,8 @@ mod tests {
     #[test]
     fn reason_displays_as_sentence() {
         let reason = |version| {
-            strategy(Strategy::Static, version, 9_000, 5_000, None)
-                .1
-                .to_string()
+            let (_, why) = strategy(Strategy::Static, version, 9_000, 5_000, None);
+            why.to_string()
         };
         assert_eq!(
             reason(Some("25.03.0-20.41.0-76.8")),

@@ -97,6 +97,7 @@ pub fn targets(
         .iter()
         .map(|skipped| (&*skipped.object, &skipped.reason))
         .collect();
+
     let mut targets: BTreeMap<Arc<str>, Target> = BTreeMap::new();
     for local in local_routers {
         let treatment = treatment(local, topology, reasons.get(&*local.router).copied());
@@ -108,9 +109,11 @@ pub fn targets(
         };
         targets.insert(Arc::clone(&local.port), target);
     }
+
     for port in remembered {
-        let entry = targets.entry(Arc::clone(port));
-        entry.or_insert_with(|| missing_port_target(port, rows, topology));
+        targets
+            .entry(Arc::clone(port))
+            .or_insert_with(|| missing_port_target(port, rows, topology));
     }
     targets.into_values().collect()
 }
@@ -147,6 +150,7 @@ fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReaso
     if local.network.is_none() {
         return Treatment::DefaultSource;
     }
+
     for group in topology
         .groups
         .iter()
@@ -165,6 +169,7 @@ fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReaso
             };
         }
     }
+
     match reason {
         // Only leave if the northbound database clearly shows that the router is not a follower.
         // Inconsistent or incomplete data is not enough.

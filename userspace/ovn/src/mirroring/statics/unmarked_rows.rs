@@ -81,8 +81,12 @@ pub fn claim_earlier(
     }
     for row in rows.iter_mut().filter(|row| row.owner == Owner::Foreign) {
         let is_earlier = binding(row).is_some_and(|binding| {
-            let ports = binding.0.and_then(|bridge| ports.get(bridge));
-            copies.get(&binding).map(|copies| 2 * copies) > ports.copied()
+            let (bridge, _, _) = binding;
+            let port_count = bridge.and_then(|bridge| ports.get(bridge));
+            // Require a majority of the bridge's ports, unless the bridge is unknown.
+            copies
+                .get(&binding)
+                .is_some_and(|copies| port_count.is_none_or(|count| 2 * copies > *count))
         });
         if is_earlier {
             row.owner = Owner::Earlier;

@@ -34,7 +34,7 @@ pub struct BridgeBindings {
 
 impl BridgeBindings {
     /// The addresses for which every follower gets a row.
-    fn bound(&self) -> impl Iterator<Item = IpAddr> {
+    fn bound_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.bindings
             .iter()
             .filter(|(_, wanted)| **wanted != Wanted::Keep)
@@ -44,7 +44,7 @@ impl BridgeBindings {
     /// How many rows a follower needs.
     #[must_use]
     pub fn rows(&self) -> usize {
-        self.bound().count()
+        self.bound_addresses().count()
     }
 
     /// Returns the addresses that the mirror must skip: local addresses and statically bound ones.
@@ -52,7 +52,7 @@ impl BridgeBindings {
     pub fn not_mirrored(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
         let mut addresses = self.own.clone();
         if strategy == Strategy::Static {
-            addresses.extend(self.bound());
+            addresses.extend(self.bound_addresses());
         }
         addresses
     }
@@ -61,7 +61,7 @@ impl BridgeBindings {
     #[must_use]
     pub fn asked(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
         match strategy {
-            Strategy::Asked => self.bound().collect(),
+            Strategy::Asked => self.bound_addresses().collect(),
             Strategy::Static => BTreeSet::new(),
         }
     }
@@ -108,8 +108,10 @@ pub fn wanted(
 ) -> Option<WantedBindings> {
     let inventory = inventory.filter(|inventory| !inventory.nodes.is_empty())?;
     let own_name = own_node(inventory, topology, own.name);
-    let nodes = inventory.nodes.iter();
-    let own_names: BTreeSet<&Arc<str>> = nodes
+
+    let own_names: BTreeSet<&Arc<str>> = inventory
+        .nodes
+        .iter()
         .filter(|(_, node)| is_on_this_chassis(node, topology))
         .map(|(name, _)| name)
         .chain(own_name)
@@ -148,13 +150,13 @@ pub fn wanted(
         .filter_map(|local| local.bridge.as_ref())
         .collect();
     for bridge in bridge_names {
-        let Some(network) = ExternalNetwork::of(bridge, local_routers, topology) else {
+        let Some(network) = ExternalNetwork::for_bridge(bridge, local_routers, topology) else {
             continue;
         };
         let nodes = if network.is_default {
-            Ok(planner.nodes())
+            Ok(planner.node_claimants())
         } else {
-            planner.states(bridge)
+            planner.uplink_claimants(bridge)
         };
         match nodes {
             Ok(nodes) => {
@@ -221,7 +223,11 @@ struct ExternalNetwork {
 }
 
 impl ExternalNetwork {
-    fn of(bridge: &Arc<str>, local_routers: &[LocalRouter], topology: &Topology) -> Option<Self> {
+    fn for_bridge(
+        bridge: &Arc<str>,
+        local_routers: &[LocalRouter],
+        topology: &Topology,
+    ) -> Option<Self> {
         let is_on_bridge = |local: &&LocalRouter| local.bridge.as_ref() == Some(bridge);
         let routers = || local_routers.iter().filter(is_on_bridge);
         let is_default = routers().any(|local| local.network.is_none());
@@ -280,7 +286,7 @@ struct Claimant<'a> {
 
 impl<'a> Planner<'a> {
     /// The nodes on the default network.
-    fn nodes(&self) -> Vec<Claimant<'a>> {
+    fn node_claimants(&self) -> Vec<Claimant<'a>> {
         self.inventory
             .nodes
             .iter()
@@ -298,7 +304,7 @@ impl<'a> Planner<'a> {
     ///
     /// # Errors
     /// Fails unless the local UplinkStates identify exactly one uplink for the bridge.
-    fn states(&self, bridge: &Arc<str>) -> Result<Vec<Claimant<'a>>, Warning> {
+    fn uplink_claimants(&self, bridge: &Arc<str>) -> Result<Vec<Claimant<'a>>, Warning> {
         let states = self.inventory.uplinks.iter();
         let is_on_bridge = |state: &UplinkState| {
             Some(&state.node) == self.own_name && state.bridge.as_ref() == Some(bridge)
@@ -314,18 +320,19 @@ impl<'a> Planner<'a> {
                 count: own_uplinks.len(),
             });
         }
-        let states = states.filter(|(_, state)| own_uplinks.contains(&state.uplink));
-        let states = states.map(|(object, state)| Claimant {
-            node: &state.node,
-            name: format!("{} (UplinkState {object})", state.node).into(),
-            ips: state
-                .addresses
-                .iter()
-                .map(|prefix| prefix.address)
-                .collect(),
-            mac: state.mac.as_ref().copied(),
-            problems: &state.problems,
-        });
+        let states = states
+            .filter(|(_, state)| own_uplinks.contains(&state.uplink))
+            .map(|(object, state)| Claimant {
+                node: &state.node,
+                name: format!("{} (UplinkState {object})", state.node).into(),
+                ips: state
+                    .addresses
+                    .iter()
+                    .map(|prefix| prefix.address)
+                    .collect(),
+                mac: state.mac.as_ref().copied(),
+                problems: &state.problems,
+            });
         Ok(states.collect())
     }
 
@@ -362,7 +369,7 @@ impl<'a> Planner<'a> {
                 if !network.subnets.iter().any(|subnet| subnet.contains(ip)) {
                     continue;
                 }
-                match self.refuse(ip, mac, claimant.node, &network) {
+                match self.rejection_warning(ip, mac, claimant.node, &network) {
                     Some(warning) => {
                         self.warnings.insert(warning);
                     }
@@ -385,7 +392,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns a warning if an address reported by another node must not be bound.
-    fn refuse(
+    fn rejection_warning(
         &self,
         ip: IpAddr,
         mac: Option<Mac>,

@@ -27,12 +27,14 @@ impl Retry {
         }
     }
 
-    /// Returns the delay after `times` consecutive failures. `salt` adds up to 12.5% jitter so that
-    /// rows that failed together are not retried together.
-    pub(crate) fn pause(self, times: u32, salt: u64) -> u64 {
-        let factor = 1_u64.checked_shl(times.saturating_sub(1));
-        let pause = self.first_ms.saturating_mul(factor.unwrap_or(u64::MAX));
-        let pause = pause.clamp(1, self.longest_ms.max(1));
+    /// Returns the delay after `failures` consecutive failures. `salt` adds up to 12.5% jitter so
+    /// that rows that failed together are not retried together.
+    pub(crate) fn pause(self, failures: u32, salt: u64) -> u64 {
+        let factor = 1_u64.checked_shl(failures.saturating_sub(1));
+        let pause = self
+            .first_ms
+            .saturating_mul(factor.unwrap_or(u64::MAX))
+            .clamp(1, self.longest_ms.max(1));
         pause.saturating_add((pause / 8).saturating_mul(salt % 8) / 8)
     }
 }
@@ -40,8 +42,8 @@ impl Retry {
 #[derive(Clone, Copy, Debug, Default)]
 struct Hold {
     until: Millis,
-    last: Millis,
-    times: u32,
+    last_failure: Millis,
+    failures: u32,
 }
 
 /// Tracks rows whose writes are suspended. The delay grows with each consecutive failure.
@@ -85,12 +87,12 @@ impl<K: Ord> Holds<K> {
         now: Millis,
     ) -> Millis {
         let hold = self.0.entry(key).or_default();
-        if now.since(hold.last) > MEMORY_MS {
-            hold.times = 0;
+        if now.since(hold.last_failure) > MEMORY_MS {
+            hold.failures = 0;
         }
-        hold.times = hold.times.saturating_add(1);
-        hold.last = now;
-        hold.until = now.after(pause(hold.times));
+        hold.failures = hold.failures.saturating_add(1);
+        hold.last_failure = now;
+        hold.until = now.after(pause(hold.failures));
         hold.until
     }
 
@@ -107,6 +109,6 @@ impl<K: Ord> Holds<K> {
     /// Removes expired backoffs that started more than [`MEMORY_MS`] ago.
     pub(crate) fn purge(&mut self, now: Millis) {
         self.0
-            .retain(|_, hold| now < hold.until || now.since(hold.last) <= MEMORY_MS);
+            .retain(|_, hold| now < hold.until || now.since(hold.last_failure) <= MEMORY_MS);
     }
 }

@@ -105,8 +105,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
 
     /// Yields the `urgent` flag of each transaction that is still awaiting a response.
     pub(crate) fn in_flight(&self) -> impl Iterator<Item = bool> {
-        let sent = self.sent.values();
-        sent.filter(|sent| sent.unseen_until.is_none())
+        self.sent
+            .values()
+            .filter(|sent| sent.unseen_until.is_none())
             .map(|sent| sent.urgent)
     }
 
@@ -117,8 +118,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
 
     /// Whether a write to this row is in flight or still awaiting its monitor update.
     pub(crate) fn is_busy(&self, key: K, now: Millis) -> bool {
-        let id = self.busy.get(&key);
-        id.is_some_and(|id| self.unseen_until(*id).is_none_or(|until| now < until))
+        self.busy
+            .get(&key)
+            .is_some_and(|id| self.unseen_until(*id).is_none_or(|until| now < until))
     }
 
     /// The deadline for the monitor to report a transaction's changes, or `None` if it has not
@@ -142,7 +144,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     }
 
     /// Returns when [`expire`](Self::expire) should next be called.
-    pub(crate) fn next(&self) -> Option<Millis> {
+    pub(crate) fn next_deadline(&self) -> Option<Millis> {
         self.sent
             .values()
             .filter_map(|sent| sent.unseen_until)
@@ -160,7 +162,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     }
 
     /// Marks a row as busy, because it will be in the next transaction.
-    pub(crate) fn take(&mut self, key: K) {
+    pub(crate) fn mark_busy(&mut self, key: K) {
         self.busy.insert(key, BatchId(self.next_id));
     }
 
@@ -176,6 +178,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         if rows.is_empty() {
             return None;
         }
+
         let id = BatchId(self.next_id);
         self.next_id += 1;
         self.busy.extend(rows.iter().map(|(key, _)| (*key, id)));
@@ -244,8 +247,10 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             self.refused.release(key);
             if !is_applied(*key, &operation.write) {
                 settled.remove(key);
-                let unseen = sent.unseen.entry(*key).or_default();
-                unseen.push(operation.write.clone());
+                sent.unseen
+                    .entry(*key)
+                    .or_default()
+                    .push(operation.write.clone());
             }
         }
 
@@ -278,6 +283,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         if !unseen.is_some_and(|writes| writes.iter().all(is_applied)) {
             return Origin::Early;
         }
+
         sent.unseen.remove(&key);
         self.busy.remove(&key);
         if sent.unseen.is_empty() {
@@ -342,15 +348,18 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             others: Vec::new(),
         };
         match failure.kind {
+            // No row is to blame, so pause all writes.
             FailureKind::Unavailable | FailureKind::Refused => {
                 self.refusals = self.refusals.saturating_add(1);
                 let pause = retry.pause(self.refusals, id.0);
                 self.pause_until = now.after(pause.min(MAX_PAUSE_MS));
                 refused.others = rows;
             }
+            // The failed guard is known, and the caller backs off its port.
             FailureKind::GuardFailed if guards == 1 || !failure.at_fault.is_empty() => {
                 refused.others = rows;
             }
+            // The culprit is unknown, so bisect.
             _ if at_fault.is_empty() && rows.len() > 1 => {
                 let second = rows.split_off(rows.len() / 2);
                 self.halves.push_front(second);
@@ -383,9 +392,14 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     pub(crate) fn disconnected(&mut self, errors: &mut Errors) -> Vec<(K, R)> {
         let mut rows = Vec::new();
         for sent in std::mem::take(&mut self.sent).into_values() {
-            errors.unknown_outcome += u64::from(sent.unseen_until.is_none());
-            let sent = sent.rows.into_iter();
-            rows.extend(sent.map(|(key, operation)| (key, operation.reason)));
+            if sent.unseen_until.is_none() {
+                errors.unknown_outcome += 1;
+            }
+            rows.extend(
+                sent.rows
+                    .into_iter()
+                    .map(|(key, operation)| (key, operation.reason)),
+            );
         }
         self.busy.clear();
         rows.extend(self.halves.drain(..).flatten());

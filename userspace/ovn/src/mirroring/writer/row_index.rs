@@ -78,8 +78,9 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
     pub(crate) fn rows_at(&self, port: P, ip: IpAddr) -> impl Iterator<Item = &R> + Clone {
         let rows = self.rows_for(ip);
         let first = rows.partition_point(|(other, _)| *other < port);
-        let rows = rows.iter().skip(first);
-        rows.take_while(move |(other, _)| *other == port)
+        rows.iter()
+            .skip(first)
+            .take_while(move |(other, _)| *other == port)
             .map(|(_, row)| row)
     }
 
@@ -91,6 +92,7 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
             let next = u32::try_from(self.addresses.len()).unwrap_or(u32::MAX);
             self.free.pop().unwrap_or(next)
         });
+
         let new = || Address {
             ip,
             rows: Vec::with_capacity(1),
@@ -98,20 +100,23 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         let rows = &mut self.addresses.entry(id).or_insert_with(new).rows;
         let index = rows.partition_point(|(other, row)| (*other, row.uuid()) < (port, uuid));
         rows.insert(index, (port, row));
-        let entry = (hash(uuid), id);
+        let uuid_hash = hash(uuid);
+        let entry = (uuid_hash, id);
         self.by_uuid
-            .insert_unique(spread(entry.0), entry, |(hash, _)| spread(*hash));
+            .insert_unique(spread(uuid_hash), entry, |(hash, _)| spread(*hash));
         previous.filter(|previous| *previous != (port, ip))
     }
 
     /// Removes a row, and returns its port and address.
     pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<(P, IpAddr)> {
         let (id, index) = self.locate(uuid)?;
-        let entry = (hash(uuid), id);
+        let uuid_hash = hash(uuid);
+        let entry = (uuid_hash, id);
         self.by_uuid
-            .find_entry(spread(entry.0), |other| *other == entry)
+            .find_entry(spread(uuid_hash), |other| *other == entry)
             .ok()?
             .remove();
+
         let address = self.addresses.get_mut(&id)?;
         let (port, _) = address.rows.remove(index);
         let ip = address.ip;
@@ -135,7 +140,7 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         let hash = hash(uuid);
         self.by_uuid
             .iter_hash(spread(hash))
-            .filter(|entry| entry.0 == hash)
+            .filter(|(entry_hash, _)| *entry_hash == hash)
             .find_map(|(_, id)| {
                 let mut rows = self.addresses.get(id)?.rows.iter();
                 Some((*id, rows.position(|(_, row)| row.uuid() == uuid)?))

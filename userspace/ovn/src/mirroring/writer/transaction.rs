@@ -194,6 +194,7 @@ impl<W: RowChange, R> Batch<W, R> {
             TransactError::Refused(_) => return FailureKind::Refused.into(),
             _ => return FailureKind::Unavailable.into(),
         };
+
         let guards = self.guards.len();
         let kind = match (position, error.kind) {
             (Some(position), ErrorKind::TimedOut) if position < guards => {
@@ -209,6 +210,7 @@ impl<W: RowChange, R> Batch<W, R> {
             (_, ErrorKind::NotOwner) => FailureKind::Refused,
             _ => FailureKind::Unavailable,
         };
+
         let at_fault = match position {
             Some(position) => position.checked_sub(guards).into_iter().collect(),
             None => self.blame(error.details.as_deref().unwrap_or_default()),

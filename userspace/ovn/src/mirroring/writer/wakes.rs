@@ -8,14 +8,14 @@ use crate::base::time::Millis;
 #[derive(Clone, Debug)]
 pub(crate) struct Wakes<K> {
     order: BTreeSet<(Millis, K)>,
-    at: BTreeMap<K, Millis>,
+    deadlines: BTreeMap<K, Millis>,
 }
 
 impl<K> Default for Wakes<K> {
     fn default() -> Self {
         Self {
             order: BTreeSet::new(),
-            at: BTreeMap::new(),
+            deadlines: BTreeMap::new(),
         }
     }
 }
@@ -23,25 +23,25 @@ impl<K> Default for Wakes<K> {
 impl<K: Copy + Ord> Wakes<K> {
     /// Sets a key's timer to `at`, unless it is already set to an earlier time.
     pub(crate) fn schedule(&mut self, key: K, at: Millis) {
-        if self.at.get(&key).is_none_or(|current| at < *current) {
+        if self.deadlines.get(&key).is_none_or(|current| at < *current) {
             self.cancel(key);
-            self.at.insert(key, at);
+            self.deadlines.insert(key, at);
             self.order.insert((at, key));
         }
     }
 
     pub(crate) fn cancel(&mut self, key: K) {
-        if let Some(at) = self.at.remove(&key) {
+        if let Some(at) = self.deadlines.remove(&key) {
             self.order.remove(&(at, key));
         }
     }
 
     pub(crate) fn retain(&mut self, predicate: impl Fn(K) -> bool) {
-        self.at.retain(|key, _| predicate(*key));
+        self.deadlines.retain(|key, _| predicate(*key));
         self.order.retain(|(_, key)| predicate(*key));
     }
 
-    pub(crate) fn next(&self) -> Option<Millis> {
+    pub(crate) fn next_deadline(&self) -> Option<Millis> {
         self.order.first().map(|(at, _)| *at)
     }
 

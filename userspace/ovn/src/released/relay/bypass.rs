@@ -58,14 +58,17 @@ impl SourceCorrections {
             return Vec::new();
         }
         let gateway = Gateway::of(group);
-        let last: BTreeMap<_, _> = announcements
+        let latest_frames: BTreeMap<_, _> = announcements
             .iter()
             .filter(|frame| frame.is_accepted(group, &gateway))
-            .map(|frame| (frame.sender().0, frame))
+            .map(|frame| {
+                let (ip, _) = frame.sender();
+                (ip, frame)
+            })
             .collect();
 
         let mut offers = Vec::new();
-        for frame in last.into_values() {
+        for frame in latest_frames.into_values() {
             let (ip, mac) = frame.sender();
             let key = (Arc::clone(&group.bridge), ip);
             let previous_mac = self.0.get(&key).map(|correction| correction.mac);

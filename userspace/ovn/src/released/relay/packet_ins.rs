@@ -89,6 +89,7 @@ impl Inbox {
         if is_unicast(&copy) {
             self.relay.count_unicast(now);
         }
+
         self.announcements.extend(Announcement::parse(&copy.bytes));
         if self.announcements.len() > MAX_CLAIMS {
             self.announcements.pop_front();
@@ -101,6 +102,7 @@ impl Inbox {
             self.claims
                 .insert(ip, (Mac(sender.mac), Arc::clone(&frame)));
         }
+
         if sender.act == Act::Asks {
             return None;
         }
@@ -151,5 +153,9 @@ impl Inbox {
 }
 
 fn is_unicast(copy: &FrameCopy) -> bool {
-    copy.bytes.first().is_some_and(|first| first & 1 == 0)
+    // The lowest bit of the destination MAC's first byte marks multicast.
+    const MULTICAST_BIT: u8 = 0x01;
+    copy.bytes
+        .first()
+        .is_some_and(|first| first & MULTICAST_BIT == 0)
 }

@@ -112,7 +112,8 @@ fn external_replies_are_relayed_but_requests_only_recorded() {
     let mut inbox = Inbox::default();
     request(&mut inbox, 5, 9);
     assert_eq!(ingress(&mut inbox, Message::ArpRequest, 9), []);
-    assert_eq!(inbox.take_claims()[&ip(9)].0, NEW);
+    let (claimed_mac, _) = inbox.take_claims()[&ip(9)];
+    assert_eq!(claimed_mac, NEW);
     assert_eq!(ingress(&mut inbox, Message::ArpReply, 9), [port(5)]);
     assert_eq!(inbox.take_announcements().len(), 2);
     assert!(inbox.take_requests().is_some() && inbox.is_empty());

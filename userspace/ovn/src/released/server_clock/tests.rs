@@ -33,6 +33,7 @@ fn slow_clock_never_stamps_earlier_than_source() {
     let mut clock = ServerClock::default();
     clock.observe(4_600_000, true, now(50, 1_000_000));
     assert_eq!(clock.stamp(4_600_000, now(60, 1_000_010)), 4_600_000);
+
     // A single row could be an outlier, so it takes a second one to confirm the skew.
     assert_eq!(clock.state(now(60, 1_000_010)), ClockState::Unknown);
     clock.observe(4_605_000, true, now(5_050, 1_005_000));

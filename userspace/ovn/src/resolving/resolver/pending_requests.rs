@@ -39,7 +39,7 @@ struct Sent {
     at: Millis,
     /// The last port whose request was merged with this one since `at`; `None` if no resend is
     /// needed.
-    merged: Option<OfPort>,
+    merged_port: Option<OfPort>,
 }
 
 #[derive(Debug, Default)]
@@ -68,6 +68,7 @@ impl Pending {
         };
         let address = self.addresses.entry(ip).or_default();
         address.waiters.insert(port, waiter);
+
         let requested = self.by_port.entry(port).or_default();
         requested.retain(|other| *other != ip);
         requested.push_back(ip);
@@ -93,9 +94,9 @@ impl Pending {
         let Some(Address { sent, .. }) = self.addresses.get_mut(&ip) else {
             return false;
         };
-        sent.retain(|sent| sent.merged.is_some() || now.since(sent.at) < RETRY_MS);
+        sent.retain(|sent| sent.merged_port.is_some() || now.since(sent.at) < RETRY_MS);
         if let Some(duplicate) = sent.iter_mut().find(|sent| sent.frame == *frame) {
-            duplicate.merged = Some(port);
+            duplicate.merged_port = Some(port);
             self.resends.insert((duplicate.at.after(RETRY_MS), ip));
             return true;
         }
@@ -103,7 +104,7 @@ impl Pending {
             sent.push(Sent {
                 frame: Arc::clone(frame),
                 at: now,
-                merged: None,
+                merged_port: None,
             });
         }
         false
@@ -126,7 +127,7 @@ impl Pending {
             };
             for sent in &mut address.sent {
                 if now.since(sent.at) >= RETRY_MS
-                    && let Some(port) = sent.merged.take()
+                    && let Some(port) = sent.merged_port.take()
                 {
                     sent.at = now;
                     requests.push((port, Arc::clone(&sent.frame)));

@@ -24,7 +24,7 @@ pub(super) struct Floods {
 }
 
 impl Floods {
-    pub(super) fn count(&mut self, port: OfPort, now: Millis) {
+    pub(super) fn record_request(&mut self, port: OfPort, now: Millis) {
         let empty_at = self.empty_at.entry(port).or_default();
         if *empty_at < now.after(BURST * INTERVAL_MS) {
             *empty_at = now.max(*empty_at).after(INTERVAL_MS);
@@ -33,7 +33,7 @@ impl Floods {
         }
     }
 
-    pub(super) fn port(&self, now: Millis) -> Option<OfPort> {
+    pub(super) fn flooding_port(&self, now: Millis) -> Option<OfPort> {
         let (port, at) = self.last_overflow?;
         if now.since(at) < HOLD_MS {
             Some(port)

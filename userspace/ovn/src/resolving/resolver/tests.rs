@@ -66,8 +66,12 @@ impl Rig {
     }
 
     fn router_request(&self, ip: IpAddr) -> Frame {
-        let own = self.group.node_addresses.iter();
-        let own = own.copied().find(|own| own.is_ipv4() == ip.is_ipv4());
+        let own = self
+            .group
+            .node_addresses
+            .iter()
+            .copied()
+            .find(|own| own.is_ipv4() == ip.is_ipv4());
         self.request_frame((own.unwrap(), self.group.bridge_mac), ip)
     }
 
@@ -92,8 +96,13 @@ impl Rig {
     }
 
     fn take_claimed_macs(&mut self) -> Vec<Mac> {
-        let claims = self.resolver.take_report().announcements();
-        claims.iter().map(|claim| claim.sender().1).collect()
+        self.resolver
+            .take_report()
+            .announcements()
+            .iter()
+            .map(|claim| claim.sender())
+            .map(|(_, mac)| mac)
+            .collect()
     }
 }
 
@@ -117,15 +126,17 @@ fn requests_are_merged_and_reply_is_relayed_once_per_router() {
         }
         assert_eq!(rig.reply(ip, A, 2), [3, 4, 5]);
         // A second reply arrives in response to the source's own request.
-        assert_eq!(rig.reply(ip, A, 3), [0; 0]);
+        assert_eq!(rig.reply(ip, A, 3), Vec::<u16>::new());
         assert_eq!(rig.request(5, ip, 4), None);
         let reply = rig.reply_frame(ip, A);
         assert_eq!(rig.request(6, ip, 4), Some(Reply(port(6), reply)));
         assert_eq!(rig.request(6, ip, 5), None);
         assert_eq!(rig.resolver.resend(NOW.after(RETRY_MS + 1)), []);
         let counters = rig.resolver.counters();
-        let outcomes = [counters.sent, counters.merged, counters.answered];
-        assert_eq!((outcomes, counters.repeated), ([1, 4, 1], 2));
+        assert_eq!(counters.sent, 1);
+        assert_eq!(counters.merged, 4);
+        assert_eq!(counters.answered, 1);
+        assert_eq!(counters.repeated, 2);
     }
 }
 
@@ -222,7 +233,7 @@ fn doubtful_replies_are_capped_and_do_not_block_valid_reply() {
 fn requests_expire_after_ovn_buffer_timeout() {
     let mut rig = rig();
     rig.request(3, IPV4, 0);
-    assert_eq!(rig.reply(IPV4, A, BUFFER_TIMEOUT_MS), [0; 0]);
+    assert_eq!(rig.reply(IPV4, A, BUFFER_TIMEOUT_MS), Vec::<u16>::new());
 }
 
 #[test]

@@ -115,12 +115,14 @@ pub struct Resolver {
     /// followers, as releases after v1.3 do.
     filters_requests: bool,
     pending: Pending,
-    fresh: BTreeMap<IpAddr, CachedReply>,
+    reply_cache: BTreeMap<IpAddr, CachedReply>,
     order: Order,
     floods: Floods,
     report: Report,
-    /// Unicast packet-in counts for the previous and current one-second windows, in that order.
-    unicasts: [u32; 2],
+    /// Unicast packet-ins in the previous one-second window.
+    previous_unicasts: u32,
+    /// Unicast packet-ins since `window_start`.
+    unicasts: u32,
     window_start: Millis,
     counters: Counters,
 }
@@ -134,11 +136,12 @@ impl Resolver {
             group,
             filters_requests: false,
             pending: Pending::default(),
-            fresh: BTreeMap::new(),
+            reply_cache: BTreeMap::new(),
             order: Order::default(),
             floods: Floods::default(),
             report: Report::default(),
-            unicasts: [0; 2],
+            previous_unicasts: 0,
+            unicasts: 0,
             window_start: Millis::default(),
             counters: Counters::default(),
         }
@@ -148,7 +151,7 @@ impl Resolver {
     pub fn set_group(&mut self, group: Arc<BridgeGroup>) {
         let identity = |group: &BridgeGroup| (group.bridge_mac, group.gateway_vlan);
         if identity(&group) != identity(&self.group) {
-            self.fresh.clear();
+            self.reply_cache.clear();
         }
         self.gateway = Gateway::of(&group);
         self.group = group;
@@ -166,7 +169,7 @@ impl Resolver {
     /// merged with an identical one, or if `port` has just been sent the reply.
     pub fn request(&mut self, port: OfPort, frame: Frame, now: Millis) -> Option<PacketOut> {
         // Announcements and malformed frames are forwarded unchanged.
-        if let Some(ip) = self.target(port, &frame) {
+        if let Some(ip) = self.report_request(port, &frame) {
             match self.serve(port, ip, &frame, now) {
                 CacheLookup::Hit(reply) => {
                     self.counters.answered += 1;
@@ -191,7 +194,7 @@ impl Resolver {
     /// happens when the lease is not held. May return a cached reply, but never the request itself.
     pub fn request_copy(&mut self, port: OfPort, frame: &[u8], now: Millis) -> Option<PacketOut> {
         self.counters.bypassed += 1;
-        let ip = self.target(port, frame)?;
+        let ip = self.report_request(port, frame)?;
         match self.serve(port, ip, frame, now) {
             CacheLookup::Hit(reply) => Some(PacketOut::Reply(port, reply)),
             CacheLookup::AlreadyAnswered | CacheLookup::Miss => None,
@@ -199,13 +202,15 @@ impl Resolver {
     }
 
     /// Returns a request's target address, and adds the request to the report.
-    fn target(&mut self, port: OfPort, frame: &[u8]) -> Option<IpAddr> {
+    fn report_request(&mut self, port: OfPort, frame: &[u8]) -> Option<IpAddr> {
         let bytes = Bytes::from(frame);
         let ip = Recognised::in_frame(&bytes).target(&bytes)?;
         let has_room = self
             .report
             .add_request(port, ip, unicast_destination(frame).is_some());
-        self.counters.unreported_requests += u64::from(!has_room);
+        if !has_room {
+            self.counters.unreported_requests += 1;
+        }
         Some(ip)
     }
 
@@ -214,24 +219,26 @@ impl Resolver {
     fn serve(&mut self, port: OfPort, ip: IpAddr, request: &[u8], now: Millis) -> CacheLookup {
         self.purge(now);
         if ip.is_ipv6() {
-            self.floods.count(port, now);
+            self.floods.record_request(port, now);
         }
-        if let Some(fresh) = self.fresh.get_mut(&ip)
-            && now.since(fresh.at) < FRESH_MS
-            && unicast_destination(request).is_none_or(|mac| mac == fresh.mac)
+        if let Some(cached) = self.reply_cache.get_mut(&ip)
+            && now.since(cached.at) < FRESH_MS
+            && unicast_destination(request).is_none_or(|mac| mac == cached.mac)
         {
-            let served = fresh.served.get(&port);
+            let served = cached.served.get(&port);
             if served.is_some_and(|served| now.since(*served) < RETRY_MS) {
                 return CacheLookup::AlreadyAnswered;
             }
-            if served.is_none() || now.since(fresh.at) < REPEAT_MS {
-                fresh.served.insert(port, now);
-                return CacheLookup::Hit(Arc::clone(&fresh.frame));
+            if served.is_none() || now.since(cached.at) < REPEAT_MS {
+                cached.served.insert(port, now);
+                return CacheLookup::Hit(Arc::clone(&cached.frame));
             }
         }
-        self.fresh.remove(&ip);
+        self.reply_cache.remove(&ip);
         let has_displaced = self.pending.wait(port, ip, now);
-        self.counters.displaced += u64::from(has_displaced);
+        if has_displaced {
+            self.counters.displaced += 1;
+        }
         CacheLookup::Miss
     }
 
@@ -240,9 +247,9 @@ impl Resolver {
     /// reported to the mirror and replies are cached.
     pub fn ingress(&mut self, port: Port, frame: Frame, now: Millis) -> Vec<PacketOut> {
         self.purge(now);
-        let [_, unicasts] = &mut self.unicasts;
+
         if unicast_destination(&frame).is_some() {
-            *unicasts = unicasts.saturating_add(1);
+            self.unicasts = self.unicasts.saturating_add(1);
         }
 
         let bytes = Bytes::from(&*frame);
@@ -252,15 +259,19 @@ impl Resolver {
         let ip = Ipv6Addr::from(sender.address).to_canonical();
         let mac = Mac(sender.mac);
         let is_request = sender.act == Act::Asks;
-        let mut secondary = self.group.secondary.iter();
-        let origin = if secondary.any(|other| Port::from(other.ofport) == port) {
+        let origin = if self
+            .group
+            .secondary
+            .iter()
+            .any(|other| Port::from(other.ofport) == port)
+        {
             Origin::OtherPort
         } else {
             sender.act.into()
         };
 
         let claim = Announcement::parse(&frame);
-        let is_latest = claim.is_some_and(|claim| self.claim(claim, origin, now));
+        let is_latest = claim.is_some_and(|claim| self.report_claim(claim, origin, now));
         let ports = if claim.is_some_and(|claim| claim.resolves(&self.group)) {
             let ports = self.pending.answer(ip, now);
             if is_latest {
@@ -284,13 +295,13 @@ impl Resolver {
         if let Some(claim) =
             Announcement::parse(frame).and_then(|claim| claim.on_bridge(&self.group))
         {
-            self.claim(claim, Origin::Program, now);
+            self.report_claim(claim, Origin::Program, now);
         }
     }
 
     /// Reports the sender's MAC to the mirror if OVN would learn from the frame. Returns `false`
     /// only if a newer frame carried a different MAC, so frames that OVN ignores return `true`.
-    fn claim(&mut self, claim: Announcement, origin: Origin, now: Millis) -> bool {
+    fn report_claim(&mut self, claim: Announcement, origin: Origin, now: Millis) -> bool {
         if !claim.is_accepted(&self.group, &self.gateway) {
             return true;
         }
@@ -308,12 +319,18 @@ impl Resolver {
             origin == Origin::Program && claim.is_multicast_solicitation() && !is_for_node;
         if is_for_other_host && !self.filters_requests {
             let has_room = self.report.add_solicitor(ip, mac);
-            self.counters.unreported_claims += u64::from(!has_room);
+            if !has_room {
+                self.counters.unreported_claims += 1;
+            }
             return true;
         }
 
-        if self.fresh.get(&ip).is_some_and(|fresh| fresh.mac != mac) {
-            self.fresh.remove(&ip);
+        if self
+            .reply_cache
+            .get(&ip)
+            .is_some_and(|cached| cached.mac != mac)
+        {
+            self.reply_cache.remove(&ip);
         }
         // All ovnkube-node releases deliver unicast NS only to the host.
         let has_room = if claim.is_unicast_solicitation() {
@@ -325,27 +342,29 @@ impl Resolver {
         } else {
             self.report.add_claim(claim)
         };
-        self.counters.unreported_claims += u64::from(!has_room);
+        if !has_room {
+            self.counters.unreported_claims += 1;
+        }
         true
     }
 
     /// Caches a reply and marks `ports` as having just received it.
     fn cache_reply(&mut self, ip: IpAddr, mac: Mac, frame: &Frame, ports: &[OfPort], now: Millis) {
         let previous = self
-            .fresh
+            .reply_cache
             .remove(&ip)
             .filter(|previous| previous.mac == mac);
         let mut served = previous.map(|previous| previous.served).unwrap_or_default();
         served.retain(|_, at| now.since(*at) < RETRY_MS);
         served.extend(ports.iter().map(|port| (*port, now)));
-        if self.fresh.len() < MAX_FRESH {
-            let fresh = CachedReply {
+        if self.reply_cache.len() < MAX_FRESH {
+            let cached = CachedReply {
                 frame: Arc::clone(frame),
                 mac,
                 at: now,
                 served,
             };
-            self.fresh.insert(ip, fresh);
+            self.reply_cache.insert(ip, cached);
         }
     }
 
@@ -356,13 +375,10 @@ impl Resolver {
     /// more. `Deleted` just evicts the cached reply.
     pub fn row_event(&mut self, event: RowEvent, now: Millis) -> Vec<PacketOut> {
         self.purge(now);
-        let is_flooded = self
-            .unicasts
-            .iter()
-            .any(|count| *count >= PACKET_IN_RATE / 2);
+        let is_flooded = self.unicasts.max(self.previous_unicasts) >= PACKET_IN_RATE / 2;
         match event {
             RowEvent::Deleted(ip) => {
-                self.fresh.remove(&ip);
+                self.reply_cache.remove(&ip);
                 Vec::new()
             }
             RowEvent::Known(..) if !is_flooded => Vec::new(),
@@ -416,7 +432,7 @@ impl Resolver {
     #[doc(hidden)]
     #[must_use]
     pub fn flooding_port(&self, now: Millis) -> Option<OfPort> {
-        self.floods.port(now)
+        self.floods.flooding_port(now)
     }
 
     /// Returns the cumulative counters.
@@ -429,19 +445,24 @@ impl Resolver {
     fn purge(&mut self, now: Millis) {
         let elapsed = now.since(self.window_start);
         if elapsed >= SECOND_MS {
-            let [_, last] = self.unicasts;
-            self.unicasts = [if elapsed < 2 * SECOND_MS { last } else { 0 }, 0];
+            self.previous_unicasts = if elapsed < 2 * SECOND_MS {
+                self.unicasts
+            } else {
+                0
+            };
+            self.unicasts = 0;
             self.window_start = now;
             self.pending.purge(now);
             self.order.purge(now);
             self.floods.purge(now);
-            self.fresh.retain(|_, fresh| now.since(fresh.at) < FRESH_MS);
+            self.reply_cache
+                .retain(|_, cached| now.since(cached.at) < FRESH_MS);
         }
     }
 
     #[cfg(test)]
     pub(super) fn sizes(&self) -> (usize, usize) {
-        (self.pending.len(), self.fresh.len())
+        (self.pending.len(), self.reply_cache.len())
     }
 }
 

@@ -103,7 +103,7 @@ impl Scanners {
             });
         }
 
-        self.limit();
+        self.limit_busiest();
         self.limited.retain(|_, seconds_left| {
             *seconds_left -= 1;
             *seconds_left > 0
@@ -113,7 +113,7 @@ impl Scanners {
 
     /// Limits the busiest scanner and any others that sent at least half as many requests. A router
     /// that stays within [`RATE`] is never limited, since a limit would only clip its bursts.
-    fn limit(&mut self) {
+    fn limit_busiest(&mut self) {
         let mut excesses = BTreeMap::<_, Vec<usize>>::new();
         for (requests, elapsed) in self.history.iter().skip(REPLY_TIMEOUT_S) {
             let rates = requests
@@ -145,8 +145,9 @@ impl Scanners {
     /// router cannot resolve its next hops.
     #[must_use]
     pub fn is_saturated(&self, router: &str) -> bool {
-        let seconds_left = self.limited.get(router);
-        seconds_left.is_some_and(|seconds_left| HOLD_S - seconds_left <= PAUSE_S)
+        self.limited
+            .get(router)
+            .is_some_and(|seconds_left| HOLD_S - seconds_left <= PAUSE_S)
     }
 
     /// Drops all state for routers that are not in `routers`.
@@ -162,7 +163,8 @@ impl Scanners {
 /// Computes requests per second, rounded to the nearest integer. Short ticks are treated as a full
 /// second because they may include the backlog from a late tick.
 fn rate(requests: &[Ipv4Addr], elapsed: Duration) -> usize {
-    let ms = usize::try_from(elapsed.as_millis()).unwrap_or(usize::MAX);
-    let ms = ms.max(1000);
+    let ms = usize::try_from(elapsed.as_millis())
+        .unwrap_or(usize::MAX)
+        .max(1000);
     (requests.len() * 1000 + ms / 2) / ms
 }

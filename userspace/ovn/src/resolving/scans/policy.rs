@@ -77,13 +77,20 @@ pub fn difference(
                 kept.extend(meters.find(|meter| *meter == name(policy)));
             }
             Some(original @ (_, policy)) if meters(policy).contains_key(ARP_RESOLVE) => {
-                additions.extend(limit(router, original, chassis, [new_uuid(), new_uuid()]));
+                additions.extend(limit_operations(
+                    router,
+                    original,
+                    chassis,
+                    new_uuid(),
+                    new_uuid(),
+                ));
             }
             // This router's requests do not use a shared meter.
             _ => {}
         }
     }
 
+    // Delete our remaining rows, and restore each router's original policy.
     let mut removed = BTreeSet::new();
     for table in [POLICY, METER] {
         for (uuid, row) in ours(table).filter(|(_, row)| !kept.contains(&name(row))) {
@@ -96,10 +103,11 @@ pub fn difference(
                 // `copp` is a weak reference, so it is empty if another client deleted our policy.
                 let expected = if table == POLICY { Some(uuid) } else { None };
                 let is_unchanged = Clause::equal("copp", Datum::set(expected));
-                let router = Operation::update(ROUTER)
+                let restore = Operation::update(ROUTER)
                     .by_uuid(router)
-                    .filter(is_unchanged);
-                removals.push(router.set("copp", original).into());
+                    .filter(is_unchanged)
+                    .set("copp", original);
+                removals.push(restore.into());
             }
             removals.push(Operation::delete(table).by_uuid(uuid).into());
             removed.insert(name(row));
@@ -118,11 +126,12 @@ pub fn difference(
 
 /// Builds the operations that switch a router to a dedicated meter and a copy of its `original`
 /// policy.
-fn limit(
+fn limit_operations(
     router: Uuid,
     (original, row): (Uuid, &Row),
     chassis: &str,
-    [policy, band]: [Uuid; 2],
+    policy: Uuid,
+    band: Uuid,
 ) -> [Operation; 4] {
     let name: Arc<str> = format!("neighsteer-{policy}").into();
     let mut meters = meters(row);
@@ -169,8 +178,10 @@ pub fn limited(rows: &Snapshot, chassis: &str) -> Routers {
         .map(|(uuid, _)| uuid)
         .collect();
     let uses_our_policy = |row: &Row| {
-        let router_policies = row.uuids("copp").unwrap_or_default();
-        router_policies.iter().any(|policy| ours.contains(policy))
+        row.uuids("copp")
+            .unwrap_or_default()
+            .iter()
+            .any(|policy| ours.contains(policy))
     };
     rows.rows(ROUTER)
         .filter(|(_, row)| uses_our_policy(row))

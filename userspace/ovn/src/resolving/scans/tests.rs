@@ -38,6 +38,7 @@ fn only_persistent_scanner_is_limited() {
     assert!(limited_after(scanners, 2, &requests).is_empty());
     assert!(limited_after(scanners, 10, &[]).is_empty());
     assert!(limited_after(scanners, 2, &requests).is_empty());
+
     // A short pause does not hide the scan.
     assert!(limited_after(scanners, 9, &[]).is_empty());
     assert_eq!(limited_after(scanners, 3, &requests), ["a"]);
@@ -131,6 +132,7 @@ fn next_hop_requests_skip_ipv6_and_masquerade_addresses() {
     let [request] = &*next_hop_requests(&group, &Masquerade::default()) else {
         panic!("expected exactly one request");
     };
+
     // Check the Ethernet destination, ARP sender IP and ARP target IP.
     assert_eq!(request[..6], [0xff; 6]);
     assert_eq!(request[28..32], [10, 0, 0, 3]);

@@ -140,7 +140,9 @@ impl BridgePlan {
             // The host uses an access port and only `NORMAL` tags its frames, so add the tag
             // explicitly for the followers.
             Some(vlan) => {
-                let tagged = ExtraAction::tag(vlan).into_iter().chain(self.followers());
+                let tagged = ExtraAction::tag(vlan)
+                    .into_iter()
+                    .chain(self.follower_outputs());
                 std::iter::once(Action::Normal).chain(tagged).collect()
             }
         };
@@ -168,7 +170,7 @@ impl BridgePlan {
     /// frame twice.
     fn normal_and_followers(&self, scope: ServiceScope) -> Vec<Action> {
         let mut actions = Vec::new();
-        let mut followers = self.followers();
+        let mut followers = self.follower_outputs();
         if scope.has_localnet {
             actions.push(Action::Output(scope.source.into()));
             actions.extend(followers.by_ref().take(MAX_BEFORE_NORMAL));
@@ -178,7 +180,7 @@ impl BridgePlan {
         actions
     }
 
-    fn followers(&self) -> impl Iterator<Item = Action> {
+    fn follower_outputs(&self) -> impl Iterator<Item = Action> {
         self.no_flood
             .iter()
             .map(|port| Action::Output((*port).into()))

@@ -35,7 +35,11 @@ pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
 /// Builds an Ethernet/IPv4 ARP frame whose opcode identifies the lease to renew.
 pub(super) fn renewal_frame(operation: u8) -> [u8; 42] {
     let mut frame = [0; 42];
-    // EtherType, hardware type, protocol type, the two address lengths, and the operation.
-    frame[12..22].copy_from_slice(&[8, 6, 0, 1, 8, 0, 6, 4, 0, operation]);
+    frame[12..14].copy_from_slice(&[0x08, 0x06]); // EtherType: ARP
+    frame[14..16].copy_from_slice(&[0x00, 0x01]); // Hardware type: Ethernet
+    frame[16..18].copy_from_slice(&[0x08, 0x00]); // Protocol type: IPv4
+    frame[18] = 6; // Hardware address length
+    frame[19] = 4; // Protocol address length
+    frame[20..22].copy_from_slice(&[0, operation]);
     frame
 }

@@ -40,7 +40,7 @@ pub(super) enum Sign {
 }
 
 impl Sign {
-    fn of(flow: &Flow) -> Option<Self> {
+    fn from_flow(flow: &Flow) -> Option<Self> {
         if flow.cookie != MANAGER_COOKIE {
             return None;
         }
@@ -83,7 +83,7 @@ impl ManagerSigns {
     pub fn of(installed: &[InstalledFlow]) -> Self {
         let mut found = Self::default();
         for InstalledFlow { flow, .. } in installed {
-            let sign = Sign::of(flow);
+            let sign = Sign::from_flow(flow);
             if let Some(Sign::FanOut | Sign::FanOutWithoutTag) = sign {
                 found.routers.extend(outputs(flow));
             }
@@ -142,9 +142,9 @@ impl ManagerSigns {
     #[must_use]
     pub fn is_outdated_by(&self, event: &FlowEvent) -> bool {
         match event {
-            FlowEvent::Deleted(flow) => Sign::of(flow).is_some(),
+            FlowEvent::Deleted(flow) => Sign::from_flow(flow).is_some(),
             FlowEvent::Added(flow) | FlowEvent::Modified(flow) => {
-                let sign = Sign::of(flow);
+                let sign = Sign::from_flow(flow);
                 let is_fan_out = matches!(sign, Some(Sign::FanOut | Sign::FanOutWithoutTag));
                 sign.is_some_and(|sign| !self.has(sign))
                     || (is_fan_out && outputs(flow).any(|port| !self.includes(port)))

@@ -27,6 +27,7 @@ pub fn port_changes(plan: &BridgePlan, ports: &[PortDescription]) -> PortChanges
         .iter()
         .map(|port| (*port, true))
         .chain(plan.flood.iter().map(|port| (*port, false)));
+
     let mut changes = PortChanges::default();
     for (port, want) in wanted {
         match flags.get(&port) {

@@ -63,12 +63,12 @@ pub(super) fn request_flows(group: &BridgeGroup) -> Vec<Flow> {
             arp_op: Some(ARP_REQUEST),
             ..arp(&Match::default())
         };
-        flows.extend(from_node(group, Request::Arp, &request));
-        flows.extend(broadcasts(group));
+        flows.extend(node_request_flows(group, Request::Arp, &request));
+        flows.extend(broadcast_flows(group));
     }
     if group.ipv6 {
         let request = icmpv6(&Match::default(), NEIGHBOR_SOLICITATION);
-        flows.extend(from_node(group, Request::Ndp, &request));
+        flows.extend(node_request_flows(group, Request::Ndp, &request));
     }
     flows
 }
@@ -80,7 +80,7 @@ pub(super) fn request_flows(group: &BridgeGroup) -> Vec<Flow> {
 /// Follower requests are recognised by having the shared MAC as their source address. Requests from
 /// the source router, the host and the ingress ports are exempt and just use `NORMAL`. Ingress
 /// ports need the exemption because external hosts can spoof the shared MAC.
-fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow> {
+fn node_request_flows(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow> {
     let from = |in_port| Match {
         in_port,
         dl_src: Some(group.bridge_mac),
@@ -97,6 +97,7 @@ fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow
         cookie: REPLIES_COOKIE,
         hard_timeout: REPLY_TIMEOUT,
     });
+
     // The learnt flow only serves the most recent requester, so the agent still relays the reply to
     // all waiting followers even without the lease.
     let without_lease = vec![learn, to_agent(CONTROLLER_ID), Action::Normal];
@@ -152,7 +153,7 @@ fn exempt_ports(group: &BridgeGroup) -> BTreeSet<Port> {
 
 /// Builds the flows for broadcast ARP requests from the uplink. Packet-ins are gated on
 /// [`BROADCAST_LEASE`] because most requests are between other hosts and each costs an upcall.
-fn broadcasts(group: &BridgeGroup) -> [Flow; 3] {
+fn broadcast_flows(group: &BridgeGroup) -> [Flow; 3] {
     let request = Match {
         arp_op: Some(ARP_REQUEST),
         ..arp(&arriving(group, &group.uplink, Mac::BROADCAST))

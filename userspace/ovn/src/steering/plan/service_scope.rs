@@ -108,6 +108,8 @@ impl ServiceScope {
 
 /// Returns the ARP or NS target address in a match, if any.
 pub(super) fn target(matches: &Match) -> Option<IpAddr> {
-    let ipv4 = matches.arp_tpa.map(IpAddr::V4);
-    ipv4.or(matches.nd_target.map(IpAddr::V6))
+    matches
+        .arp_tpa
+        .map(IpAddr::V4)
+        .or(matches.nd_target.map(IpAddr::V6))
 }

@@ -45,7 +45,7 @@ struct ActiveRedirect {
     started: Millis,
     announced_at: Millis,
     /// The neighbour's MAC in the source router's row at the last update.
-    source: Option<Mac>,
+    source_mac: Option<Mac>,
     /// Previously announced MACs that the source may still learn before the current one.
     earlier_macs: BTreeSet<Mac>,
     /// Whether the source has learnt the new MAC. If the source does not have a row, any follower's
@@ -70,7 +70,7 @@ impl ActiveRedirect {
     fn update(&mut self, rows: &Bindings, now: Millis) -> Option<End> {
         let Redirect { from, to, .. } = &self.redirect;
         // An unexpected MAC means that OVN learnt from a frame that did not trigger a packet-in.
-        let previous = mem::replace(&mut self.source, rows.source);
+        let previous = mem::replace(&mut self.source_mac, rows.source);
         let is_unexpected = |mac: Mac| mac != *to && !self.earlier_macs.contains(&mac);
         if rows.is_static
             || (previous != rows.source && rows.source.is_some_and(is_unexpected))
@@ -253,7 +253,7 @@ impl Redirects {
             },
             started: now,
             announced_at: now,
-            source: rows.source,
+            source_mac: rows.source,
             earlier_macs,
             is_confirmed: false,
             has_old_rows: true,
@@ -314,7 +314,12 @@ impl Redirects {
                 let redirect = self.active.get(hop).map(|active| active.redirect.clone());
                 let moves = self.moves.get(hop).map_or(0, |moves| moves.count(now));
                 let is_mac_unknown = rows.is_static || (moves > MAX_MOVES && redirect.is_none());
-                hop_states.push((*is_ipv4, rows.macs, redirect, is_mac_unknown));
+                hop_states.push(NextHopState {
+                    routes_ipv4: *is_ipv4,
+                    macs: rows.macs,
+                    redirect,
+                    is_mac_unknown,
+                });
             }
         }
 
@@ -322,11 +327,11 @@ impl Redirects {
             let is_unambiguous = |old: &&Mac| {
                 hop_states
                     .iter()
-                    .filter(|(is_ipv4, ..)| *is_ipv4 == ip.is_ipv4())
-                    .all(|(_, macs, other, is_mac_unknown)| match other {
+                    .filter(|hop| hop.routes_ipv4 == ip.is_ipv4())
+                    .all(|hop| match &hop.redirect {
                         Some(other) if other.from.contains(old) => other.to == redirect.to,
                         Some(other) => other.to != **old,
-                        None => !is_mac_unknown && !macs.contains(old),
+                        None => !hop.is_mac_unknown && !hop.macs.contains(old),
                     })
             };
             let is_routed = hops.contains(&(*ip, ip.is_ipv4()))
@@ -394,6 +399,15 @@ impl Redirects {
     pub(super) fn movers(&self) -> usize {
         self.moves.len()
     }
+}
+
+/// The MACs that packets routed through one next hop may be addressed to.
+struct NextHopState {
+    routes_ipv4: bool,
+    macs: BTreeSet<Mac>,
+    redirect: Option<Redirect>,
+    /// Whether `macs` may be incomplete, because of a static binding or flapping.
+    is_mac_unknown: bool,
 }
 
 /// How an announcement affected the redirect for its sender.

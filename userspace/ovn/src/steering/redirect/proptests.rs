@@ -49,7 +49,7 @@ proptest! {
         steps in prop::collection::vec((0..ADDRESSES.len(), step()), 0..40),
     ) {
         let mut latest_macs = initial_macs.map(mac);
-        let mut node = Node::with(&ADDRESSES.into_iter().zip(latest_macs).collect::<Vec<_>>());
+        let mut node = Node::with_rows(&ADDRESSES.into_iter().zip(latest_macs).collect::<Vec<_>>());
         let mut unseen = ADDRESSES.map(|_| VecDeque::new());
         for (index, step) in steps {
             let address = ADDRESSES[index];

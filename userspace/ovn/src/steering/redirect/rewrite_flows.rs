@@ -80,7 +80,8 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
                 ..flow(ENTRY_PRIORITY, &from_router, None, Rewrite::Once(TABLE))
             });
             flows.extend(bypasses(group, protocol));
-            let address = Some(host(redirect.ip));
+
+            let address = Some(host_prefix(redirect.ip));
             flows.insert(flow(ADDRESS_PRIORITY, &to_old, address, rewrite));
             if redirect.routed.contains(old) {
                 flows.insert(flow(ROUTED_PRIORITY, &to_old, None, rewrite));
@@ -90,8 +91,10 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
             }
         }
     }
+
     if !flows.is_empty() {
-        flows.extend(ndp().map(|matches| flow(NDP_PRIORITY, &matches, None, Rewrite::Keep)));
+        flows
+            .extend(ndp_matches().map(|matches| flow(NDP_PRIORITY, &matches, None, Rewrite::Keep)));
     }
     flows
 }
@@ -125,7 +128,7 @@ fn direct_prefixes(group: &BridgeGroup, next_hop: IpAddr) -> impl Iterator<Item 
         .next_hops()
         .filter(move |hop| !subnets().any(|subnet| subnet.contains(*hop)));
     subnets()
-        .chain(off_subnet_hops.map(host))
+        .chain(off_subnet_hops.map(host_prefix))
         .filter(move |prefix| prefix.address.is_ipv4() == next_hop.is_ipv4())
 }
 
@@ -153,7 +156,7 @@ fn bypasses(group: &BridgeGroup, protocol: Protocol) -> impl Iterator<Item = Rew
     })
 }
 
-fn ndp() -> [Match; 2] {
+fn ndp_matches() -> [Match; 2] {
     NDP_TYPES.map(|kind| Match {
         protocol: Some(Protocol::Icmp6),
         icmpv6_type: Some(kind),
@@ -161,7 +164,7 @@ fn ndp() -> [Match; 2] {
     })
 }
 
-const fn host(address: IpAddr) -> Prefix {
+const fn host_prefix(address: IpAddr) -> Prefix {
     let length = if address.is_ipv4() { 32 } else { 128 };
     Prefix { address, length }
 }

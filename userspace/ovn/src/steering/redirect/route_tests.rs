@@ -21,7 +21,7 @@ struct Northbound {
 
 impl Northbound {
     fn new() -> Self {
-        let node = Node::with(&[(GATEWAY, mac(1)), (HOST, mac(1)), (HOST6, mac(1))]);
+        let node = Node::with_rows(&[(GATEWAY, mac(1)), (HOST, mac(1)), (HOST6, mac(1))]);
         Self {
             node,
             rows: Rows::default(),
@@ -138,7 +138,7 @@ fn policy_effect_depends_on_ip_family_and_output_port() {
 #[test]
 fn routed_traffic_follows_policy_next_hop() {
     let mut northbound = Northbound {
-        node: Node::with(&[(HOST, mac(1))]),
+        node: Node::with_rows(&[(HOST, mac(1))]),
         rows: Rows::default(),
     };
     northbound.policy("reroute", "nexthops", HOST);
@@ -172,7 +172,10 @@ fn portless_routes_are_monitored_by_uuid_without_duplicates() {
             format!("[{}]", by_row(4))
         ]
     );
-    assert_eq!(northbound.route(3, "192.0.2.0/24", HOST, &[]), [""; 0]);
+    assert_eq!(
+        northbound.route(3, "192.0.2.0/24", HOST, &[]),
+        Vec::<String>::new()
+    );
     let deleted = northbound.set(Table::LogicalRouter.name(), 5, &[]);
     assert_eq!(deleted, ["[false]"; 2]);
 }

@@ -78,7 +78,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn with(rows: &[(&str, Mac)]) -> Self {
+    pub(super) fn with_rows(rows: &[(&str, Mac)]) -> Self {
         Self {
             rows: rows
                 .iter()
@@ -93,8 +93,9 @@ impl Node {
     fn update(&mut self, announcements: &[Announcement]) {
         let rows = |ip| {
             let rows = self.rows.get(&ip).copied().unwrap_or_default();
+            let [source, _follower] = rows;
             Bindings {
-                source: rows[0],
+                source,
                 macs: rows.into_iter().flatten().collect(),
                 is_static: self.statics.contains(&ip),
             }
@@ -181,7 +182,7 @@ impl Node {
 
 #[test]
 fn only_moved_address_is_redirected() {
-    let mut node = Node::with(&[(HOST, A), (OTHER_HOST, A), (GATEWAY, A), (HOST6, A)]);
+    let mut node = Node::with_rows(&[(HOST, A), (OTHER_HOST, A), (GATEWAY, A), (HOST6, A)]);
     node.announce(HOST, B);
     assert_eq!(node.send(HOST, A), B);
     for unaffected in [OTHER_HOST, GATEWAY, REMOTE, HOST6] {
@@ -195,7 +196,7 @@ fn only_moved_address_is_redirected() {
 
 #[test]
 fn next_hop_redirect_covers_off_link_traffic_in_same_family() {
-    let mut node = Node::with(&[(GATEWAY, A), (GATEWAY6, A), (HOST, A), (SECOND_GATEWAY, C)]);
+    let mut node = Node::with_rows(&[(GATEWAY, A), (GATEWAY6, A), (HOST, A), (SECOND_GATEWAY, C)]);
     node.announce(GATEWAY, B);
     assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, A)), [B; 2]);
     for unaffected in [HOST, "169.254.0.2", FAR_GATEWAY, "2001:db8::7"] {
@@ -208,7 +209,7 @@ fn next_hop_redirect_covers_off_link_traffic_in_same_family() {
 
 #[test]
 fn rewritten_macs_agree_with_flows() {
-    let mut node = Node::with(&[(GATEWAY, A)]);
+    let mut node = Node::with_rows(&[(GATEWAY, A)]);
     node.announce(GATEWAY, B);
     let [redirect] = node.redirects.active().try_into().unwrap();
     for address in [GATEWAY, REMOTE, HOST, FAR_GATEWAY, "2001:db8::7"] {
@@ -219,7 +220,7 @@ fn rewritten_macs_agree_with_flows() {
 
 #[test]
 fn routed_traffic_is_not_redirected_if_old_mac_is_ambiguous() {
-    let mut node = Node::with(&[(GATEWAY, A), (SECOND_GATEWAY, A)]);
+    let mut node = Node::with_rows(&[(GATEWAY, A), (SECOND_GATEWAY, A)]);
     node.announce(GATEWAY, B);
     assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, A)), [B, A]);
     node.announce(SECOND_GATEWAY, B);
@@ -231,7 +232,7 @@ fn routed_traffic_is_not_redirected_if_old_mac_is_ambiguous() {
     node.announce(SECOND_GATEWAY, C);
     assert_eq!(node.send(REMOTE, A), A);
 
-    let mut node = Node::with(&[(GATEWAY, A)]);
+    let mut node = Node::with_rows(&[(GATEWAY, A)]);
     node.announce(GATEWAY, B);
     node.announce(SECOND_GATEWAY, A);
     assert_eq!(
@@ -240,7 +241,7 @@ fn routed_traffic_is_not_redirected_if_old_mac_is_ambiguous() {
         "second gateway just claimed the old MAC"
     );
 
-    let mut node = Node::with(&[(GATEWAY, A)]);
+    let mut node = Node::with_rows(&[(GATEWAY, A)]);
     node.statics.insert(ip(SECOND_GATEWAY));
     node.announce(GATEWAY, B);
     assert_eq!(
@@ -252,7 +253,7 @@ fn routed_traffic_is_not_redirected_if_old_mac_is_ambiguous() {
 
 #[test]
 fn redirects_handle_mac_swaps_and_repeated_moves() {
-    let mut node = Node::with(&[(HOST, A), (OTHER_HOST, B)]);
+    let mut node = Node::with_rows(&[(HOST, A), (OTHER_HOST, B)]);
     node.announce(HOST, B);
     node.announce(OTHER_HOST, A);
     assert_eq!([A, B].map(|old| node.send(HOST, old)), [B; 2]);
@@ -267,13 +268,14 @@ fn redirects_handle_mac_swaps_and_repeated_moves() {
 
 #[test]
 fn redirect_is_removed_once_rows_converge_and_flows_are_idle() {
-    let mut node = Node::with(&[(HOST, A)]);
+    let mut node = Node::with_rows(&[(HOST, A)]);
     node.announce(HOST, B);
     node.set_rows(HOST, [Some(B), Some(A)]);
     for _ in 0..20 {
         node.read_counters(&[]);
     }
     node.set_rows(HOST, [Some(B); 2]);
+
     // ovn-controller has not applied the rows yet, so packets still use the old MAC.
     for _ in 0..20 {
         node.read_counters(&[A]);
@@ -293,7 +295,7 @@ fn redirect_is_removed_once_rows_converge_and_flows_are_idle() {
 #[test]
 fn unconfirmed_redirect_expires_sooner_than_confirmed() {
     for (source, lifetime_ms) in [(A, UNCONFIRMED_MS), (B, MAX_LIFE_MS)] {
-        let mut node = Node::with(&[(HOST, A)]);
+        let mut node = Node::with_rows(&[(HOST, A)]);
         node.announce(HOST, B);
         node.set_rows(HOST, [Some(source), Some(A)]);
         assert_eq!(node.redirects.next_deadline(), Some(Millis(lifetime_ms)));
@@ -307,7 +309,7 @@ fn unconfirmed_redirect_expires_sooner_than_confirmed() {
 #[test]
 fn unexpected_mac_in_rows_supersedes_redirect() {
     for rows in [[Some(A); 2], [Some(C), Some(A)], [None, Some(C)]] {
-        let mut node = Node::with(&[(HOST, A)]);
+        let mut node = Node::with_rows(&[(HOST, A)]);
         node.announce(HOST, B);
         node.set_rows(HOST, [Some(B), Some(A)]);
         node.set_rows(HOST, rows);
@@ -317,7 +319,7 @@ fn unexpected_mac_in_rows_supersedes_redirect() {
 
 #[test]
 fn flapping_address_is_not_redirected_until_stable() {
-    let mut node = Node::with(&[(HOST, A)]);
+    let mut node = Node::with_rows(&[(HOST, A)]);
     for turn in 0..1_000 {
         let mac = [B, A][turn % 2];
         node.announce(HOST, mac);
@@ -335,7 +337,7 @@ fn flapping_address_is_not_redirected_until_stable() {
 
 #[test]
 fn host_redirects_are_bounded_and_cannot_starve_next_hops() {
-    let mut node = Node::with(&[(GATEWAY, A)]);
+    let mut node = Node::with_rows(&[(GATEWAY, A)]);
     let frames: Vec<_> = (0..2_000)
         .map(|number| Ipv4Addr::from_bits(0xac12_1000 + number))
         .map(|host| {
@@ -373,7 +375,7 @@ fn frames_ignored_by_ovn_do_not_start_redirects() {
             "172.18.0.3",
             "169.254.0.4",
         ];
-        let mut node = Node::with(&addresses.map(|address| (address, A)));
+        let mut node = Node::with_rows(&addresses.map(|address| (address, A)));
         node.receive(frame);
         !node.flows().is_empty()
     };
@@ -407,15 +409,16 @@ fn frames_ignored_by_ovn_do_not_start_redirects() {
 #[test]
 fn unusable_macs_and_static_bindings_are_not_redirected() {
     for unusable in [Mac([3, 0, 0, 0, 0, 1]), Mac([0; 6]), GROUP.bridge_mac] {
-        let mut node = Node::with(&[(HOST, A), (GATEWAY, unusable)]);
+        let mut node = Node::with_rows(&[(HOST, A), (GATEWAY, unusable)]);
         node.announce(GATEWAY, B);
         node.announce(HOST, B);
         let mut claim = frame(HOST, unusable);
+        // Use a valid Ethernet source, so that only the announced MAC is unusable.
         claim[6..12].copy_from_slice(&C.0);
         node.receive(&claim);
         assert_eq!(node.redirects.active(), [], "{unusable}");
     }
-    let mut node = Node::with(&[(HOST, A)]);
+    let mut node = Node::with_rows(&[(HOST, A)]);
     node.statics.insert(ip(HOST));
     node.announce(HOST, B);
     assert_eq!(node.redirects.active(), []);
@@ -423,7 +426,7 @@ fn unusable_macs_and_static_bindings_are_not_redirected() {
 
 #[test]
 fn event_formats_and_accepts_unknown_end_reason() {
-    let mut node = Node::with(&[(GATEWAY, A)]);
+    let mut node = Node::with_rows(&[(GATEWAY, A)]);
     node.announce(GATEWAY, B);
     assert_eq!(
         node.redirects.active()[0].to_string(),

@@ -50,12 +50,13 @@ pub(super) fn decide(
     ages: Ages,
     now: Now,
 ) -> Need {
-    let source = plausible_timestamp(source_binding.timestamp, now);
+    let source_timestamp = plausible_timestamp(source_binding.timestamp, now);
     let source_expiry = match ages.source {
-        Some(age) if source > 0 => Some(source.saturating_add_unsigned(age)),
+        Some(age) if source_timestamp > 0 => Some(source_timestamp.saturating_add_unsigned(age)),
         Some(_) => Some(0),
         None => None,
     };
+
     // OVN is about to remove the source's row, and has perhaps removed the follower's already.
     let expired = is_expired(source_binding, ages.source, now);
     let Some(row) = row else {
@@ -65,6 +66,7 @@ pub(super) fn decide(
             Need::Insert
         };
     };
+
     if is_other_datapath(row.datapath, datapath) {
         return Need::Nothing(Skip::OtherDatapath, None);
     }
@@ -74,6 +76,8 @@ pub(super) fn decide(
     if row.mac != Some(source_binding.mac) {
         return Need::Correct(row.uuid);
     }
+
+    // The MAC is correct, so at most the timestamp needs a refresh.
     let Some(age) = ages.follower else {
         return Need::Nothing(Skip::Fresh, None);
     };
@@ -82,7 +86,7 @@ pub(super) fn decide(
         return Need::Nothing(Skip::Fresh, None);
     }
     let due = row.timestamp.saturating_add_unsigned(ages.cooldown.max(1));
-    if now.wall_ms.max(source) < due {
+    if now.wall_ms.max(source_timestamp) < due {
         return Need::Nothing(Skip::Cooldown, Some(due));
     }
     Need::Refresh(row.uuid)
@@ -104,12 +108,14 @@ pub(super) fn timestamp(
     members: &GroupMembers,
     now: Now,
 ) -> i64 {
-    let source = plausible_timestamp(source_binding.timestamp, now);
-    let latest = now.wall_ms.max(source);
+    let source_timestamp = plausible_timestamp(source_binding.timestamp, now);
+    let latest = now.wall_ms.max(source_timestamp);
     let source_age = members.source.as_ref().and_then(|source| source.age_ms(ip));
     match (source_age, follower.age_ms(ip)) {
-        (Some(source_age), Some(age)) if source > 0 && members.recipients == Recipients::Askers => {
-            latest.min(source.saturating_add_unsigned(source_age.saturating_sub(age)))
+        (Some(source_age), Some(age))
+            if source_timestamp > 0 && members.recipients == Recipients::Askers =>
+        {
+            latest.min(source_timestamp.saturating_add_unsigned(source_age.saturating_sub(age)))
         }
         _ => latest,
     }

@@ -70,7 +70,7 @@ impl Mirror {
             }
         }
         let mut ips: Vec<IpAddr> = self.table.ips().collect();
-        ips.sort_by_cached_key(|ip| Reverse(self.table.others(*ip).count()));
+        ips.sort_by_cached_key(|ip| Reverse(self.table.non_source_macs(*ip).count()));
         for ip in ips {
             if let Some(source_binding) = self.table.source_binding(ip) {
                 self.admit(ip, source_binding.mac, now);
@@ -89,14 +89,15 @@ impl Mirror {
         }
     }
 
-    /// Records a MAC change, given as `[old, new]`. If the neighbour is a next hop and is not
+    /// Records a MAC change. If the neighbour is a next hop and is not
     /// flapping, the change is also queued for `take_next_hop_moves`.
-    pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], now: Now) {
+    pub(super) fn record_move(&mut self, ip: IpAddr, old_mac: Mac, new_mac: Mac, now: Now) {
+        let macs = [old_mac, new_mac];
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
         let is_held_back = self
             .macs
             .flaps
-            .moved(ip, macs, self.settings.moving, now.at);
+            .record_move(ip, macs, self.settings.moving, now.at);
         if !is_held_back
             && is_next_hop
             && self.macs.flaps.until(ip, now.at).is_none()
@@ -119,8 +120,10 @@ impl Mirror {
     /// The source's age threshold for a neighbour in ms, or `LIFE_WITHOUT_AGING_MS` if there is
     /// none.
     fn row_lifetime_ms(&self, ip: IpAddr) -> u64 {
-        let source = self.group.members.source.as_ref();
-        source
+        self.group
+            .members
+            .source
+            .as_ref()
             .and_then(|source| source.age_ms(ip))
             .unwrap_or(LIFE_WITHOUT_AGING_MS)
     }

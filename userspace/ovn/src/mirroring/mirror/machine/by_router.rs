@@ -57,7 +57,7 @@ impl Mirror {
     pub fn macs_by_router(&self, ip: IpAddr) -> impl Iterator<Item = (&Arc<str>, Mac)> {
         self.table
             .rows_for(ip)
-            .filter_map(|(slot, mac)| Some((self.member(slot)?, mac?)))
+            .filter_map(|(slot, mac)| Some((self.port_name(slot)?, mac?)))
     }
 
     /// The timestamp of the source's row for a neighbour, ms since the epoch.
@@ -84,7 +84,7 @@ impl Mirror {
         self.requests
             .waiting(now.at)
             .filter_map(|(key, wait_ms)| {
-                Some((key.ip, Arc::clone(self.member(key.slot)?), wait_ms))
+                Some((key.ip, Arc::clone(self.port_name(key.slot)?), wait_ms))
             })
             .collect()
     }
@@ -93,9 +93,9 @@ impl Mirror {
     /// addresses, keyed by external port.
     #[must_use]
     pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
-        let excess = self.requests.excess();
-        excess
-            .filter_map(|(slot, excess)| Some((Arc::clone(self.member(slot)?), excess)))
+        self.requests
+            .excess()
+            .filter_map(|(slot, excess)| Some((Arc::clone(self.port_name(slot)?), excess)))
             .collect()
     }
 
@@ -111,7 +111,7 @@ impl Mirror {
     }
 
     /// The external port of a member.
-    fn member(&self, slot: Slot) -> Option<&Arc<str>> {
+    fn port_name(&self, slot: Slot) -> Option<&Arc<str>> {
         let member = if self.group.source == Some(slot) {
             self.group.members.source.as_ref()
         } else {

@@ -31,8 +31,10 @@ impl Mirror {
         }
 
         let until = now.at.after(UNSEEN_MS);
-        let shows = |key, write: &RowWrite| self.table.shows(key, write);
-        let committed = self.writer.committed(id, missed, now.at, |_| until, shows);
+        let is_redundant = |key, write: &RowWrite| self.table.is_redundant(key, write);
+        let committed = self
+            .writer
+            .committed(id, missed, now.at, |_| until, is_redundant);
         let Some(committed) = committed else {
             return;
         };
@@ -41,8 +43,8 @@ impl Mirror {
         let mut ips: BTreeSet<IpAddr> = committed.settled.iter().map(|key| key.ip).collect();
         for (key, operation) in &committed.written {
             self.counters.writes.count(operation.reason, 1);
-            if let Some((_, is_written)) = self.pending_copies.get_mut(&key.ip) {
-                *is_written = true;
+            if let Some(pending) = self.pending_copies.get_mut(&key.ip) {
+                pending.is_any_written = true;
             }
             ips.insert(key.ip);
         }
@@ -51,7 +53,7 @@ impl Mirror {
             let view = self.view(*ip, now).ok();
             for key in committed.settled.range(keys_for(*ip)) {
                 if let Some(view) = &view
-                    && (self.group.source != Some(key.slot) || self.writable(*key).is_some())
+                    && (self.group.source != Some(key.slot) || self.writable_router(*key).is_some())
                 {
                     self.evaluate(*key, view);
                 }
@@ -88,7 +90,7 @@ impl Mirror {
     /// Returns whether any copies for `ip` are being held back until OVN creates the requested
     /// rows.
     pub(super) fn has_delayed_copies(&self, ip: IpAddr, now: Now) -> bool {
-        if !self.is_for_all(ip) || self.requests.delay(ip, now.at).is_none() {
+        if !self.is_for_all(ip) || self.requests.copies_delayed_until(ip, now.at).is_none() {
             return false;
         }
         let Ok(view) = self.view(ip, now) else {
@@ -110,9 +112,10 @@ impl Mirror {
         if !is_queued_as_urgent
             && !self.has_delayed_copies(ip, now)
             && !self.writer.is_writing(keys_for(ip))
-            && let Some((seen, true)) = self.pending_copies.remove(&ip)
+            && let Some(pending) = self.pending_copies.remove(&ip)
+            && pending.is_any_written
         {
-            self.counters.latency.record(now.at.since(seen));
+            self.counters.latency.record(now.at.since(pending.seen_at));
         }
     }
 }

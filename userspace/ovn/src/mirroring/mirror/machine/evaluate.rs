@@ -54,7 +54,7 @@ impl Mirror {
         let mut source_binding = binding
             .or_else(binding_from_claim)
             .ok_or(Skip::SourceGone)?;
-        if let Some(decided) = self.macs.decided(ip) {
+        if let Some(decided) = self.macs.decided_at(ip) {
             source_binding.timestamp = source_binding.timestamp.max(now.wall_ms_of(decided));
         }
 
@@ -67,7 +67,7 @@ impl Mirror {
             source_binding,
             has_source_row,
             source_age: source.age_ms(ip),
-            inserts_delayed_until: self.requests.delay(ip, now.at),
+            inserts_delayed_until: self.requests.copies_delayed_until(ip, now.at),
             now,
         })
     }
@@ -85,7 +85,7 @@ impl Mirror {
 
     /// Decides whether to write one row now, given the writes in flight and all backoffs.
     pub(super) fn decide_row(&self, key: Key, view: &View) -> Decision {
-        let Some(follower) = self.writable(key) else {
+        let Some(follower) = self.writable_router(key) else {
             return Decision::Skip(Skip::FollowerGone, None);
         };
         let at = view.now.at;
@@ -130,9 +130,11 @@ impl Mirror {
             (Some(until), Need::Insert) => Some(until).filter(|until| at < *until),
             _ => self.holds.until(key, need, self.settings.correction_ms, at),
         };
-        match held_until
-            .max(delay)
-            .max(self.writer.refused.until(&key, at))
+        let refused_until = self.writer.refused.until(&key, at);
+        match [held_until, delay, refused_until]
+            .into_iter()
+            .flatten()
+            .max()
         {
             Some(until) => Decision::Skip(Skip::HeldBack, Some(until)),
             None => Decision::Write(need),

@@ -18,8 +18,10 @@ impl Mirror {
     /// Probes to known neighbours only increment a counter. They are unicast (`is_probe`), or
     /// broadcast up to OVN 26.03.2.
     pub fn request(&mut self, port: &str, ip: IpAddr, is_probe: bool, now: Now) -> Option<Mac> {
-        let slot = self.table.slot_of(port);
-        let slot = slot.filter(|slot| self.group.followers.contains_key(slot))?;
+        let slot = self
+            .table
+            .slot_of(port)
+            .filter(|slot| self.group.followers.contains_key(slot))?;
         let key = Key { ip, slot };
         let timestamp = self.table.timestamp(key);
         if is_probe || timestamp.is_some_and(|at| now.wall_ms.saturating_sub(at) > PROBE_AFTER_MS) {
@@ -67,8 +69,8 @@ impl Mirror {
     /// that the source lacks a row. In that case the source ignores announcements, so these
     /// followers need the frame itself.
     pub fn contradicted(&self, ip: IpAddr, mac: Mac) -> impl Iterator<Item = &Arc<str>> {
-        let is_ignored = self.table.source_binding(ip).is_none();
-        is_ignored
+        let source_lacks_row = self.table.source_binding(ip).is_none();
+        source_lacks_row
             .then(|| self.table.rows_for(ip))
             .into_iter()
             .flatten()

@@ -34,7 +34,7 @@ impl Mirror {
             .or(before.as_ref().map(|binding| binding.mac))
             .or_else(|| {
                 self.table
-                    .others(ip)
+                    .non_source_macs(ip)
                     .flatten()
                     .find(|mac| Some(*mac) != sender_mac)
             });
@@ -53,9 +53,9 @@ impl Mirror {
         } else if let Some((old, new)) = old.zip(self.macs.follower_mac(ip))
             && old != new
         {
-            self.moved(ip, [old, new], now);
+            self.record_move(ip, old, new, now);
         }
-        if self.macs.decided(ip).is_some() {
+        if self.macs.decided_at(ip).is_some() {
             self.holds.release(ip);
             self.queue.push(ip, Cause::MacChange, Slot::FIRST);
         }
@@ -79,7 +79,7 @@ impl Mirror {
     #[doc(hidden)]
     #[must_use]
     pub fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool {
-        self.macs.probed(ip) == Some(mac)
+        self.macs.probed_mac(ip) == Some(mac)
     }
 
     /// Applies a probe result if the mirror is still waiting for it.
@@ -99,7 +99,7 @@ impl Mirror {
     /// agent, so they must not update rows the way ordinary replies do.
     #[doc(hidden)]
     pub fn note_own_request(&mut self, ip: IpAddr, is_unicast: bool, now: Now) {
-        let is_split = self.macs.is_disputed(ip) && self.macs.probed(ip).is_none();
+        let is_split = self.macs.is_disputed(ip) && self.macs.probed_mac(ip).is_none();
         if !is_unicast || is_split {
             self.macs.expect_replies(ip, now.at);
         }
@@ -150,7 +150,7 @@ impl Mirror {
             // A newer row or claim may stem from a frame on a port that eBPF does not observe.
             if let Some((mac, at)) = observed_macs(ip).max_by_key(|(_, at)| *at)
                 && now.wall_ms_of(at) > timestamp
-                && self.macs.decided(ip).is_none_or(|decided| decided <= at)
+                && self.macs.decided_at(ip).is_none_or(|decided| decided <= at)
                 && !self.macs.rejects(ip, mac)
             {
                 self.mac_event(ip, MacEvent::Claim(mac), now);
@@ -168,7 +168,7 @@ impl Mirror {
 
     /// Returns the router for `key` if the mirror may set the MAC in its row. Followers are always
     /// writable. The source is only writable while an ARP or NDP frame overrides its MAC.
-    pub(super) fn writable(&self, key: Key) -> Option<&Member> {
+    pub(super) fn writable_router(&self, key: Key) -> Option<&Member> {
         if self.group.source == Some(key.slot) {
             let source = self.group.members.source.as_ref();
             if self.macs.source_mac(key.ip).is_some() {
@@ -183,8 +183,9 @@ impl Mirror {
 
     pub(super) fn purge_macs(&mut self, now: Millis) {
         let all_rows_have = |ip, mac| {
-            let mut rows = self.table.rows_for(ip);
-            rows.all(|(slot, row_mac)| row_mac == Some(mac) || !self.group.has(slot))
+            self.table
+                .rows_for(ip)
+                .all(|(slot, row_mac)| row_mac == Some(mac) || !self.group.has(slot))
         };
         self.macs.purge(all_rows_have, now);
     }

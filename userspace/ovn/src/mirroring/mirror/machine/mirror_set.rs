@@ -51,8 +51,9 @@ impl MirrorSet {
                 self.mirrors.insert(Arc::clone(bridge), mirror);
             }
             for port in members.ports() {
-                let entry = self.bridges.entry(Arc::clone(port));
-                entry.or_insert_with(|| Arc::clone(bridge));
+                self.bridges
+                    .entry(Arc::clone(port))
+                    .or_insert_with(|| Arc::clone(bridge));
             }
         }
     }

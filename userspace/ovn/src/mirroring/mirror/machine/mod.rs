@@ -49,6 +49,13 @@ use crate::{
     mirroring::writer::{Wakes, Writer},
 };
 
+/// Progress in copying a new or changed source row to the followers.
+#[derive(Clone, Copy, Debug)]
+struct PendingCopies {
+    seen_at: Millis,
+    is_any_written: bool,
+}
+
 /// Mirrors the bindings of a group's source to its followers.
 ///
 /// ```text
@@ -93,9 +100,8 @@ pub struct Mirror {
     wakes: Wakes<IpAddr>,
     /// Pending timestamp updates for source rows whose neighbour is still used by a follower.
     source_refreshes: BTreeMap<IpAddr, i64>,
-    /// New or changed source rows that may not have reached every follower yet. The value holds
-    /// when the change was seen and whether any copy has been written since.
-    pending_copies: BTreeMap<IpAddr, (Millis, bool)>,
+    /// New or changed source rows that may not have reached every follower yet.
+    pending_copies: BTreeMap<IpAddr, PendingCopies>,
     writer: Writer<Key, RowWrite, Reason>,
     synced: bool,
     ever_synced: bool,
@@ -138,9 +144,9 @@ impl Mirror {
             None
         };
         let timers = [
-            self.wakes.next(),
-            self.writer.next(),
-            self.macs.timers.next(),
+            self.wakes.next_deadline(),
+            self.writer.next_deadline(),
+            self.macs.timers.next_deadline(),
             next_batch,
         ];
         timers.into_iter().flatten().chain([self.compare_at]).min()
@@ -175,13 +181,15 @@ impl Mirror {
             .pending_copies
             .iter()
             .filter(|(ip, _)| !is_idle || self.has_delayed_copies(**ip, now));
+        let (left_out, _limit) = self.left_out();
+
         Status {
             synced: self.synced,
             source: source.map(|source| source.port.to_string()),
             followers: self.group.followers.len(),
             bindings: self.table.source_bindings(),
             most_neighbours: self.admission.max,
-            left_out: self.left_out().0,
+            left_out,
             moving: self.moving(now),
             rows: self.table.len(),
             recipients: self.group.members.recipients,
@@ -197,7 +205,7 @@ impl Mirror {
             },
             in_flight: self.writer.in_flight().count(),
             lag_ms: pending_copies
-                .map(|(_, (seen, _))| now.at.since(*seen))
+                .map(|(_, pending)| now.at.since(pending.seen_at))
                 .max(),
             clock: self.clock,
             counters: self.counters.clone(),

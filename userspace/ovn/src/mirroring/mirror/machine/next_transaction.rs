@@ -190,7 +190,7 @@ impl Mirror {
                     }
                     let key = Key { ip, slot };
                     draft.evaluated += 1;
-                    if self.writable(key).is_some()
+                    if self.writable_router(key).is_some()
                         && let Some(need) = self.due_write(key, &view)
                     {
                         if self.writer.refused.has(&key) {
@@ -216,7 +216,8 @@ impl Mirror {
             return user.into_iter().chain(self.table.next_slot(ip, from)).min();
         }
         let follower = self.group.followers.range(from..).next();
-        let is_next = |&slot: &Slot| slot >= from && self.writable(Key { ip, slot }).is_some();
+        let is_next =
+            |&slot: &Slot| slot >= from && self.writable_router(Key { ip, slot }).is_some();
         self.group
             .source
             .filter(is_next)
@@ -239,18 +240,18 @@ impl Mirror {
     }
 
     fn take_row(&mut self, key: Key, cause: Cause, need: Need, view: &View, draft: &mut Draft) {
-        let Some(follower) = self.writable(key) else {
+        let Some(follower) = self.writable_router(key) else {
             return;
         };
         let binding = self.binding_for(key, view);
         let timestamp = timestamp(&binding, key.ip, follower, &self.group.members, view.now);
-        let Some(write) = RowWrite::of(need, follower, &binding, timestamp) else {
+        let Some(write) = RowWrite::for_need(need, follower, &binding, timestamp) else {
             return;
         };
         let reason = self.reason(key, cause, need, view.now);
         let operation = RowOperation::new(&follower.port, key.ip, write, reason);
         self.holds.record_write(key, reason, view.now.at);
-        self.writer.take(key);
+        self.writer.mark_busy(key);
         draft.urgent |= cause.is_urgent();
         draft.rows.push((key, operation));
     }

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use super::Mirror;
+use super::{Mirror, PendingCopies};
 use crate::{
     base::time::Now,
     mirroring::{
@@ -39,7 +39,7 @@ impl Mirror {
             self.writer.refused.forget(|key| key.slot == *slot);
             self.requests.forget(*slot);
         }
-        if change.source {
+        if change.affects_all_rows {
             self.source_refreshes.clear();
         }
         let source = self.group.members.source.as_ref();
@@ -50,14 +50,14 @@ impl Mirror {
             return;
         }
 
-        if change.source {
+        if change.affects_all_rows {
             self.admit_all(now);
             self.push_all(Cause::Repair, Slot::FIRST);
         }
         if let Some(first) = change.added.iter().min() {
             self.push_all(Cause::Backfill, *first);
         }
-        if let Some(first) = change.aged.iter().min() {
+        if let Some(first) = change.age_changed.iter().min() {
             self.push_all(Cause::Settle, *first);
         }
         for ip in change.nodes {
@@ -91,7 +91,7 @@ impl Mirror {
     }
 
     fn has_followers(&self, ip: IpAddr) -> bool {
-        self.is_for_all(ip) || self.table.others(ip).next().is_some()
+        self.is_for_all(ip) || self.table.non_source_macs(ip).next().is_some()
     }
 
     /// Stores a new or changed `MAC_Binding` row. If its port belongs to the group, also queues any
@@ -105,10 +105,13 @@ impl Mirror {
         let key = Key { ip: row.ip, slot };
         let origin = self
             .writer
-            .observed(key, |write| self.table.shows(key, write));
+            .observed(key, |write| self.table.is_redundant(key, write));
 
         if is_source {
-            self.counters.bad_rows.bad_mac += u64::from(row.mac.is_none());
+            if row.mac.is_none() {
+                self.counters.bad_rows.bad_mac += 1;
+            }
+
             let has_new_timestamp = old_row
                 .as_ref()
                 .is_none_or(|old_row| old_row.timestamp != row.timestamp);
@@ -117,7 +120,7 @@ impl Mirror {
                 && row.timestamp > 0
                 && origin == writer::Origin::Others
             {
-                self.clock = ClockState::of_age(now.wall_ms.saturating_sub(row.timestamp));
+                self.clock = ClockState::from_age(now.wall_ms.saturating_sub(row.timestamp));
             }
             if old_row.map(|old_row| old_row.mac) != row.mac && origin != writer::Origin::Ours {
                 self.macs
@@ -133,7 +136,7 @@ impl Mirror {
 
         self.holds.record_present(key);
         self.writer.refused.release(&key);
-        if let Some(ms) = self.requests.answered(key, now.at) {
+        if let Some(ms) = self.requests.record_answer(key, now.at) {
             self.counters.answer.record(ms);
         }
         if origin == writer::Origin::Early {
@@ -182,7 +185,9 @@ impl Mirror {
         self.admit_all(now);
         for ip in self.mirrored_ips() {
             let mac = self.binding(ip).map(|binding| binding.mac);
-            let cause = if self.mode.is_some() && self.table.others(ip).any(|other| other != mac) {
+            let cause = if self.mode.is_some()
+                && self.table.non_source_macs(ip).any(|other| other != mac)
+            {
                 // A failover during the outage must not wait for other rows.
                 Cause::MacChange
             } else if first {
@@ -223,7 +228,7 @@ impl Mirror {
         }
 
         if before.is_none() {
-            self.requests.source_learnt(ip, now.at);
+            self.requests.record_source_row(ip, now.at);
         }
         let is_new = before
             .as_ref()
@@ -242,7 +247,7 @@ impl Mirror {
                 return;
             }
             Some(before) => {
-                self.moved(ip, [before.mac, source_binding.mac], now);
+                self.record_move(ip, before.mac, source_binding.mac, now);
                 if let Some(until) = self.macs.delay(ip, source_binding.mac, now.at) {
                     self.holds.release(ip);
                     self.wakes.schedule(ip, until);
@@ -252,7 +257,9 @@ impl Mirror {
             }
             // The neighbour moved while the source had no row for it. Followers that still have one
             // will not resolve it again on their own.
-            None if self.queue.requests_go_first && self.table.others(ip).any(is_other_mac) => {
+            None if self.queue.requests_go_first
+                && self.table.non_source_macs(ip).any(is_other_mac) =>
+            {
                 Cause::MacChange
             }
             None => Cause::NewBinding,
@@ -261,7 +268,10 @@ impl Mirror {
         if !self.has_followers(ip) {
             return;
         }
-        self.pending_copies.entry(ip).or_insert((now.at, false));
+        self.pending_copies.entry(ip).or_insert(PendingCopies {
+            seen_at: now.at,
+            is_any_written: false,
+        });
         self.queue.push(ip, cause, Slot::FIRST);
     }
 

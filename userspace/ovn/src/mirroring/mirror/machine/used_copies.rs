@@ -42,8 +42,10 @@ impl Mirror {
             let Some(key) = key.filter(|key| self.lacks_copy(*key, now)) else {
                 continue;
             };
-            let counts = counts.get_or_insert_with(|| self.rows_without_next_hops());
-            let rows = counts.entry(key.slot).or_default();
+            let rows = counts
+                .get_or_insert_with(|| self.rows_without_next_hops())
+                .entry(key.slot)
+                .or_default();
             if *rows < self.admission.max {
                 *rows += 1;
                 admitted.insert(key);

@@ -29,7 +29,7 @@ struct Mover {
     /// Start of the window for `moves_this_minute`.
     minute_start: Millis,
     moves_this_minute: u32,
-    last: Millis,
+    last_move_at: Millis,
     /// A leaky bucket: each MAC change adds [`SETTLED_MS`]. Writes are delayed only if it is over
     /// `BURST` changes ahead.
     rate_used_until: Millis,
@@ -68,24 +68,24 @@ pub(in crate::mirroring::mirror) struct Moves {
 impl Moves {
     /// Records a MAC change, given as `[old, new]`. Returns `true` if this starts a new backoff,
     /// with a duration taken from `wait`. A backoff only delays changes in excess of `BURST`.
-    pub(in crate::mirroring::mirror) fn moved(
+    pub(in crate::mirroring::mirror) fn record_move(
         &mut self,
         ip: IpAddr,
         macs: [Mac; 2],
         wait: Retry,
         now: Millis,
     ) -> bool {
-        let [old_mac, last] = macs;
+        let [old_mac, new_mac] = macs;
         let new = || Mover {
             macs,
             moves: 0,
             minute_start: now,
             moves_this_minute: 0,
-            last: now,
+            last_move_at: now,
             rate_used_until: now,
             backoffs: 0,
             until: now,
-            preferred_mac: last,
+            preferred_mac: new_mac,
             time_by_mac: Vec::new(),
         };
         let mover = self.movers.entry(ip).or_insert_with(new);
@@ -99,9 +99,9 @@ impl Moves {
             }
         }
 
-        mover.add_time(old_mac, now.since(mover.last));
+        mover.add_time(old_mac, now.since(mover.last_move_at));
         mover.macs = macs;
-        mover.last = now;
+        mover.last_move_at = now;
         let used = mover.rate_used_until.since(now).min(BURST * SETTLED_MS);
         mover.rate_used_until = now.after(used + SETTLED_MS);
         mover.moves = mover.moves.saturating_add(1);
@@ -112,7 +112,7 @@ impl Moves {
 
         mover.backoffs = mover.backoffs.saturating_add(1);
         mover.until = now.after(wait.pause(mover.backoffs, 0));
-        mover.preferred_mac = mover.longest().unwrap_or(last);
+        mover.preferred_mac = mover.longest_held_mac().unwrap_or(new_mac);
         true
     }
 
@@ -123,15 +123,15 @@ impl Moves {
     }
 
     /// Returns when `mac` may be copied to followers, or `None` if it may be copied now.
-    pub(in crate::mirroring::mirror) fn holds_back(
+    pub(in crate::mirroring::mirror) fn delayed_until(
         &self,
         ip: IpAddr,
         mac: Mac,
         now: Millis,
     ) -> Option<Millis> {
         let mover = self.movers.get(&ip)?;
-        let until = mover.until.min(mover.last.after(SETTLED_MS));
-        let is_too_fast = mover.rate_used_until.since(mover.last) > BURST * SETTLED_MS;
+        let until = mover.until.min(mover.last_move_at.after(SETTLED_MS));
+        let is_too_fast = mover.rate_used_until.since(mover.last_move_at) > BURST * SETTLED_MS;
         if is_too_fast && now < until && mac != mover.preferred_mac {
             Some(until)
         } else {
@@ -166,14 +166,16 @@ impl Mover {
             *sum = sum.saturating_add(ms);
         } else if self.time_by_mac.len() < MAX_MACS {
             self.time_by_mac.push((mac, ms));
-        } else if let Some(least) = self.time_by_mac.iter_mut().min_by_key(|(_, ms)| *ms)
-            && least.1 < ms
+        } else if let Some((briefest_mac, briefest_ms)) =
+            self.time_by_mac.iter_mut().min_by_key(|(_, ms)| *ms)
+            && *briefest_ms < ms
         {
-            *least = (mac, ms);
+            *briefest_mac = mac;
+            *briefest_ms = ms;
         }
     }
 
-    fn longest(&self) -> Option<Mac> {
+    fn longest_held_mac(&self) -> Option<Mac> {
         self.time_by_mac
             .iter()
             .max_by_key(|(_, ms)| *ms)
@@ -181,7 +183,7 @@ impl Mover {
     }
 
     const fn is_steady(&self, now: Millis) -> bool {
-        now.since(self.last) >= STEADY_MS && now.0 >= self.until.0
+        now.since(self.last_move_at) >= STEADY_MS && now.0 >= self.until.0
     }
 }
 
@@ -209,7 +211,7 @@ mod tests {
         let mut now = Millis(0);
         let mut starts = Vec::new();
         while now.0 < 600_000 {
-            if moves.moved(IP, MACS, Settings::default().moving, now) {
+            if moves.record_move(IP, MACS, Settings::default().moving, now) {
                 starts.push(now.0 / 1_000);
             }
             now = now.after(every_ms);
@@ -226,20 +228,20 @@ mod tests {
 
     #[test]
     fn occasional_moves_do_not_trigger_backoff() {
-        assert_eq!(backoffs(20_000), [0; 0]);
-        assert_eq!(backoffs(61_000), [0; 0]);
+        assert_eq!(backoffs(20_000), Vec::<u64>::new());
+        assert_eq!(backoffs(61_000), Vec::<u64>::new());
     }
 
     #[test]
     fn state_resets_after_one_steady_minute() {
         let mut moves = Moves::default();
         for at in 0..10 {
-            moves.moved(IP, MACS, Settings::default().moving, Millis(at));
+            moves.record_move(IP, MACS, Settings::default().moving, Millis(at));
         }
         assert_eq!(moves.moving(Millis(10)).count(), 1);
         let later = Millis(60_010);
         assert_eq!(moves.moving(later).count(), 0);
-        assert!(!moves.moved(IP, MACS, Settings::default().moving, later));
+        assert!(!moves.record_move(IP, MACS, Settings::default().moving, later));
         moves.purge(later.after(60_000));
         assert!(moves.movers.is_empty());
     }

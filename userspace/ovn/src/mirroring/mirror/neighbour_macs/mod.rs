@@ -105,7 +105,7 @@ impl NeighbourMacs {
 
     /// The MAC to probe for a neighbour, if any. Sets the timer for requesting that probe again.
     pub(super) fn request_probe(&mut self, ip: IpAddr, now: Millis) -> Option<Mac> {
-        let mac = self.probed(ip)?;
+        let mac = self.probed_mac(ip)?;
         self.timers.cancel(ip);
         self.timers.schedule(ip, now.after(REQUEST_MS));
         Some(mac)
@@ -132,13 +132,13 @@ impl NeighbourMacs {
     }
 
     /// Returns when the followers' MAC was set by a frame.
-    pub(super) fn decided(&self, ip: IpAddr) -> Option<Millis> {
+    pub(super) fn decided_at(&self, ip: IpAddr) -> Option<Millis> {
         let (state, since) = self.states.get(&ip)?;
         state.source_mac().map(|_| *since)
     }
 
     /// Returns the MAC currently being probed.
-    pub(super) fn probed(&self, ip: IpAddr) -> Option<Mac> {
+    pub(super) fn probed_mac(&self, ip: IpAddr) -> Option<Mac> {
         match self.state(ip) {
             State::Probing { old, .. } => Some(old),
             _ => None,
@@ -159,7 +159,7 @@ impl NeighbourMacs {
     pub(super) fn delay(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
         match self.state(ip) {
             State::Probing { .. } => Some(now.after(REQUEST_MS)),
-            _ => self.flaps.holds_back(ip, mac, now),
+            _ => self.flaps.delayed_until(ip, mac, now),
         }
     }
 

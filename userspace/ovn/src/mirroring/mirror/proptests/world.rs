@@ -22,7 +22,7 @@ use crate::{
 };
 
 pub(super) const AGE_MS: i64 = 300_000;
-const WALL: i64 = 1_700_000_000_000;
+const START_WALL_MS: i64 = 1_700_000_000_000;
 /// The addresses that steps index into. The first is the next hop, and `fd00::1` appears in two
 /// formats.
 const ADDRESSES: [&str; 5] = ["192.0.2.1", "192.0.2.2", "fd00::1", "FD00:0::1", "fe80::1"];
@@ -79,7 +79,7 @@ pub(super) struct World {
     pub(super) server: Server,
     pub(super) settings: Settings,
     pub(super) now: Now,
-    routers: [bool; 4],
+    router_exists: [bool; 4],
     source: usize,
     node_ips: BTreeSet<usize>,
     mode: Mode,
@@ -135,9 +135,9 @@ impl World {
             settings,
             now: Now {
                 at: Millis(1_000_000),
-                wall_ms: WALL,
+                wall_ms: START_WALL_MS,
             },
-            routers: [true, true, true, false],
+            router_exists: [true, true, true, false],
             source: 0,
             node_ips: BTreeSet::new(),
             mode: Mode {
@@ -163,10 +163,10 @@ impl World {
             datapath: datapath(router),
             age: AgeThreshold::from_option(Some(&"300".into())),
         };
-        let routers = (0..4).filter(|router| self.routers[*router] && *router != self.source);
+        let routers = (0..4).filter(|router| self.router_exists[*router] && *router != self.source);
         let node_ips = self.node_ips.iter();
         GroupMembers {
-            source: self.routers[self.source].then(|| member(self.source)),
+            source: self.router_exists[self.source].then(|| member(self.source)),
             followers: routers.map(member).collect(),
             on_link: with_next_hops(&ADDRESSES[..1]),
             node_ips: Arc::new(
@@ -210,7 +210,7 @@ impl World {
                 address,
                 mac: number,
             } => {
-                if self.routers[self.source] {
+                if self.router_exists[self.source] {
                     let mac = mac(number);
                     self.server.put(
                         &source,
@@ -233,7 +233,7 @@ impl World {
                 mac: number,
                 age_ms,
             } => {
-                if self.routers[router] && router != self.source {
+                if self.router_exists[router] && router != self.source {
                     let timestamp = wall - i64::from(age_ms);
                     self.server.put(
                         &port(router),
@@ -253,7 +253,7 @@ impl World {
             }
             Step::Router { router } => self.toggle(router),
             Step::Designate { router } => {
-                if self.routers[router] {
+                if self.router_exists[router] {
                     self.source = router;
                     self.regroup();
                 }
@@ -328,8 +328,8 @@ impl World {
         if router == self.source {
             return;
         }
-        self.routers[router] = !self.routers[router];
-        if self.routers[router] {
+        self.router_exists[router] = !self.router_exists[router];
+        if self.router_exists[router] {
             self.server.datapaths.insert(datapath(router));
             // The driver only adds a router to the group after seeing all of its rows.
             while self.read() {}

@@ -120,7 +120,10 @@ impl StaticBindings {
 
         let mut has_backoff_ended = false;
         for port in self.ports.by_id.values_mut() {
-            has_backoff_ended |= port.backoff_until.take_if(|until| *until <= now).is_some();
+            if port.backoff_until.is_some_and(|until| until <= now) {
+                port.backoff_until = None;
+                has_backoff_ended = true;
+            }
         }
         if has_backoff_ended {
             self.ready.append(&mut self.all_ips());
@@ -137,8 +140,10 @@ impl StaticBindings {
 
     /// The end of a row's backoff, if it was refused or another client keeps changing it.
     fn held_until(&self, key: Key, now: Millis) -> Option<Millis> {
-        let refused = self.writer.refused.until(&key, now);
-        refused.max(self.contests.until(&key, now))
+        self.writer
+            .refused
+            .until(&key, now)
+            .max(self.contests.until(&key, now))
     }
 
     /// Adds the writes for `ip` on every port, stopping when the draft is full.
@@ -156,8 +161,9 @@ impl StaticBindings {
             let Some(role) = &port.role else {
                 continue;
             };
-            let node = nodes.entry(role.bridge.as_deref());
-            let node = *node.or_insert_with(|| self.wanted_at(role, ip));
+            let node = *nodes
+                .entry(role.bridge.as_deref())
+                .or_insert_with(|| self.wanted_at(role, ip));
             let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
             let port_rows = port_rows
                 .iter()
@@ -247,7 +253,9 @@ impl StaticBindings {
                 });
             }
             let operation = RowOperation::new(&port.name, key.ip, write, reason);
-            draft.rows += usize::from(!write.makes_room(reason));
+            if !write.makes_room(reason) {
+                draft.rows += 1;
+            }
             draft.operations.push((key, operation));
         }
     }

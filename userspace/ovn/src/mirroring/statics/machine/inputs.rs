@@ -14,7 +14,7 @@ use crate::{
     mirroring::{
         statics::{
             Owner, StaticRow, Target, Treatment, WantedBindings,
-            keep_or_delete::{Known, shows},
+            keep_or_delete::{Known, is_applied},
             known_ports::{Key, Port, PortId},
             static_settings::Mode,
             wanted::BridgeBindings,
@@ -130,14 +130,14 @@ impl StaticBindings {
             // The port may just have lost its last row.
             let port = self.ports.intern(&row.port);
             self.unreadable.insert(row.uuid, port);
-            self.count(port, None);
+            self.increment_counts(port, None);
             return;
         };
 
         let before = self.port_and_owner(row.uuid);
         let moved_from = self.table.put(port, ip, row.into());
         let key = Key { port, ip };
-        self.count(port, self.counted_owner(ip, row.owner));
+        self.increment_counts(port, self.counted_owner(ip, row.owner));
         if let Some((port, owner)) = before {
             self.decrement_counts(port, owner);
         }
@@ -163,7 +163,7 @@ impl StaticBindings {
         }
         let owner = Owner::Earlier;
         self.table.put(port, ip, Known { uuid, mac, owner });
-        self.count(port, Some(owner));
+        self.increment_counts(port, Some(owner));
         self.decrement_counts(port, Some(Owner::Foreign));
         if self.synced {
             self.requeue(Key { port, ip });
@@ -233,7 +233,7 @@ impl StaticBindings {
         }
         let origin = self
             .writer
-            .observed(key, |write| shows(&self.table, key, write));
+            .observed(key, |write| is_applied(&self.table, key, write));
         match origin {
             Origin::Early => return,
             Origin::Ours => return self.after_write(key, now),
@@ -319,10 +319,10 @@ impl StaticBindings {
         if self.may_bind(ip) { Some(owner) } else { None }
     }
 
-    fn count(&mut self, port: PortId, owner: Option<Owner>) {
+    fn increment_counts(&mut self, port: PortId, owner: Option<Owner>) {
         if let Some(port) = self.ports.by_id.get_mut(&port) {
             port.rows += 1;
-            if let Some(count) = port.rows_of(owner) {
+            if let Some(count) = port.counter_for(owner) {
                 *count += 1;
             }
         }
@@ -331,7 +331,7 @@ impl StaticBindings {
     fn decrement_counts(&mut self, id: PortId, owner: Option<Owner>) {
         if let Some(port) = self.ports.by_id.get_mut(&id) {
             port.rows = port.rows.saturating_sub(1);
-            if let Some(count) = port.rows_of(owner) {
+            if let Some(count) = port.counter_for(owner) {
                 *count = count.saturating_sub(1);
             }
         }

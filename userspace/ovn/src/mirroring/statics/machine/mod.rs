@@ -114,8 +114,8 @@ impl StaticBindings {
         [
             next_batch,
             self.window_end(),
-            self.wakes.next(),
-            self.writer.next(),
+            self.wakes.next_deadline(),
+            self.writer.next_deadline(),
             port_backoffs.min(),
         ]
         .into_iter()
@@ -254,7 +254,9 @@ impl StaticBindings {
                 *targets.entry(treatment).or_default() += 1;
                 ours += port.ours;
             }
-            barred_ports += usize::from(port.backoff_until.is_some_and(|until| now < until));
+            if port.backoff_until.is_some_and(|until| now < until) {
+                barred_ports += 1;
+            }
         }
         Status {
             synced: self.synced,

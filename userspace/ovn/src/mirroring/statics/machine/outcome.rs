@@ -9,7 +9,7 @@ use crate::{
     mirroring::{
         statics::{
             Owner, RowWrite,
-            keep_or_delete::shows,
+            keep_or_delete::is_applied,
             known_ports::{Key, PortId},
         },
         writer::{BatchId, Failure, FailureKind, RowChange as _},
@@ -31,20 +31,26 @@ impl StaticBindings {
                 self.remove(row, now);
             }
         }
+
         let until = |rows: usize| {
-            let rows = u64::try_from(rows).unwrap_or(u64::MAX);
-            let extra_ms = rows.saturating_mul(UNSEEN_MS_PER_ROW);
+            let extra_ms = u64::try_from(rows)
+                .unwrap_or(u64::MAX)
+                .saturating_mul(UNSEEN_MS_PER_ROW);
             now.after(self.settings.unseen_ms.saturating_add(extra_ms))
         };
-        let shows = |key, write: &RowWrite| shows(&self.table, key, write);
-        let Some(committed) = self.writer.committed(id, missed, now, until, shows) else {
+        let is_applied = |key, write: &RowWrite| is_applied(&self.table, key, write);
+        let Some(committed) = self.writer.committed(id, missed, now, until, is_applied) else {
             return;
         };
+
         self.counters.transactions += 1;
-        self.counters.urgent_transactions += u64::from(committed.urgent);
+        if committed.urgent {
+            self.counters.urgent_transactions += 1;
+        }
         for (key, operation) in committed.written {
-            let counters = &mut self.counters;
-            counters.writes.count(operation.write, operation.reason);
+            self.counters
+                .writes
+                .count(operation.write, operation.reason);
             if let RowWrite::Insert { .. } = operation.write
                 && let Some(port) = self.ports.by_id.get_mut(&key.port)
             {

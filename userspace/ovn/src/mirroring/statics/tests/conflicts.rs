@@ -121,6 +121,7 @@ fn only_node_addresses_on_local_subnets_are_bound() {
     assert_eq!(format_bindings(&bindings), wanted);
     assert_eq!(bindings.rows(), 3);
     assert_eq!(warnings, BTreeSet::new());
+
     // Addresses without a static row can only reach followers through the mirror.
     let with_rows = [
         "172.18.0.3",
@@ -130,6 +131,7 @@ fn only_node_addresses_on_local_subnets_are_bound() {
         "fd00::4",
     ];
     assert_eq!(bindings.not_mirrored(Strategy::Static), ips(&with_rows));
+
     // Without static bindings, only the local node's addresses are excluded.
     assert_eq!(bindings.not_mirrored(Strategy::Asked), bindings.own);
 }
@@ -365,6 +367,7 @@ fn local_node_is_identified_by_chassis_then_name() {
         .unwrap()
     };
     let by_name = plan(&without_chassis, Some("node-1"));
+
     // An address that the local node reports but its routers lack is treated as a conflict, rather
     // than taken from the other node.
     assert_eq!(
@@ -375,12 +378,14 @@ fn local_node_is_identified_by_chassis_then_name() {
     assert_eq!(kinds.collect::<Vec<_>>(), ["conflict"]);
     let unknown = plan(&without_chassis, Some("node-9"));
     assert!(unknown.warnings.contains(&Warning::OwnNodeUnknown));
+
     // The local addresses on the bridge can still be derived from the routers.
     let bound = format_bindings(&unknown.bridges["breth0"]);
     assert!(
         !bound.iter().any(|line| line.starts_with("172.18.0.3 ")),
         "{bound:?}"
     );
+
     // The chassis takes precedence over another node's name.
     let with_chassis = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_B)))]);
     let chassis = plan(&with_chassis, Some("node-2"));
@@ -432,6 +437,7 @@ fn uplink_addresses_come_from_matching_uplink_states() {
         node: "node-4".into(),
     };
     assert_eq!(wanted.warnings, BTreeSet::from([next_hop_claim]));
+
     // The routers' masquerade addresses are not included.
     let with_rows = ips(&["10.9.0.3", "10.9.0.4"]);
     assert_eq!(

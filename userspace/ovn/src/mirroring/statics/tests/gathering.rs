@@ -17,7 +17,7 @@ fn new_node_is_written_in_one_transaction_after_one_second() {
         binding(OTHER_IP, MAC_B),
         binding("fd00::5", MAC_B),
     ])));
-    assert!(harness.take().is_none());
+    assert!(harness.take_batch().is_none());
     assert_eq!(
         harness.machine.next_deadline(),
         Some(harness.now.after(1_000))
@@ -35,7 +35,7 @@ fn new_node_is_written_in_one_transaction_after_one_second() {
     }
     harness.run(100_000);
     assert_eq!(harness.server.transactions, 1);
-    assert!(harness.machine.is_idle() && harness.due().is_empty());
+    assert!(harness.machine.is_idle() && harness.recomputed_writes().is_empty());
 }
 
 #[test]
@@ -77,10 +77,10 @@ fn change_during_transaction_waits_for_next_window() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_B)])));
     harness.now = harness.now.after(1_000);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
     harness.now = harness.now.after(500);
-    assert!(harness.take().is_none());
+    assert!(harness.take_batch().is_none());
     harness.server.transact(&batch);
     harness.exchange();
     assert_eq!(harness.mac("rtoe-GR_blue", NODE_IP), Some(MAC_B));
@@ -145,11 +145,11 @@ fn large_change_is_sent_in_sequential_chunks() {
     harness.set_wanted(Some(wanted_bindings(ips)));
     harness.machine.synced(harness.now);
     harness.now = harness.now.after(1_000);
-    let first = harness.take().unwrap();
+    let first = harness.take_batch().unwrap();
     assert_eq!(first.operations.len(), 7);
     assert_eq!(first.guards.len(), 2);
     assert!(
-        harness.take().is_none(),
+        harness.take_batch().is_none(),
         "the first chunk is still in flight"
     );
     harness.server.transact(&first);
@@ -158,7 +158,7 @@ fn large_change_is_sent_in_sequential_chunks() {
         (harness.server.transactions, harness.server.written),
         (3, 20)
     );
-    assert!(harness.machine.is_idle() && harness.due().is_empty());
+    assert!(harness.machine.is_idle() && harness.recomputed_writes().is_empty());
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn early_commit_reply_does_not_duplicate_writes() {
     let mut harness = Harness::settled(wanted_bindings([]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
     harness.now = harness.now.after(1_000);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
     let outcome = harness.server.outbox.pop_back().unwrap();
     harness.server.outbox.push_front(outcome);
@@ -122,7 +122,7 @@ fn early_commit_reply_does_not_duplicate_writes() {
     ])));
     harness.now = harness.now.after(2_000);
     assert!(
-        harness.take().is_none(),
+        harness.take_batch().is_none(),
         "must wait for the monitor to report the previous transaction"
     );
     harness.run(0);
@@ -138,7 +138,7 @@ fn late_notification_of_own_write_is_not_contention() {
     for mac in [MAC_B, MAC_A, MAC_B, MAC_A] {
         harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, mac)])));
         harness.now = harness.now.after(1_000);
-        let batch = harness.take().unwrap();
+        let batch = harness.take_batch().unwrap();
         harness.server.transact(&batch);
         let outcome = harness.server.outbox.pop_back().unwrap();
         harness.server.outbox.push_front(outcome);
@@ -158,9 +158,10 @@ fn unreported_commit_is_retried_after_timeout() {
     let mut harness = Harness::settled(wanted_bindings([]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
     harness.now = harness.now.after(1_000);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
     let outcome = harness.server.outbox.pop_back().unwrap();
+
     // The rows are deleted before the monitor can report them.
     harness.server.outbox.clear();
     harness.server.rows.clear();
@@ -177,11 +178,11 @@ fn reconnect_writes_only_missing_rows() {
     let mut harness = Harness::settled(wanted_bindings([]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
     harness.now = harness.now.after(1_000);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
     harness.server.outbox.pop_back();
     harness.machine.disconnected();
-    assert!(harness.take().is_none());
+    assert!(harness.take_batch().is_none());
     assert_eq!(harness.machine.next_deadline(), None);
     harness.set_wanted(Some(wanted_bindings([
         binding(NODE_IP, MAC_A),
@@ -205,6 +206,7 @@ fn deduplication_keeps_row_with_correct_mac() {
     harness.run(2_000);
     assert_eq!(harness.server.find(BLUE, "FD00:0::4"), None);
     assert_eq!(harness.server.find(BLUE, "fd00::4"), Some(correct_row));
+
     // If only the non-canonical row has the correct MAC, it is kept and nothing is inserted.
     let mut harness = Harness::new(Settings::default());
     harness.retarget(vec![target(BLUE, Treatment::Follower)]);
@@ -243,7 +245,7 @@ fn foreign_row_is_kept_and_reported_if_mac_differs() {
 fn row_taken_over_during_deletion_stays_tracked() {
     let mut harness = Harness::settled(wanted_bindings([binding(NODE_IP, MAC_A)]));
     harness.set_mode(Mode::Withdraw);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     let row = harness
         .server
         .put_as(Owner::Foreign, BLUE, NODE_IP, Some(MAC_A), true);
@@ -332,7 +334,7 @@ fn duplicate_index_error_identifies_offending_row() {
         binding(OTHER_IP, MAC_A),
     ])));
     harness.now = harness.now.after(1_000);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     let details = "Transaction causes multiple rows in \"Static_MAC_Binding\" table to have \
         identical values (rtoe-GR_green and \"172.18.0.5\") for index on columns";
     let [position] = batch.blame(details).try_into().unwrap();

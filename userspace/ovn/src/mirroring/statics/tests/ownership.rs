@@ -1,5 +1,5 @@
 //! Table-driven tests for how a row is handled depending on its owner, port and address, and on the
-//! mode. Each table has one line per port and one column per address. A cell reading `right` means
+//! mode. Each table has one line per port and one column per address. A cell reading `fixed` means
 //! that the MAC was corrected.
 
 use std::collections::BTreeSet;
@@ -18,8 +18,8 @@ use crate::{
 /// The ports, each with its label in the tables below.
 const PORTS: [(&str, &str, Addresses); 9] = [
     ("follower", "rtoe-GR_blue_node-1", ON_DEFAULT),
-    ("source of default", "rtoe-GR_node-1", ON_DEFAULT),
-    ("source of uplink", "rtoe-GR_amber_node-1", ON_UPLINK),
+    ("default source", "rtoe-GR_node-1", ON_DEFAULT),
+    ("uplink source", "rtoe-GR_amber_node-1", ON_UPLINK),
     ("uplink follower", "rtoe-GR_navy_node-1", ON_UPLINK),
     ("held", "rtoe-GR_held_node-1", ON_DEFAULT),
     ("leaving", "rtoe-GR_vlan_node-1", ON_DEFAULT),
@@ -50,12 +50,12 @@ const ON_UPLINK: Addresses = [
 ];
 
 const GATE_ON: &str = "
-    port              | node  no row | former node | masquerade former | another
-    follower          | right insert | delete      | leave      leave  | delete
-    source of default | delete  -    | delete      | leave      leave  | delete
-    source of uplink  | right   -    | delete      | leave      leave  | delete
-    uplink follower   | right insert | delete      | leave      leave  | delete
-    held              | right   -    | delete      | leave      leave  | delete
+    port              | node  no row | former node | masquerade former | unrelated
+    follower          | fixed insert | delete      | leave      leave  | delete
+    default source    | delete  -    | delete      | leave      leave  | delete
+    uplink source     | fixed   -    | delete      | leave      leave  | delete
+    uplink follower   | fixed insert | delete      | leave      leave  | delete
+    held              | fixed   -    | delete      | leave      leave  | delete
     leaving           | delete  -    | delete      | leave      leave  | delete
     gone              | delete  -    | delete      | leave      leave  | delete
     other chassis     | leave   -    | leave       | leave      leave  | leave
@@ -63,10 +63,10 @@ const GATE_ON: &str = "
 
 /// Expected results before the inventory is loaded or after it is lost.
 const NODES_UNKNOWN: &str = "
-    port              | node  no row | former node | masquerade former | another
+    port              | node  no row | former node | masquerade former | unrelated
     follower          | leave   -    | leave       | leave      leave  | leave
-    source of default | leave   -    | leave       | leave      leave  | leave
-    source of uplink  | leave   -    | leave       | leave      leave  | leave
+    default source    | leave   -    | leave       | leave      leave  | leave
+    uplink source     | leave   -    | leave       | leave      leave  | leave
     uplink follower   | leave   -    | leave       | leave      leave  | leave
     held              | leave   -    | leave       | leave      leave  | leave
     leaving           | delete  -    | delete      | leave      leave  | delete
@@ -76,12 +76,12 @@ const NODES_UNKNOWN: &str = "
 
 /// Expected results for `Mode::Retain`, while the mirror writes its own rows.
 const RETAINED: &str = "
-    port              | node  no row | former node | masquerade former | another
-    follower          | right   -    | delete      | leave      leave  | delete
-    source of default | delete  -    | delete      | leave      leave  | delete
-    source of uplink  | right   -    | delete      | leave      leave  | delete
-    uplink follower   | right   -    | delete      | leave      leave  | delete
-    held              | right   -    | delete      | leave      leave  | delete
+    port              | node  no row | former node | masquerade former | unrelated
+    follower          | fixed   -    | delete      | leave      leave  | delete
+    default source    | delete  -    | delete      | leave      leave  | delete
+    uplink source     | fixed   -    | delete      | leave      leave  | delete
+    uplink follower   | fixed   -    | delete      | leave      leave  | delete
+    held              | fixed   -    | delete      | leave      leave  | delete
     leaving           | delete  -    | delete      | leave      leave  | delete
     gone              | delete  -    | delete      | leave      leave  | delete
     other chassis     | leave   -    | leave       | leave      leave  | leave
@@ -90,10 +90,10 @@ const RETAINED: &str = "
 /// Expected results when the gate is off, during cleanup, or when there are too many rows. They do
 /// not depend on the inventory.
 const WITHDRAWN: &str = "
-    port              | node  no row | former node | masquerade former | another
+    port              | node  no row | former node | masquerade former | unrelated
     follower          | delete  -    | delete      | leave      leave  | delete
-    source of default | delete  -    | delete      | leave      leave  | delete
-    source of uplink  | delete  -    | delete      | leave      leave  | delete
+    default source    | delete  -    | delete      | leave      leave  | delete
+    uplink source     | delete  -    | delete      | leave      leave  | delete
     uplink follower   | delete  -    | delete      | leave      leave  | delete
     held              | delete  -    | delete      | leave      leave  | delete
     leaving           | delete  -    | delete      | leave      leave  | delete
@@ -199,13 +199,13 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     harness.machine.synced(harness.now);
     harness.run(60_000);
     assert!(harness.machine.is_idle());
-    assert_eq!(harness.due(), []);
+    assert_eq!(harness.recomputed_writes(), []);
 
     let action_for = |port: &str, address: &str, column: usize| match harness.mac(port, address) {
         None if without_row(column) => "-",
         None => "delete",
         Some(MAC_A) if without_row(column) => "insert",
-        Some(MAC_A) => "right",
+        Some(MAC_A) => "fixed",
         Some(_) => "leave",
     };
     let mut table = String::new();
@@ -257,7 +257,7 @@ fn foreign_rows_are_never_modified() {
         for inventory in [Some(&inventory), None] {
             let table = outcome(Owner::Foreign, mode, inventory);
             assert!(
-                !table.contains("delete") && !table.contains("right"),
+                !table.contains("delete") && !table.contains("fixed"),
                 "{table}"
             );
         }

@@ -123,8 +123,9 @@ impl Server {
     }
 
     fn is_ours(&self, uuid: Uuid) -> bool {
-        let row = self.rows.get(&uuid);
-        row.is_some_and(|(row, _)| row.owner != Owner::Foreign)
+        self.rows
+            .get(&uuid)
+            .is_some_and(|(row, _)| row.owner != Owner::Foreign)
     }
 
     fn refusal(&mut self, batch: &Batch) -> Option<Failure> {
@@ -132,6 +133,7 @@ impl Server {
         if let Some(kind) = self.refuse.take() {
             return failure(kind, Vec::new());
         }
+
         let failed_guard = batch
             .guards
             .iter()
@@ -146,6 +148,7 @@ impl Server {
         if let Some(position) = failed_guard {
             return failure(FailureKind::GuardFailed, faulty_positions(position));
         }
+
         let is_deleted = |uuid| {
             let mut writes = batch.operations.iter().map(|operation| operation.write);
             self.is_ours(uuid) && writes.any(|write| write == RowWrite::Delete { uuid })
@@ -177,7 +180,9 @@ impl Server {
                 RowWrite::Delete { uuid } => self.is_ours(uuid) && self.delete(uuid),
             };
             if found {
-                self.written += usize::from(!operation.write.makes_room(operation.reason));
+                if !operation.write.makes_room(operation.reason) {
+                    self.written += 1;
+                }
             } else {
                 missed.push(position);
             }

@@ -70,6 +70,7 @@ fn uplink_has_its_own_source() {
 #[test]
 fn router_with_incomplete_ovs_state_is_held() {
     let [default, blue] = two_networks();
+
     // The OpenFlow port number is unassigned, as during an ovs-vswitchd restart.
     let unnumbered = Node::new(&[
         default.clone(),
@@ -82,6 +83,7 @@ fn router_with_incomplete_ovs_state_is_held() {
         treatments(&unnumbered.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
+
     // None of the routers has a port number.
     let restarting = Node::new(&[
         Network {
@@ -97,6 +99,7 @@ fn router_with_incomplete_ovs_state_is_held() {
         treatments(&restarting.rows(), &[]),
         ["blue_node-1 breth0 Held", "node-1 breth0 DefaultSource"]
     );
+
     // The bridge mapping is missing.
     let unmapped = Node::new(&[
         default.clone(),
@@ -106,6 +109,7 @@ fn router_with_incomplete_ovs_state_is_held() {
         },
     ]);
     assert_eq!(treatments(&unmapped.rows(), &[])[0], "blue_node-1 - Held");
+
     // The patch port is missing.
     let mut unpatched = Node::new(std::slice::from_ref(&default));
     let localnet = unpatched.localnet("breth0_blue_node-1", "physnet", 0);
@@ -114,6 +118,7 @@ fn router_with_incomplete_ovs_state_is_held() {
         treatments(&unpatched.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
+
     // The uplink is missing.
     let mut no_uplink = Node::default();
     no_uplink.map("physnet", "breth0");
@@ -125,6 +130,7 @@ fn router_with_incomplete_ovs_state_is_held() {
         treatments(&no_uplink.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
+
     // Only the default router lacks a port number. The follower itself is fine.
     let no_default_port = Node::new(&[
         Network {
@@ -172,6 +178,7 @@ fn recreated_router_waits_for_new_datapath() {
     rows.datapath_bindings.insert(datapath, datapath_for(blue));
     assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
     assert!(has_datapath(&rows));
+
     // Recreate the router under the same name. The southbound port still belongs to the old one.
     let row = rows.routers.remove(&blue).unwrap();
     let recreated = crate::fixtures::uuid(0xb1e);
@@ -181,6 +188,7 @@ fn recreated_router_waits_for_new_datapath() {
     rows.datapath_bindings
         .insert(datapath, datapath_for(recreated));
     assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
+
     // A datapath without a router reference does not imply that the router was recreated.
     rows.datapath_bindings
         .insert(datapath, DatapathBinding { router: None });

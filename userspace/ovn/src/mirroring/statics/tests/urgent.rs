@@ -22,7 +22,7 @@ fn urgent_deletion_bypasses_batching_window() {
             .put("rtoe-GR_blue", "169.254.0.4", Some(MAC_A), true);
         harness.exchange();
         harness.set_treatment("rtoe-GR_blue", treatment);
-        let batch = harness.take().unwrap();
+        let batch = harness.take_batch().unwrap();
         assert_eq!(batch.guards, []);
         assert_eq!(batch.operations.len(), 2);
         for operation in &batch.operations {
@@ -60,18 +60,19 @@ fn urgent_deletion_does_not_wait_for_in_flight_transaction() {
         binding("172.18.0.5", MAC_B),
     ])));
     harness.now = harness.now.after(1_000);
-    let in_flight = harness.take().unwrap();
+    let in_flight = harness.take_batch().unwrap();
     harness.set_treatment("rtoe-GR_blue", Treatment::Gone);
-    let urgent = harness.take().unwrap();
+    let urgent = harness.take_batch().unwrap();
     assert_eq!(urgent.operations.len(), 1);
-    assert!(harness.take().is_none());
+    assert!(harness.take_batch().is_none());
     harness.server.transact(&urgent);
+
     // The guard for the deleted port fails, so only the other follower ends up with the row.
     harness.server.transact(&in_flight);
     harness.run(0);
     assert_eq!(harness.mac("rtoe-GR_blue", "172.18.0.5"), None);
     assert_eq!(harness.mac("rtoe-GR_green", "172.18.0.5"), Some(MAC_B));
-    assert_eq!(harness.due(), []);
+    assert_eq!(harness.recomputed_writes(), []);
 }
 
 #[test]
@@ -79,7 +80,7 @@ fn row_racing_with_port_removal_is_deleted_once_seen() {
     let mut harness = Harness::settled(wanted_bindings([]));
     harness.set_wanted(Some(wanted_bindings([binding(NODE_IP, MAC_A)])));
     harness.now = harness.now.after(1_000);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.server.transact(&batch);
     harness.set_treatment("rtoe-GR_blue", Treatment::Gone);
     assert!(harness.machine.remembered().contains("rtoe-GR_blue"));
@@ -110,6 +111,7 @@ fn deleted_port_is_unmanaged_after_cleanup() {
         remembered.iter().map(|port| &**port).collect::<Vec<_>>(),
         ["rtoe-GR_green"]
     );
+
     // The port reappears on another chassis, where a different agent writes to it.
     harness
         .server

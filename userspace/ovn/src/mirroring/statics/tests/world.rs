@@ -93,7 +93,7 @@ impl Harness {
     pub(in crate::mirroring::statics) fn settled(wanted: WantedBindings) -> Self {
         let mut harness = Self::with_two_followers(wanted);
         harness.run(10_000);
-        assert_eq!(harness.due(), []);
+        assert_eq!(harness.recomputed_writes(), []);
         harness.server.transactions = 0;
         harness.server.written = 0;
         harness
@@ -147,7 +147,7 @@ impl Harness {
         true
     }
 
-    pub(in crate::mirroring::statics) fn take(&mut self) -> Option<Batch> {
+    pub(in crate::mirroring::statics) fn take_batch(&mut self) -> Option<Batch> {
         self.machine.take_batch(self.now)
     }
 
@@ -155,7 +155,7 @@ impl Harness {
     pub(in crate::mirroring::statics) fn exchange(&mut self) {
         loop {
             while self.read() {}
-            let Some(batch) = self.take() else {
+            let Some(batch) = self.take_batch() else {
                 return;
             };
             self.server.transact(&batch);
@@ -175,7 +175,7 @@ impl Harness {
     }
 
     /// Returns the writes that a full recomputation would produce.
-    pub(in crate::mirroring::statics) fn due(&self) -> Vec<RowOperation> {
+    pub(in crate::mirroring::statics) fn recomputed_writes(&self) -> Vec<RowOperation> {
         recompute(
             self.server.rows.values().map(|(row, _)| row),
             &self.targets,
@@ -187,6 +187,7 @@ impl Harness {
 
     pub(in crate::mirroring::statics) fn mac(&self, port: &str, address: &str) -> Option<Mac> {
         let uuid = self.server.find(port, address)?;
-        self.server.rows[&uuid].0.mac
+        let (row, _) = &self.server.rows[&uuid];
+        row.mac
     }
 }

@@ -48,8 +48,8 @@ fn on_dpu(address: Option<&str>) -> Dpu {
 #[test]
 fn the_flows_of_a_dpu_are_as_they_were_reviewed() {
     let sets = [
-        ("overlay_on", on(), Install::Overlay),
-        ("complete_on", on(), Install::Complete),
+        ("overlay_on", steering_on(), Install::Overlay),
+        ("complete_on", steering_on(), Install::Complete),
         ("complete_off", Gates::default(), Install::Complete),
     ];
     for (set, gates, install) in sets {
@@ -111,7 +111,7 @@ fn annotated_address_overrides_ovn_address() {
 fn static_fdb_entry_must_point_to_representor() {
     let topology = topology(&node(0), &on_dpu(None));
     let group = topology.group("breth0").unwrap();
-    let plan = plan(group, on(), Install::Overlay);
+    let plan = plan(group, steering_on(), Install::Overlay);
     let wanted = plan.static_fdb.clone().unwrap();
     assert_eq!(&*wanted.port, "pf0hpf");
     let Port::Number(ofport) = wanted.leads_to else {
@@ -141,6 +141,7 @@ fn bridge_without_representor_is_skipped_with_reason() {
     let reason = bridge.reason.to_string();
     assert!(reason.contains("eth0: physical port 0"), "{reason}");
     assert!(reason.contains("--host-representor"), "{reason}");
+
     let mut unnumbered = bare_node;
     unnumbered.port("breth0", "pf0hpf", "", number(-1), &[]);
     let result = topology(&unnumbered, &on_dpu(None));
@@ -169,13 +170,13 @@ fn uplink_configured_as_representor_is_reported() {
         let reason = topology
             .skipped
             .into_iter()
-            .filter(|skipped| &*skipped.object == "breth0")
-            .next()
+            .find(|skipped| &*skipped.object == "breth0")
             .unwrap()
             .reason;
         assert!(matches!(reason, SkipReason::NoUplink(_)), "{reason:?}");
         reason.to_string()
     };
+
     let node_with_uplink = |uplink: &str, ids: &[(&str, &str)]| {
         let mut node = Node::default();
         node.bridge("breth0", uplink, ids);
@@ -185,6 +186,7 @@ fn uplink_configured_as_representor_is_reported() {
         node.port("breth0", "pf0hpf", "", number(REPRESENTOR), &[]);
         node
     };
+
     let message = reason(&node_with_uplink("ens3", &[]), "ens3");
     let expected = "it has no uplink beside ens3, pf0hpf, which lead to the host: ";
     assert!(message.starts_with(expected), "{message}");
@@ -204,6 +206,7 @@ fn non_dpu_node_ignores_representors() {
     let group = expected.groups.first_mut().unwrap();
     assert_eq!(group.host, HostEndpoint::Local);
     node.port("breth0", "pf0hpf", "", number(REPRESENTOR), &[]);
+
     // Without a DPU, the representor is an ordinary port.
     group.other_ports = vec!["pf0hpf".into()];
     assert_eq!(node.topology(), expected);

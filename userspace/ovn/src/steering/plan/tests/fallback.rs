@@ -17,7 +17,7 @@ fn managers() -> [ManagerSigns; 3] {
 }
 
 fn steering(localnets: &[i64]) -> BridgePlan {
-    plan(&group(|_| {}, localnets), on(), Install::Overlay)
+    plan(&group(|_| {}, localnets), steering_on(), Install::Overlay)
 }
 
 /// The distinct actions of the flows with this table and priority.

@@ -86,8 +86,8 @@ fn render_cases(gates: Gates, install: Install, vlan: i64) -> (String, String) {
 #[test]
 fn each_set_of_flows_is_as_it_was_reviewed() {
     let sets = [
-        ("overlay_on", on(), Install::Overlay),
-        ("complete_on", on(), Install::Complete),
+        ("overlay_on", steering_on(), Install::Overlay),
+        ("complete_on", steering_on(), Install::Complete),
         ("complete_off", Gates::default(), Install::Complete),
     ];
     for (set, gates, install) in sets {

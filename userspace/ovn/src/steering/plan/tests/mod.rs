@@ -16,7 +16,7 @@ use crate::{
     openflow::{Cookie, Port, PortDescription, unixctl::FdbEntry},
 };
 
-pub(super) fn on() -> Gates {
+pub(super) fn steering_on() -> Gates {
     Gates::new(true, true).unwrap()
 }
 
@@ -42,7 +42,7 @@ fn installed(flows: &[Flow]) -> Vec<InstalledFlow> {
 
 #[test]
 fn diff_is_empty_after_applying_plan() {
-    let plan = plan(&group(|_| {}, &[7]), on(), Install::Overlay);
+    let plan = plan(&group(|_| {}, &[7]), steering_on(), Install::Overlay);
     assert_eq!(diff(&plan.flows, &[]).add.len(), 31);
     let changes = diff(&plan.flows, &installed(&plan.flows));
     assert_eq!(changes, FlowChanges::default());
@@ -59,15 +59,19 @@ fn plan_keeps_router_mac_when_bridge_mac_changes() {
     };
     let before = build_group(&rows);
     assert_eq!(before.mac_trouble(), None);
-    let mut interfaces = rows.interfaces.values_mut();
-    let bridge_interface = interfaces
+    let bridge_interface = rows
+        .interfaces
+        .values_mut()
         .find(|interface| &*interface.name == "breth0")
         .unwrap();
     bridge_interface.mac_in_use = "02:42:ac:12:00:77".parse().ok();
     let after = build_group(&rows);
     assert_eq!(after.policy(), before.policy());
     for install in [Install::Overlay, Install::Complete] {
-        assert_eq!(plan(&after, on(), install), plan(&before, on(), install));
+        assert_eq!(
+            plan(&after, steering_on(), install),
+            plan(&before, steering_on(), install)
+        );
     }
     let (found, advice) = after.mac_trouble().unwrap();
     assert!(found.contains("02:42:ac:12:00:77"), "{found}");
@@ -76,7 +80,7 @@ fn plan_keeps_router_mac_when_bridge_mac_changes() {
 
 #[test]
 fn disabling_gate_deletes_only_our_flows() {
-    let on = plan(&group(|_| {}, &[]), on(), Install::Overlay);
+    let on = plan(&group(|_| {}, &[]), steering_on(), Install::Overlay);
     let mut on_bridge = installed(&on.flows);
     let foreign =
         "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=NORMAL";
@@ -90,7 +94,7 @@ fn disabling_gate_deletes_only_our_flows() {
 
 #[test]
 fn port_changes_only_touch_planned_ports_with_wrong_flag() {
-    let plan = plan(&group(|_| {}, &[7]), on(), Install::Overlay);
+    let plan = plan(&group(|_| {}, &[7]), steering_on(), Install::Overlay);
     let port = |number: i64, no_flood| PortDescription {
         ofport: OfPort::from_column(Some(number)).unwrap(),
         name: String::new(),
@@ -116,7 +120,7 @@ fn port_changes_only_touch_planned_ports_with_wrong_flag() {
 fn fdb_entry_must_be_static_and_point_to_host() {
     let plan = plan(
         &group(|network| network.vlan = 5, &[]),
-        on(),
+        steering_on(),
         Install::Overlay,
     );
     let entry = |port, vlan, is_static| FdbEntry {
@@ -177,7 +181,7 @@ fn manager_is_detected_from_ovn_kubernetes_cookies() {
 
 #[test]
 fn foreign_steering_is_detected_from_conflicting_flows() {
-    let wanted = plan(&group(|_| {}, &[]), on(), Install::Overlay);
+    let wanted = plan(&group(|_| {}, &[]), steering_on(), Install::Overlay);
     let mut on_bridge = installed(&wanted.flows);
     let fan_out =
         "cookie=0xdeff105, priority=10, dl_dst=02:42:ac:12:00:03, actions=output:2,NORMAL";
@@ -195,7 +199,7 @@ fn foreign_steering_is_detected_from_conflicting_flows() {
 
 #[test]
 fn equivalent_foreign_catch_all_is_accepted() {
-    let wanted = plan(&group(|_| {}, &[]), on(), Install::Complete);
+    let wanted = plan(&group(|_| {}, &[]), steering_on(), Install::Complete);
     let count = wanted.flows.len();
     let changes = diff(&wanted.flows, &dump(&["priority=0, actions=NORMAL"]));
     assert_eq!((changes.add.len(), changes.foreign.len()), (count - 1, 0));

@@ -108,7 +108,7 @@ fn any_group() -> impl Strategy<Value = BridgeGroup> {
 
 fn any_settings() -> impl Strategy<Value = (Gates, Install)> {
     (
-        prop_oneof![Just(on()), Just(Gates::default())],
+        prop_oneof![Just(steering_on()), Just(Gates::default())],
         prop_oneof![Just(Install::Overlay), Just(Install::Complete)],
     )
 }
@@ -178,7 +178,7 @@ proptest! {
     /// If a flood exhausts the resubmit limit, a later resubmit would drop the frame on every port.
     #[test]
     fn flood_is_only_followed_by_outputs(group in any_group()) {
-        for flow in plan(&group, on(), Install::Complete).flows {
+        for flow in plan(&group, steering_on(), Install::Complete).flows {
             let flood = flow.actions.iter().skip_while(|action| !matches!(action, Action::Normal | Action::Flood));
             prop_assert!(flood.skip(1).all(|action| matches!(action, Action::Output(_))), "{}", flow);
         }
@@ -187,7 +187,7 @@ proptest! {
     #[test]
     fn overlay_is_independent_of_follower_count(group in any_group()) {
         let no_followers = BridgeGroup { followers: Vec::new(), ..group.clone() };
-        let flows = |group| plan(group, on(), Install::Overlay).flows;
+        let flows = |group| plan(group, steering_on(), Install::Overlay).flows;
         prop_assert_eq!(flows(&group), flows(&no_followers));
     }
 

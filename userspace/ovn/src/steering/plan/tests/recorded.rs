@@ -14,7 +14,7 @@ fn plans_on_recorded_nodes_are_as_they_were_reviewed() {
                 ("complete", Install::Complete),
             ] {
                 let title = format!("{}, {mode}", group.bridge);
-                render(&mut text, &title, &plan(group, on(), install));
+                render(&mut text, &title, &plan(group, steering_on(), install));
             }
         }
         insta::assert_snapshot!(format!("recorded_{name}"), text);
@@ -30,10 +30,10 @@ fn overlay_coexists_with_recorded_ovnkube_flows() {
         (Recorded::SCAN_LIMIT, 0),
     ] {
         let group = &node.topology().groups[0];
-        let plan = plan(group, on(), Install::Overlay);
+        let plan = plan(group, steering_on(), Install::Overlay);
         let observed = node.observed(&plan);
         assert!(manager_flows(&observed.flows).is_some());
-        assert_eq!(foreign_gate(&plan, &observed.flows), [""; 0]);
+        assert_eq!(foreign_gate(&plan, &observed.flows), Vec::<String>::new());
         assert!(!is_steered_by_others(&observed.flows));
         let no_flood = observed.ports.iter().filter(|port| port.no_flood);
         assert_eq!(plan.no_flood, no_flood.map(|port| port.ofport).collect());
@@ -53,7 +53,7 @@ fn overlay_coexists_with_recorded_ovnkube_flows() {
 fn upgrade_only_deletes_per_follower_flows() {
     for (node, released) in Recorded::UPGRADED {
         let group = &node.topology().groups[0];
-        let plan = plan(group, on(), Install::Overlay);
+        let plan = plan(group, steering_on(), Install::Overlay);
         let mut installed = node.observed(&plan).flows;
         let released = crate::openflow::parse_dump(released).unwrap();
         installed.extend(released);

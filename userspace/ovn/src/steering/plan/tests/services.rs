@@ -11,14 +11,14 @@ const BYPASS: &str = "cookie=0xabc, priority=110, in_port=1, arp, arp_op=1, arp_
                       actions=output:3,output:4,output:7,LOCAL";
 
 fn service_flows(installed: &str) -> ServiceFlows {
-    let plan = plan(&group(|_| {}, &[7]), on(), Install::Overlay);
+    let plan = plan(&group(|_| {}, &[7]), steering_on(), Install::Overlay);
     plan.service_flows(&parse_dump(installed).unwrap())
 }
 
 /// Formats the service flows for `address` on a recorded node, omitting the cookie and packet-in
 /// action.
 fn recorded_flows(node: Recorded, address: &str) -> Vec<String> {
-    let plan = plan(&node.topology().groups[0], on(), Install::Overlay);
+    let plan = plan(&node.topology().groups[0], steering_on(), Install::Overlay);
     let flows = plan.service_flows(&node.observed(&plan).flows).flows;
     flows
         .into_iter()
@@ -141,8 +141,8 @@ fn service_flows_require_steering() {
 
 #[test]
 fn service_flows_are_independent_of_follower_count() {
-    let flows = [5, 500].map(|followers: i64| {
-        let mut plan = plan(&group(|_| {}, &[]), on(), Install::Overlay);
+    let [with_few, with_many] = [5, 500].map(|followers: i64| {
+        let mut plan = plan(&group(|_| {}, &[]), steering_on(), Install::Overlay);
         let ports = 10..10 + followers;
         plan.no_flood = ports
             .filter_map(|number| OfPort::from_column(Some(number)))
@@ -155,5 +155,6 @@ fn service_flows_are_independent_of_follower_count() {
         let bypass = BYPASS.replace("output:3,output:4", &outputs.join(","));
         plan.service_flows(&parse_dump(&bypass).unwrap()).flows
     });
-    assert_eq!((flows[0].len(), &flows[0]), (2, &flows[1]));
+    assert_eq!(with_few.len(), 2);
+    assert_eq!(with_few, with_many);
 }

@@ -143,13 +143,17 @@ fn gate_on_flows_match_okep_plus_resolver_flows() {
         expected.len(),
         6 * ingress.len() + 2 * patches().count() + 1
     );
+
     // The exact text of the resolver flows is covered by the snapshot tests.
     let resolver_flows = request_flows::request_flows(&group)
         .into_iter()
         .chain(steering_flows::from_inside(&group));
     expected.extend(resolver_flows.map(|flow| flow.to_string()));
-    assert_eq!(lines(&plan(&group, on(), Install::Complete)), expected);
-    let overlay = lines(&plan(&group, on(), Install::Overlay));
+    assert_eq!(
+        lines(&plan(&group, steering_on(), Install::Complete)),
+        expected
+    );
+    let overlay = lines(&plan(&group, steering_on(), Install::Overlay));
     let steering = |line: &&String| line.contains("priority=52,");
     let expected: BTreeSet<&String> = expected.iter().filter(steering).collect();
     assert_eq!(

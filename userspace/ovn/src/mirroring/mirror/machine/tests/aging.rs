@@ -13,9 +13,10 @@ fn refresh_during_cooldown_is_deferred() {
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.advance(1_000);
     assert_eq!(harness.settle(), []);
+
     // The source's row now outlives the copies, so they are refreshed after the cooldown without
     // any further event.
-    let due = harness.mirror.wakes.next().unwrap();
+    let due = harness.mirror.wakes.next_deadline().unwrap();
     assert_eq!(due, Millis(1_000 + 150_000));
     harness.advance(due.since(harness.now.at));
     assert_eq!(harness.settle(), [(Reason::Refresh, 2)]);
@@ -42,6 +43,7 @@ fn source_refresh_fills_missing_follower_rows() {
     let mut harness = Harness::synced(members("src", &["a", "b"]));
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.settle();
+
     // The first deletion is undone automatically. The second is only undone once the source's row
     // is refreshed.
     for expected in [Reason::PutBack, Reason::Fill] {
@@ -245,9 +247,9 @@ fn in_flight_source_refresh_is_not_duplicated() {
     }
     harness.advance(56_000);
     harness.learn("a", "192.0.2.1", MAC_A);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.learn("b", "192.0.2.1", MAC_A);
-    assert_eq!(harness.take(), None);
+    assert_eq!(harness.take_batch(), None);
     harness.commit(&batch);
     assert!(harness.mirror.is_idle());
     let counters = harness.mirror.counters;
@@ -271,7 +273,7 @@ fn source_refreshes_respect_transaction_size() {
         harness.learn("a", ip, MAC_A);
     }
     let mut sizes = Vec::new();
-    while let Some(batch) = harness.take() {
+    while let Some(batch) = harness.take_batch() {
         sizes.push(batch.operations.len());
         harness.commit(&batch);
     }

@@ -60,7 +60,7 @@ fn claim_never_inserts_rows_or_leaks_state() {
 fn claim_during_transaction_is_written_after_commit() {
     let mut harness = with_mirrored_binding();
     harness.claim(MAC_B);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.claim(MAC_C);
     assert_eq!(harness.settle(), []);
     harness.commit(&batch);

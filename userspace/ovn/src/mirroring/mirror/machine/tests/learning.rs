@@ -19,7 +19,7 @@ fn new_binding_reaches_all_followers_with_fresh_timestamp() {
 fn nothing_is_written_before_initial_sync() {
     let mut harness = Harness::new(members("src", &["a"]));
     harness.learn("src", "192.0.2.1", MAC_A);
-    assert_eq!(harness.take(), None);
+    assert_eq!(harness.take_batch(), None);
     assert_eq!(harness.mirror.next_deadline(), None);
     harness.mirror.synced(harness.now);
     assert_eq!(harness.settle(), [(Reason::Backfill, 1)]);
@@ -29,12 +29,12 @@ fn nothing_is_written_before_initial_sync() {
 fn unchanged_binding_is_not_written_twice() {
     let mut harness = Harness::synced(members("src", &["a", "b"]));
     harness.learn("src", "192.0.2.1", MAC_A);
-    let batch = harness.take().unwrap();
-    assert_eq!(harness.take(), None);
+    let batch = harness.take_batch().unwrap();
+    assert_eq!(harness.take_batch(), None);
     harness.learn("src", "192.0.2.1", MAC_A);
-    assert_eq!(harness.take(), None);
+    assert_eq!(harness.take_batch(), None);
     harness.commit(&batch);
-    assert_eq!(harness.take(), None);
+    assert_eq!(harness.take_batch(), None);
 }
 
 #[test]
@@ -52,9 +52,9 @@ fn mac_change_bypasses_cooldown() {
 fn mac_change_during_transaction_is_written_after_commit() {
     let mut harness = Harness::synced(members("src", &["a", "b"]));
     harness.learn("src", "192.0.2.1", MAC_A);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.learn("src", "192.0.2.1", MAC_B);
-    assert_eq!(harness.take(), None);
+    assert_eq!(harness.take_batch(), None);
     harness.commit(&batch);
     assert_eq!(harness.settle(), [(Reason::MacChange, 2)]);
     harness.assert_mirrored("192.0.2.1", "src", &["a", "b"]);
@@ -69,6 +69,7 @@ fn deleting_source_row_keeps_copies() {
     harness.advance(500_000);
     assert_eq!(harness.settle(), []);
     assert_eq!(harness.rows.len(), 2);
+
     // The source resolves the neighbour again. The copies are still correct but now need a refresh.
     harness.learn("src", "192.0.2.1", MAC_A);
     assert_eq!(harness.settle(), [(Reason::Refresh, 2)]);
@@ -110,7 +111,7 @@ fn addresses_compare_by_value_and_keep_source_formatting() {
     let mut harness = Harness::synced(members("src", &["a", "b"]));
     harness.put("a", "fd00::1", Some(MAC_A), harness.now.wall_ms);
     harness.learn("src", "FD00:0::1", MAC_A);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     assert_eq!(batch.operations.len(), 1);
     let port = &batch.operations[0].port;
     let RowWrite::Insert { ip, .. } = &batch.operations[0].write else {
@@ -138,6 +139,7 @@ fn periodic_comparison_repairs_drift() {
     let mut harness = Harness::synced(members("src", &["a"]));
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.settle();
+
     // Simulate a lost update.
     harness
         .mirror

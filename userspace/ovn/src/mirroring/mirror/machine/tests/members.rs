@@ -52,6 +52,7 @@ fn new_source_is_mirrored_without_deleting_rows() {
     harness.settle();
     harness.put("b", "192.0.2.2", Some(MAC_B), harness.now.wall_ms);
     harness.put("b", "192.0.2.1", Some(MAC_B), harness.now.wall_ms);
+
     // `a` is removed, and `b` becomes the source with its existing rows.
     harness.mirror.set_group(members("b", &["c"]), harness.now);
     harness.delete("a", "192.0.2.1");
@@ -112,7 +113,7 @@ fn recreated_router_is_treated_as_new_follower() {
     let mut group = members("src", &["a"]);
     group.followers[0].datapath = uuid(77);
     harness.mirror.set_group(group, harness.now);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     let RowWrite::Insert { datapath, .. } = &batch.operations[0].write else {
         panic!("{batch:?}");
     };

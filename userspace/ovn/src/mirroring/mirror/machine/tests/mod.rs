@@ -159,7 +159,7 @@ impl Harness {
         self.find(port, ip).map(|index| &self.rows[index])
     }
 
-    fn take(&mut self) -> Option<Batch> {
+    fn take_batch(&mut self) -> Option<Batch> {
         self.mirror.take_batch(self.now)
     }
 
@@ -195,7 +195,7 @@ impl Harness {
     /// Commits all pending transactions. Returns the number of written rows by reason.
     fn settle(&mut self) -> Vec<(Reason, usize)> {
         let mut written = BTreeMap::new();
-        while let Some(batch) = self.take() {
+        while let Some(batch) = self.take_batch() {
             for operation in &batch.operations {
                 *written.entry(operation.reason).or_insert(0) += 1;
             }

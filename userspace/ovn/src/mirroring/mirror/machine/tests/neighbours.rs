@@ -71,7 +71,7 @@ fn rows_are_corrected_even_beyond_neighbour_limit() {
     assert!(harness.mirror.is_left_out("10.0.9.10".parse().unwrap()));
     let mut written = 0;
     while harness.row("f7", "10.0.9.10").unwrap().mac != Some(MAC_B) {
-        let batch = harness.take().unwrap();
+        let batch = harness.take_batch().unwrap();
         harness.commit(&batch);
         written += 1;
         assert!(written < 50);
@@ -139,6 +139,7 @@ fn queue_is_bounded_during_neighbour_flood() {
     let harness = with_flood();
     let status = harness.mirror.status(harness.now);
     assert_eq!(status.most_neighbours, 500);
+
     // A quarter of the limit is reserved for other hosts.
     assert_eq!(status.queued.urgent, 374);
     assert_eq!(status.left_out, 15_000 - 374);
@@ -147,7 +148,7 @@ fn queue_is_bounded_during_neighbour_flood() {
 #[test]
 fn flood_does_not_delay_other_hosts_or_next_hops() {
     let mut harness = with_flood();
-    let in_flight = [harness.take().unwrap(), harness.take().unwrap()];
+    let in_flight = [harness.take_batch().unwrap(), harness.take_batch().unwrap()];
     harness.learn("src", "192.0.2.2", MAC_A);
     harness.learn("src", NEXT_HOP, MAC_B);
     for batch in &in_flight {
@@ -155,7 +156,7 @@ fn flood_does_not_delay_other_hosts_or_next_hops() {
     }
     // The newest neighbours receive half of the writes, i.e. 1,000 of these 2,000 rows.
     for _ in 0..50 {
-        let batch = harness.take().unwrap();
+        let batch = harness.take_batch().unwrap();
         harness.commit(&batch);
     }
     for ip in ["192.0.2.2", NEXT_HOP] {

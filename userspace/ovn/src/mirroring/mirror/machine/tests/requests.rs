@@ -93,6 +93,7 @@ fn requester_receives_copy_if_ovn_creates_no_row() {
     harness.learn("src", IP, MAC_A);
     harness.advance(1_999);
     assert_eq!(harness.settle(), []);
+
     // A repeated request does not extend the deadline.
     request(&mut harness, "a", IP);
     harness.advance(1);
@@ -138,7 +139,7 @@ fn stale_followers_need_announcement_if_source_lacks_row() {
     };
     assert_eq!(stale_ports(&harness), ["a"]);
     harness.learn("src", IP, MAC_A);
-    assert_eq!(stale_ports(&harness), [""; 0]);
+    assert_eq!(stale_ports(&harness), Vec::<String>::new());
 }
 
 #[test]
@@ -160,6 +161,7 @@ fn known_mac_is_returned_only_for_first_request() {
     };
     assert_eq!(request(&mut harness, "a"), None);
     harness.learn("src", IP, MAC_A);
+
     // The reply that reached the source is also on its way to the first router.
     assert_eq!(request(&mut harness, "a"), None);
     assert_eq!(request(&mut harness, "b"), Some(MAC_A));
@@ -214,10 +216,12 @@ fn asked_mode_corrects_rows_but_never_inserts() {
     assert_eq!(harness.settle(), []);
     harness.learn("src", IP, MAC_A);
     harness.advance(200);
+
     // OVN refreshes the row for as long as it is in use.
     assert_eq!(harness.settle(), []);
     harness.learn("src", IP, MAC_B);
     assert_eq!(harness.settle(), [(Reason::MacChange, 1)]);
+
     // An expired row is not inserted again until the router sends a request.
     harness.delete("b", IP);
     harness.advance(60_000);
@@ -298,7 +302,10 @@ fn blocked_mirror_drops_work_for_addresses_without_rows() {
     harness.advance(60_000);
     let mirror = &mut harness.mirror;
     mirror.purge_while_blocked(harness.now);
-    assert_eq!((mirror.requests.len(), mirror.wakes.next()), (0, None));
+    assert_eq!(
+        (mirror.requests.len(), mirror.wakes.next_deadline()),
+        (0, None)
+    );
     assert_eq!(
         (mirror.queue.len(Lane::Urgent), mirror.pending_copies.len()),
         (1, 1)

@@ -12,7 +12,7 @@ fn new_binding_is_written_before_refresh() {
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.advance(100);
     harness.learn("src", "192.0.2.2", MAC_A);
-    let reasons: Vec<Reason> = std::iter::from_fn(|| harness.take())
+    let reasons: Vec<Reason> = std::iter::from_fn(|| harness.take_batch())
         .flat_map(|batch| batch.operations)
         .map(|operation| operation.reason)
         .collect();
@@ -25,13 +25,13 @@ fn in_flight_transactions_are_limited() {
     let followers: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut harness = Harness::synced(members("src", &followers));
     harness.learn("src", "192.0.2.1", MAC_A);
-    let taken: Vec<usize> = std::iter::from_fn(|| harness.take())
+    let taken: Vec<usize> = std::iter::from_fn(|| harness.take_batch())
         .map(|batch| batch.operations.len())
         .collect();
     assert_eq!(taken, [40, 40]);
     let deadline = harness.mirror.next_deadline();
     assert!(
-        deadline > Some(harness.now.at),
+        deadline.is_some_and(|at| at > harness.now.at),
         "nothing is due until a transaction ends"
     );
 }
@@ -40,7 +40,7 @@ fn in_flight_transactions_are_limited() {
 fn rejected_row_backs_off_without_blocking_others() {
     let mut harness = Harness::synced(members("src", &["a", "b", "c"]));
     harness.learn("src", "192.0.2.1", MAC_A);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     let failure = Failure {
         kind: FailureKind::DuplicateIndex,
         at_fault: vec![1],
@@ -49,15 +49,16 @@ fn rejected_row_backs_off_without_blocking_others() {
     assert_eq!(harness.settle(), [(Reason::NewBinding, 2)]);
     let mut pauses = Vec::new();
     for _ in 0..5 {
-        let wake = harness.mirror.wakes.next().unwrap();
+        let wake = harness.mirror.wakes.next_deadline().unwrap();
         pauses.push(wake.since(harness.now.at));
         harness.advance(wake.since(harness.now.at));
-        let batch = harness.take().unwrap();
+        let batch = harness.take_batch().unwrap();
         assert_eq!(batch.operations.len(), 1);
         harness.mirror.failed(batch.id, &failure, harness.now);
     }
     assert!(pauses.is_sorted_by(|a, b| a < b), "{pauses:?}");
     assert_eq!(harness.mirror.counters.errors.rows_at_fault, 6);
+
     // The conflicting row finally arrives, with a different MAC.
     harness.put("b", "192.0.2.1", Some(MAC_B), harness.now.wall_ms);
     assert_eq!(harness.settle(), [(Reason::Correction, 1)]);
@@ -74,7 +75,7 @@ fn unidentified_bad_row_is_found_by_bisection() {
         at_fault: Vec::new(),
     };
     let mut transactions = 0;
-    while let Some(batch) = harness.take() {
+    while let Some(batch) = harness.take_batch() {
         transactions += 1;
         if batch
             .operations
@@ -98,13 +99,13 @@ fn unidentified_bad_row_is_found_by_bisection() {
 fn unavailable_server_pauses_writes() {
     let mut harness = Harness::synced(members("src", &["a", "b"]));
     harness.learn("src", "192.0.2.1", MAC_A);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     let failure = Failure {
         kind: FailureKind::Unavailable,
         at_fault: Vec::new(),
     };
     harness.mirror.failed(batch.id, &failure, harness.now);
-    assert_eq!(harness.take(), None);
+    assert_eq!(harness.take_batch(), None);
     let deadline = harness.mirror.next_deadline().unwrap();
     assert!(deadline > harness.now.at);
     harness.advance(deadline.since(harness.now.at));
@@ -117,7 +118,7 @@ fn update_of_missing_row_becomes_insert() {
     harness.learn("src", "192.0.2.1", MAC_A);
     harness.settle();
     harness.learn("src", "192.0.2.1", MAC_B);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.delete("a", "192.0.2.1");
     harness.mirror.committed(batch.id, &[0], harness.now);
     harness.advance(200);
@@ -129,12 +130,14 @@ fn update_of_missing_row_becomes_insert() {
 fn reconnect_writes_only_missing_rows() {
     let mut harness = Harness::synced(members("src", &["a", "b"]));
     harness.learn("src", "192.0.2.1", MAC_A);
-    let batch = harness.take().unwrap();
+    let batch = harness.take_batch().unwrap();
     harness.mirror.disconnected();
-    assert_eq!(harness.take(), None);
+    assert_eq!(harness.take_batch(), None);
+
     // One of the two rows was committed.
     harness.put("a", "192.0.2.1", Some(MAC_A), harness.now.wall_ms);
     harness.mirror.synced(harness.now);
+
     // A late outcome is ignored.
     harness.mirror.committed(batch.id, &[], harness.now);
     assert_eq!(harness.settle(), [(Reason::NewBinding, 1)]);
@@ -160,10 +163,10 @@ fn early_commit_reply_does_not_duplicate_writes() {
     let mut harness = Harness::synced(members("src", &["a", "b"]));
     harness.learn("src", "192.0.2.1", MAC_A);
     for expected in [Reason::NewBinding, Reason::MacChange] {
-        let batch = harness.take().unwrap();
+        let batch = harness.take_batch().unwrap();
         assert_eq!(batch.operations[0].reason, expected);
         harness.mirror.committed(batch.id, &[], harness.now);
-        assert_eq!(harness.take(), None);
+        assert_eq!(harness.take_batch(), None);
         harness.advance(3);
         harness.commit(&batch);
         harness.advance(1_000);
@@ -181,13 +184,13 @@ fn new_binding_skips_ahead_of_flood() {
         let ip = format!("10.0.{}.{}", number / 250, number % 250);
         harness.learn("src", &ip, MAC_A);
     }
-    let in_flight = [harness.take().unwrap(), harness.take().unwrap()];
+    let in_flight = [harness.take_batch().unwrap(), harness.take_batch().unwrap()];
     harness.learn("src", "192.0.2.1", MAC_A);
-    assert_eq!(harness.take(), None);
+    assert_eq!(harness.take_batch(), None);
     for batch in in_flight {
         harness.commit(&batch);
     }
-    let next = harness.take().unwrap();
+    let next = harness.take_batch().unwrap();
     let rows_for = |ip: &str| {
         let ip: IpAddr = ip.parse().unwrap();
         next.operations
@@ -196,6 +199,7 @@ fn new_binding_skips_ahead_of_flood() {
             .count()
     };
     assert_eq!(rows_for("192.0.2.1"), 10);
+
     // The oldest neighbours make progress too.
     let second_half: IpAddr = "10.0.1.0".parse().unwrap();
     assert!(
@@ -225,7 +229,7 @@ fn binding_flood_does_not_starve_refreshes() {
     }
     let mut refresh_batches = Vec::new();
     for taken in 0..30 {
-        let batch = harness.take().unwrap();
+        let batch = harness.take_batch().unwrap();
         harness.commit(&batch);
         if batch.operations[0].reason == Reason::Refresh {
             refresh_batches.push(taken);
@@ -245,13 +249,13 @@ fn backfill_does_not_starve_refreshes() {
     harness.advance(160_000);
     let group = members("src", &["a", "b"]);
     harness.mirror.set_group(group, harness.now);
-    let first = harness.take().unwrap();
+    let first = harness.take_batch().unwrap();
     harness.commit(&first);
     harness.learn("src", &first.operations[0].ip.to_string(), MAC_A);
     harness.advance(100);
     let reasons: Vec<Reason> = (0..4)
         .map(|_| {
-            let batch = harness.take().unwrap();
+            let batch = harness.take_batch().unwrap();
             harness.commit(&batch);
             batch.operations[0].reason
         })
@@ -284,11 +288,21 @@ fn large_table_is_compared_in_chunks() {
     harness.mirror.synced(harness.now);
     let mut calls = 0;
     while !harness.mirror.is_idle() {
-        assert!(harness.mirror.next_deadline() <= Some(harness.now.at));
-        assert_eq!(harness.take(), None);
+        assert!(
+            harness
+                .mirror
+                .next_deadline()
+                .is_none_or(|at| at <= harness.now.at)
+        );
+        assert_eq!(harness.take_batch(), None);
         calls += 1;
     }
     assert_eq!(calls, 50_000_usize.div_ceil(16_500));
     assert_eq!(harness.mirror.counters.skips.of(&Skip::Fresh), 50_000);
-    assert!(harness.mirror.next_deadline() > Some(harness.now.at));
+    assert!(
+        harness
+            .mirror
+            .next_deadline()
+            .is_some_and(|at| at > harness.now.at)
+    );
 }
