@@ -191,7 +191,8 @@ impl StateFile {
     /// # Errors
     /// If the file cannot be written, in which case the record is left unchanged.
     pub fn record(&self, name: &str, bridge: BridgeState) -> Result<(), StateError> {
-        self.shared().record(|state| state.set_bridge(name, bridge))
+        self.shared()
+            .change_or_revert(|state| state.set_bridge(name, bridge))
     }
 
     /// Replaces a bridge's record after the bridge has been changed. Write failures are only
@@ -243,7 +244,8 @@ impl StateFile {
     /// # Errors
     /// If the file cannot be written, in which case the ports are left unchanged.
     pub fn set_static_ports(&self, ports: BTreeSet<Arc<str>>) -> Result<(), StateError> {
-        self.shared().record(|state| state.static_ports = ports)
+        self.shared()
+            .change_or_revert(|state| state.static_ports = ports)
     }
 }
 
@@ -259,8 +261,10 @@ impl State {
 
 fn parse(text: &[u8]) -> io::Result<(State, Value)> {
     let document: Value = serde_json::from_slice(text)?;
-    let format = document.get("format").and_then(Value::as_u64);
-    let format = format.ok_or_else(|| io::Error::other("it has no format number"))?;
+    let format = document
+        .get("format")
+        .and_then(Value::as_u64)
+        .ok_or_else(|| io::Error::other("it has no format number"))?;
     let mut state = match State::deserialize(&document) {
         Ok(state) if state.format >= FORMAT => state,
         Err(error) if format == u64::from(FORMAT) => return Err(error.into()),
@@ -334,7 +338,7 @@ impl Shared {
     }
 
     /// Like [`Shared::change`], but reverts the change if it cannot be written.
-    fn record(&mut self, change: impl FnOnce(&mut State)) -> Result<(), StateError> {
+    fn change_or_revert(&mut self, change: impl FnOnce(&mut State)) -> Result<(), StateError> {
         let before = self.state.clone();
         match self.change(change) {
             Err(error) if self.state != before => {

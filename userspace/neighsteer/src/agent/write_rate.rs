@@ -43,7 +43,9 @@ mod tests {
         let mut rate = WriteRate::new(interval, 3);
         let mut now = Instant::now();
         for _ in 0..2 {
-            assert_eq!([(); 3].map(|()| rate.delay(now)), [None; 3]);
+            for _ in 0..3 {
+                assert_eq!(rate.delay(now), None);
+            }
             for _ in 0..10_000 {
                 assert_eq!(rate.delay(now), Some(interval));
                 now += interval;

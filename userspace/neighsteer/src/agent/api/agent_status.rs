@@ -151,7 +151,7 @@ impl AgentStatus {
     }
 
     /// Builds the status for a DPU host, where the agent only runs the eBPF program.
-    pub(crate) fn of_dpu_host(config: &Config, datapath: Vec<DatapathStatus>) -> Self {
+    pub(crate) fn for_dpu_host(config: &Config, datapath: Vec<DatapathStatus>) -> Self {
         Self {
             node: node_name(config, None, None),
             settled: true,
@@ -161,7 +161,7 @@ impl AgentStatus {
     }
 
     /// Builds the status for a node running OVS and OVN.
-    pub(crate) fn of(parts: Parts<'_>) -> Self {
+    pub(crate) fn from_parts(parts: Parts<'_>) -> Self {
         let config = parts.config;
         let topology = parts.model.topology();
         let mirrors = parts.mirrors;
@@ -172,8 +172,11 @@ impl AgentStatus {
         });
         // Idle bridges without gateway routers, such as br-int, are not listed.
         let has_routers = |bridge: &str| {
-            let mut left_out = topology.skipped.iter();
-            topology.group(bridge).is_some() || left_out.any(|skipped| *skipped.object == *bridge)
+            topology.group(bridge).is_some()
+                || topology
+                    .skipped
+                    .iter()
+                    .any(|skipped| *skipped.object == *bridge)
         };
         Self {
             node: node_name(config, Some(parts.model), parts.nodes),
@@ -389,13 +392,13 @@ mod tests {
     use super::*;
     use crate::diagnosis::incidents::Cause;
 
-    fn read(json: &Value) -> AgentStatus {
+    fn parse_status(json: &Value) -> AgentStatus {
         AgentStatus::deserialize(json).unwrap()
     }
 
     #[test]
     fn unknown_fields_and_variants_are_tolerated() {
-        let status = read(&json!({
+        let status = parse_status(&json!({
             "version": "9.0.0", "mode": "new", "new": 1, "paused": true, "mirror_lock": "new",
             "databases": { "New": { "connected": true, "reconnects": { "new": 2 } } },
             "datapath": [{ "interface": "eth1", "mode": "new", "validate": "new" }],
@@ -438,7 +441,7 @@ mod tests {
                 _ => assert_eq!(part, whole),
             }
         }
-        let status = read(&json!({
+        let status = parse_status(&json!({
             "version": "0.2.0", "mode": "dpu-host", "groups": [{"bridge": "br-ex", "followers": ["a", "b"]}],
             "steering": [{"bridge": "br-ex", "standing_down": true}],
             "shared_lookup": {"br-ex": {"state": "unavailable", "reason": "no table"}},
@@ -446,9 +449,9 @@ mod tests {
             "mirror": {"br-ex": {"mode": {"setting": "auto", "in_use": "asked", "warning": "probes"}}, "br-1": {}},
         }));
         let wire_json = json!(status.with_problems());
-        let read = neighsteer_contract::status::Status::deserialize(&wire_json).unwrap();
-        assert_subset(&json!(read), &wire_json);
-        assert!(!read.problems.unwrap().kept.is_empty());
+        let plugin_status = neighsteer_contract::status::Status::deserialize(&wire_json).unwrap();
+        assert_subset(&json!(plugin_status), &wire_json);
+        assert!(!plugin_status.problems.unwrap().kept.is_empty());
     }
 
     #[test]
@@ -463,7 +466,7 @@ mod tests {
             ..AgentStatus::new(NodeMode::Dpu)
         };
         let json = json!(status);
-        assert_eq!(json!(read(&json)), json);
+        assert_eq!(json!(parse_status(&json)), json);
         for path in ["/groups/0/no_mark", "/datapath/0/steering_mark"] {
             assert_eq!(json.pointer(path), Some(&Value::Null), "{path}");
         }

@@ -451,8 +451,12 @@ impl Collector for Samples {
             };
             let mut family = encoder.encode_descriptor(metric.name, metric.help, None, kind)?;
             for (values, value) in samples {
-                let labels = metric.labels.iter().copied();
-                let labels: Vec<_> = labels.zip(values.iter().map(String::as_str)).collect();
+                let labels: Vec<_> = metric
+                    .labels
+                    .iter()
+                    .copied()
+                    .zip(values.iter().map(String::as_str))
+                    .collect();
                 let encoder = family.encode_family(&labels)?;
                 if metric.is_counter {
                     ConstCounter::new(*value).encode(encoder)?;
@@ -469,9 +473,8 @@ impl Collector for Samples {
 fn process_usage() -> Option<(f64, f64)> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // Skip the command name, which may contain spaces and parentheses.
-    let fields: Vec<f64> = stat
-        .rsplit_once(')')?
-        .1
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let fields: Vec<f64> = after_name
         .split_whitespace()
         .map(|field| field.parse().unwrap_or(0.0))
         .collect();

@@ -6,7 +6,7 @@ use super::socket::Command;
 
 /// Adds a `node` field (`node_name` for neighbours) to the response object, or to each object in an
 /// array. Existing fields and responses keyed by bridge are left unchanged.
-pub(crate) fn named(command: Command, mut response: Value, node: &str) -> Value {
+pub(crate) fn with_node_name(command: Command, mut response: Value, node: &str) -> Value {
     let field = match command {
         // These responses are keyed by bridge, so released clients would mistake `node` for a
         // bridge name.

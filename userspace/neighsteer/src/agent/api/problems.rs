@@ -30,12 +30,12 @@ impl AgentStatus {
 pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (bridge, reason) in &status.suspended {
-        let found = format!(
+        let message = format!(
             "bridge {bridge} is not steered, and ARP and NDP fan out, because the agent cannot \
              mirror: {reason}"
         );
         problems.push(
-            Problem::new(found).with_advice("remove that cause; steering then resumes by itself"),
+            Problem::new(message).with_advice("remove that cause; steering then resumes by itself"),
         );
     }
     for (name, database) in status
@@ -43,8 +43,8 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         .iter()
         .filter(|(_, database)| !database.connected)
     {
-        let found = format!("database {name} is disconnected");
-        problems.push(Problem::caused(&found, database.last_error.as_ref()));
+        let message = format!("database {name} is disconnected");
+        problems.push(Problem::caused(&message, database.last_error.as_ref()));
     }
 
     problems.extend(status.steering.iter().flat_map(bridge_problems));
@@ -84,8 +84,8 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         .iter()
         .filter(|datapath| datapath.error.is_some())
     {
-        let found = format!("the eBPF program is not attached to {}", datapath.interface);
-        problems.push(Problem::caused(&found, datapath.error.as_ref()));
+        let message = format!("the eBPF program is not attached to {}", datapath.interface);
+        problems.push(Problem::caused(&message, datapath.error.as_ref()));
     }
     problems.extend(status.nodes.iter().flat_map(node_problems));
     for (bridge, message) in &status.not_checked {
@@ -104,10 +104,11 @@ fn bridge_problems(steering: &BridgeSteering) -> Vec<Problem> {
     let bridge = &steering.bridge;
     let mut problems = Vec::new();
     if !steering.converged {
-        let found = format!("bridge {bridge} has not converged");
-        problems.push(Problem::caused(&found, steering.last_error.as_ref()));
+        let message = format!("bridge {bridge} has not converged");
+        problems.push(Problem::caused(&message, steering.last_error.as_ref()));
     }
-    if let foreign @ 1.. = steering.foreign_flows.len() {
+    let foreign = steering.foreign_flows.len();
+    if foreign > 0 {
         problems.push(Problem::new(format!(
             "bridge {bridge} is left to another program, which has {} with the same match and \
              priority as ours",
@@ -150,16 +151,17 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
     if let Some(source) = &nodes.source {
         let mut add =
-            |found: &str| problems.push(Problem::caused(found, source.last_error.as_ref()));
+            |message: &str| problems.push(Problem::caused(message, source.last_error.as_ref()));
         if !source.synced {
             add("the nodes have not been read yet, so no static bindings are written for them");
         } else if !source.nodes.current {
             add("the nodes cannot be read now, so the agent uses those that it read last");
         }
-        if let bad @ 1.. = source.nodes.bad_objects + source.uplink_states.bad_objects {
+        let bad_objects = source.nodes.bad_objects + source.uplink_states.bad_objects;
+        if bad_objects > 0 {
             add(&format!(
                 "the agent has ignored {} without a readable name",
-                count(bad, "object")
+                count(bad_objects, "object")
             ));
         }
     }
@@ -174,11 +176,11 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     }
     if rows.in_the_way > 0 {
         let rows = count(rows.in_the_way, "static binding");
-        let found = format!(
+        let message = format!(
             "followers get a wrong MAC for a node from {rows} that neighsteer did not write"
         );
         problems.push(
-            Problem::new(found)
+            Problem::new(message)
                 .with_advice("`neighsteer doctor` prints the command that deletes such a row"),
         );
     }

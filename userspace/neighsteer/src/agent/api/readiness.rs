@@ -5,7 +5,7 @@ use super::agent_status::AgentStatus;
 
 impl AgentStatus {
     /// Returns the reason the node isn't ready, or `None` if it is.
-    pub(crate) fn not_ready(&self) -> Option<String> {
+    pub(crate) fn not_ready_reason(&self) -> Option<String> {
         if let Some((name, _)) = self
             .databases
             .iter()
@@ -18,7 +18,9 @@ impl AgentStatus {
                 "bridge {bridge} is not steered, because the agent cannot mirror: {reason}"
             ));
         }
-        if let ([], [skipped, ..]) = (&*self.groups, &*self.skipped) {
+        if self.groups.is_empty()
+            && let Some(skipped) = self.skipped.first()
+        {
             return Some(format!("all bridges are left out; {skipped}"));
         }
         if let Some(waiting) = self
@@ -46,23 +48,27 @@ mod tests {
 
     #[test]
     fn readiness_requires_connected_databases_and_convergence() {
-        let not_ready = |connected, settled| {
+        let not_ready_reason = |connected, settled| {
             let databases = json!({ "OVN_Southbound": { "connected": connected } });
-            parse_status(&json!({ "settled": settled, "databases": databases })).not_ready()
+            parse_status(&json!({ "settled": settled, "databases": databases })).not_ready_reason()
         };
-        assert_eq!(not_ready(true, true), None);
-        assert!(not_ready(false, true).unwrap().contains("OVN_Southbound"));
-        assert!(not_ready(true, false).is_some());
+        assert_eq!(not_ready_reason(true, true), None);
+        assert!(
+            not_ready_reason(false, true)
+                .unwrap()
+                .contains("OVN_Southbound")
+        );
+        assert!(not_ready_reason(true, false).is_some());
     }
 
     #[test]
     fn missing_fields_default_to_not_ready() {
         assert!(
             parse_status(&json!({ "converged": true }))
-                .not_ready()
+                .not_ready_reason()
                 .is_some()
         );
         let status = json!({ "settled": true, "databases": { "OVN_Southbound": { "up": true } } });
-        assert!(parse_status(&status).not_ready().is_some());
+        assert!(parse_status(&status).not_ready_reason().is_some());
     }
 }

@@ -58,8 +58,9 @@ struct WithDefaults<'a, T>(&'a T, &'a Value);
 
 impl<T: Serialize> Serialize for WithDefaults<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut json = serde_json::to_value(self.0).map_err(S::Error::custom)?;
-        add_missing(&mut json, self.1);
+        let Self(value, defaults) = self;
+        let mut json = serde_json::to_value(value).map_err(S::Error::custom)?;
+        add_missing(&mut json, defaults);
         json.serialize(serializer)
     }
 }

@@ -125,8 +125,9 @@ impl Caller {
     /// Runs a command in the driver with a timeout. An `error` field in the response is converted
     /// to `Err`.
     pub(crate) async fn call(&self, command: Command) -> anyhow::Result<serde_json::Value> {
-        let value = timeout(TIMEOUT, self.send(command)).await;
-        let value = value.context("the agent is busy")??;
+        let value = timeout(TIMEOUT, self.send(command))
+            .await
+            .context("the agent is busy")??;
         match value.get("error").and_then(serde_json::Value::as_str) {
             Some(error) => anyhow::bail!("{error}"),
             None => Ok(value),
@@ -359,11 +360,11 @@ async fn answer(
             Err(_) => serde_json::json!({ "error": error.to_string() }),
         },
     };
-    writer.write_all(&as_line(&value)?).await?;
+    writer.write_all(&to_json_line(&value)?).await?;
     writer.shutdown().await
 }
 
-fn as_line(value: &impl Serialize) -> io::Result<Vec<u8>> {
+fn to_json_line(value: &impl Serialize) -> io::Result<Vec<u8>> {
     Ok((serde_json::to_string(value)? + "\n").into_bytes())
 }
 
@@ -410,7 +411,7 @@ pub(crate) async fn send<T: DeserializeOwned>(
     };
 
     let exchange = async {
-        stream.write_all(&as_line(request)?).await?;
+        stream.write_all(&to_json_line(request)?).await?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await?;
         Ok(serde_json::from_slice::<serde_json::Value>(&answer)?)

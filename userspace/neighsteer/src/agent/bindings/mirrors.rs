@@ -200,7 +200,9 @@ impl Mirrors {
                 Some(Ok(row)) if self.ipv4_only && row.ip.is_ipv6() => continue,
                 Some(Ok(row)) => {
                     // Keep rows with an invalid MAC, since they still occupy an index entry.
-                    self.bad_rows += u64::from(row.mac.is_none());
+                    if row.mac.is_none() {
+                        self.bad_rows += 1;
+                    }
                     Some(row)
                 }
                 Some(Err(skip)) => {
@@ -285,7 +287,7 @@ impl Mirrors {
     pub fn settle(&mut self, done: Done) {
         let now = self.clock.now();
         let (bridge, batch, result) = match done {
-            Done::Lock(state) => return self.writing.note_lock(state),
+            Done::Lock(state) => return self.writing.log_lock_state(state),
             Done::Batch(finished) => *finished,
         };
         let Some(mirror) = self.set.mirrors.get_mut(&bridge) else {

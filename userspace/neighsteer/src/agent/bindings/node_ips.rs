@@ -48,7 +48,7 @@ const MAX_LOGGED_WARNINGS: usize = 10;
 #[derive(Debug)]
 pub struct NodeBindings {
     config: NodeConfig,
-    /// [`Model::node_name`] as of the last `follow_name`.
+    /// [`Model::node_name`] as of the last `update_name`.
     name: Option<String>,
     /// `None` if no node source is configured, in which case rows from previous runs are withdrawn.
     feed: Option<NodeFeed>,
@@ -136,7 +136,7 @@ impl NodeBindings {
         Ok(Self {
             has_inherited: !inherited.ports.is_empty(),
             probes: Probes::new(config, clock.clone()),
-            rows: StaticRows::of_agent(client, clock, settings, lock, state, inherited),
+            rows: StaticRows::for_agent(client, clock, settings, lock, state, inherited),
             survey: JoinSet::new(),
             name: nodes.name.clone(),
             config: nodes,
@@ -162,7 +162,10 @@ impl NodeBindings {
         model: &Model,
         recorded: BTreeSet<Arc<str>>,
     ) {
-        if recorded.is_empty() || self.rows.inherited.ends_record || !self.survey.is_empty() {
+        if recorded.is_empty()
+            || self.rows.inherited.may_clear_recorded_ports
+            || !self.survey.is_empty()
+        {
             return;
         }
         let connection = connection.clone();
@@ -171,10 +174,10 @@ impl NodeBindings {
         let masquerade = self.config.settings.masquerade.clone();
         let unknown = self.rows.inherited.unknown_gates.clone();
         self.survey.spawn(async move {
-            let gates = survey::gates_of(&connection, bridges).await;
+            let gates = survey::read_gates(&connection, bridges).await;
             // The table may be large, so skip the scan if the gates are unchanged. The result would
             // be the same.
-            if unknown == Some(survey::unknown(&gates)) {
+            if unknown == Some(survey::inconclusive_bridges(&gates)) {
                 return None;
             }
             match Survey::read(&connection, &local_routers, gates, &recorded, &masquerade).await {
@@ -188,7 +191,7 @@ impl NodeBindings {
     }
 
     /// Updates this node's name from the Open_vSwitch row. Returns whether it has changed.
-    pub(crate) fn follow_name(&mut self, model: &Model) -> bool {
+    pub(crate) fn update_name(&mut self, model: &Model) -> bool {
         let name = model
             .node_name(self.config.name.as_deref())
             .map(str::to_owned);
@@ -240,7 +243,7 @@ impl NodeBindings {
     /// The rest of our rows are deleted if `steering` is off, there is no node source, or the
     /// strategy is `Strategy::Asked`.
     pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
-        self.follow_name(model);
+        self.update_name(model);
         let rows = model.rows();
         let topology = model.topology();
         let remembered = self.rows.remembered();
@@ -290,7 +293,7 @@ impl NodeBindings {
             self.rows.plan(targets.clone(), wanted.as_ref(), mode);
             if !self
                 .rows
-                .pass_macs_to(&mut self.confirmations, &mut self.probes.failovers)
+                .seed_inherited_macs(&mut self.confirmations, &mut self.probes.failovers)
             {
                 break;
             }
@@ -386,7 +389,7 @@ impl NodeBindings {
         let can_write = self.rows.can_write();
         let has_other_macs = self
             .rows
-            .pass_macs_to(&mut self.confirmations, &mut self.probes.failovers);
+            .seed_inherited_macs(&mut self.confirmations, &mut self.probes.failovers);
         let has_new_confirmations = std::mem::take(&mut self.has_new_confirmations);
         let connection_changed = self.could_write != can_write;
         self.could_write = can_write;

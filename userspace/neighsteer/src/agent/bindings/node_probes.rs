@@ -1,7 +1,7 @@
 //! Verifies MACs that claim a node's address by handing them to the prober one at a time. The
 //! decision logic lives in [`Failovers`].
 
-use std::{mem, net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc};
 
 use tokio::time::sleep_until;
 
@@ -32,12 +32,12 @@ struct ActiveProbe {
 }
 
 impl ActiveProbe {
-    fn mac(&self) -> Option<Mac> {
+    fn candidate_mac(&self) -> Option<Mac> {
         self.probe.macs.get(self.failures).copied()
     }
 
     fn awaits(&self, bridge: &str, ip: IpAddr, mac: Mac) -> bool {
-        *self.probe.bridge == *bridge && self.probe.ip == ip && self.mac() == Some(mac)
+        *self.probe.bridge == *bridge && self.probe.ip == ip && self.candidate_mac() == Some(mac)
     }
 }
 
@@ -94,9 +94,11 @@ impl Probes {
         }
         let mut requests = Vec::new();
         for running in &mut self.running {
-            if !mem::replace(&mut running.is_requested, true)
-                && let Some(mac) = running.mac()
-            {
+            if running.is_requested {
+                continue;
+            }
+            running.is_requested = true;
+            if let Some(mac) = running.candidate_mac() {
                 requests.push((Arc::clone(&running.probe.bridge), running.probe.ip, mac));
             }
         }
@@ -134,11 +136,13 @@ impl Probes {
             if !is_reachable {
                 running.failures += 1;
                 running.is_requested = false;
-                if running.mac().is_some() {
+                if running.candidate_mac().is_some() {
                     return true;
                 }
             }
-            is_changed |= self.failovers.settle(&running.probe, running.mac());
+            is_changed |= self
+                .failovers
+                .settle(&running.probe, running.candidate_mac());
             false
         });
         if is_changed && is_reachable {

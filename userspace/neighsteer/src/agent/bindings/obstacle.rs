@@ -52,8 +52,8 @@ impl fmt::Display for Obstacle {
 struct Refusals {
     error: String,
     /// When the first and last rejections happened, in ticks.
-    first: u32,
-    last: u32,
+    first_tick: u32,
+    last_tick: u32,
 }
 
 /// Tracks the health of the southbound connection used by the mirrors.
@@ -73,11 +73,14 @@ impl WriteHealth {
     }
 
     pub(crate) fn set_connection(&mut self, is_connected: bool, has_lock: bool) {
-        let since = self.blocked.as_ref().map_or(self.tick, |(_, since)| *since);
+        let blocked_at = self
+            .blocked
+            .as_ref()
+            .map_or(self.tick, |(_, blocked_at)| *blocked_at);
         self.blocked = match (is_connected, has_lock) {
             (true, true) => None,
-            (true, false) => Some((Obstacle::NoLock, since)),
-            (false, _) => Some((Obstacle::Disconnected, since)),
+            (true, false) => Some((Obstacle::NoLock, blocked_at)),
+            (false, _) => Some((Obstacle::Disconnected, blocked_at)),
         };
         if !is_connected {
             self.refusals = None;
@@ -107,29 +110,30 @@ impl WriteHealth {
     pub(crate) fn refused(&mut self, error: String) {
         self.refusals = Some(Refusals {
             error,
-            first: self
+            first_tick: self
                 .recent_refusals()
-                .map_or(self.tick, |refusals| refusals.first),
-            last: self.tick,
+                .map_or(self.tick, |refusals| refusals.first_tick),
+            last_tick: self.tick,
         });
     }
 
     fn recent_refusals(&self) -> Option<&Refusals> {
-        let refusals = self.refusals.as_ref();
-        refusals.filter(|refusals| self.tick - refusals.last < REFUSAL_TICKS)
+        self.refusals
+            .as_ref()
+            .filter(|refusals| self.tick - refusals.last_tick < REFUSAL_TICKS)
     }
 
     /// Returns the obstacle, if any, that has blocked writes for more than `grace` ticks.
     pub(crate) fn obstacle(&self, grace: u32) -> Option<Obstacle> {
         let is_silent = self.tick - self.last_response >= grace + BUSY_TICKS;
         match &self.blocked {
-            Some((obstacle, since)) if is_silent || self.tick - since > grace => {
+            Some((obstacle, blocked_at)) if is_silent || self.tick - blocked_at > grace => {
                 Some(obstacle.clone())
             }
             _ if is_silent => Some(Obstacle::Silent),
             _ => {
                 let refusals = self.recent_refusals()?;
-                let is_persistent = refusals.last - refusals.first >= grace;
+                let is_persistent = refusals.last_tick - refusals.first_tick >= grace;
                 is_persistent.then(|| Obstacle::Refused(refusals.error.clone()))
             }
         }

@@ -49,9 +49,13 @@ impl CoveredPorts {
     /// Call this with a batch's `conditions` after applying its changes. Returns `true` if the
     /// batch delivered the last outstanding rows.
     pub fn reached(&mut self, conditions: u64) -> bool {
-        self.waiting_for
-            .take_if(|awaited| conditions >= *awaited)
-            .is_some()
+        let is_reached = self
+            .waiting_for
+            .is_some_and(|awaited| conditions >= awaited);
+        if is_reached {
+            self.waiting_for = None;
+        }
+        is_reached
     }
 
     /// Whether all rows of the covered ports have arrived.

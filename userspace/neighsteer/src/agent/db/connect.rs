@@ -35,8 +35,12 @@ pub use crate::rows::monitored as request;
 /// IDs change.
 const SLOW_START: Duration = Duration::from_secs(1);
 
-/// The `system-id` and `ovn-remote` values from the Open_vSwitch row, in that order.
-type ChassisIds = [Option<Arc<str>>; 2];
+/// The `system-id` and `ovn-remote` values from the Open_vSwitch row.
+#[derive(Default, PartialEq, Eq)]
+struct ChassisIds {
+    system_id: Option<Arc<str>>,
+    ovn_remote: Option<Arc<str>>,
+}
 
 /// A monitored database connection.
 #[derive(Debug)]
@@ -185,7 +189,10 @@ impl Drop for Followed {
 fn chassis_ids(changes: &[Change]) -> Option<ChassisIds> {
     let ids = external_ids(changes)?;
     let id = |key: &str| ids.get(key).filter(|value| !value.is_empty()).cloned();
-    Some([SYSTEM_ID_KEY, "ovn-remote"].map(id))
+    Some(ChassisIds {
+        system_id: id(SYSTEM_ID_KEY),
+        ovn_remote: id("ovn-remote"),
+    })
 }
 
 /// Returns the chassis name and the southbound remotes.
@@ -195,8 +202,12 @@ fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String,
             "external_ids:{key} of the Open_vSwitch row is not set: is this node an OVN chassis?"
         )
     };
-    let [name, remote] = ids.each_ref().map(Option::as_deref);
-    let name = name.context(missing(SYSTEM_ID_KEY))?.to_owned();
+    let remote = ids.ovn_remote.as_deref();
+    let name = ids
+        .system_id
+        .as_deref()
+        .context(missing(SYSTEM_ID_KEY))?
+        .to_owned();
     if let Some(remotes) = &connection.southbound {
         return Ok((name, remotes.clone()));
     }
@@ -372,7 +383,8 @@ impl Databases {
             event = self.ovs.next() => {
                 let event = event?;
                 if let Event::Synced(batch) | Event::Changes(batch) = &event
-                    && let Some([Some(chassis), _]) = chassis_ids(&batch.changes)
+                    && let Some(ids) = chassis_ids(&batch.changes)
+                    && let Some(chassis) = ids.system_id
                     && *chassis != self.chassis
                 {
                     // The monitors and locks were set up for the old chassis name.

@@ -141,7 +141,7 @@ where
     }
 
     /// Logs a lock state change.
-    pub(crate) fn note_lock(&self, state: LockState) {
+    pub(crate) fn log_lock_state(&self, state: LockState) {
         let lock = self.lock.as_ref().map(|lock| &**lock.name());
         match state {
             LockState::Held => tracing::info!(lock, "this agent holds the chassis' database lock"),

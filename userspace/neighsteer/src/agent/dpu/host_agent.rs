@@ -49,7 +49,7 @@ pub fn interfaces(config: &HostConfig) -> anyhow::Result<Vec<Arc<str>>> {
 /// Parses the contents of `/proc/net/route` and returns the interface for the lowest-metric default
 /// route.
 fn default_interface(routes: &str) -> Option<&str> {
-    let default = |line| {
+    let parse_default_route = |line| {
         let fields: Vec<&str> = str::split_whitespace(line).collect();
         let [interface, destination, _, flags, _, _, metric, mask, ..] = *fields else {
             return None;
@@ -67,7 +67,7 @@ fn default_interface(routes: &str) -> Option<&str> {
     routes
         .lines()
         .skip(1)
-        .filter_map(default)
+        .filter_map(parse_default_route)
         .min_by_key(|(metric, _)| *metric)
         .map(|(_, interface)| interface)
 }
@@ -171,7 +171,7 @@ fn answer(
     attachments: &Attachments,
 ) -> anyhow::Result<serde_json::Value> {
     let expected = interfaces(&config.connection.host).unwrap_or_default();
-    let status = || AgentStatus::of_dpu_host(config, attachments.status(&expected));
+    let status = || AgentStatus::for_dpu_host(config, attachments.status(&expected));
     Ok(match command {
         Command::Status => serde_json::to_value(status().with_problems())?,
         Command::Metrics => Samples::of(&status()).text()?.into(),

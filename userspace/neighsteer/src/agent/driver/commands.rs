@@ -8,7 +8,7 @@ use crate::agent::{
         agent_status::{AgentStatus, Parts, node_name},
         answers::neighbor,
         metrics::Samples,
-        named::named,
+        named::with_node_name,
         socket::{Command, IncidentsAnswer, PauseAnswer},
     },
     monitor::Known,
@@ -16,18 +16,18 @@ use crate::agent::{
 use crate::statics::northd_version;
 
 impl Driver {
-    pub(super) fn call(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
+    pub(super) fn handle_command(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
         let answer = self.run_command(command)?;
         let node = node_name(&self.config, Some(&self.model), self.nodes.as_ref());
-        Ok(named(command, answer, &node))
+        Ok(with_node_name(command, answer, &node))
     }
 
     fn run_command(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
         Ok(match command {
             Command::NodeName => serde_json::json!({}),
             Command::Status => serde_json::to_value(self.status().with_problems())?,
-            Command::Pause => serde_json::to_value(self.pause(true))?,
-            Command::Resume => serde_json::to_value(self.pause(false))?,
+            Command::Pause => serde_json::to_value(self.set_paused(true))?,
+            Command::Resume => serde_json::to_value(self.set_paused(false))?,
             Command::Nodes => {
                 let mut node_ips = BTreeMap::new();
                 if let Some(nodes) = &self.nodes {
@@ -53,12 +53,15 @@ impl Driver {
             }
             Command::Incidents => {
                 let incidents = &self.neighbours.incidents;
-                let not_seen = self.neighbours.not_seen().into_iter();
+
                 serde_json::to_value(IncidentsAnswer {
                     open: incidents.open().cloned().collect(),
                     over: incidents.over().cloned().collect(),
                     left_out: incidents.left_out(),
-                    not_seen: not_seen
+                    not_seen: self
+                        .neighbours
+                        .not_seen()
+                        .into_iter()
                         .map(|(bridge, reason)| (bridge, reason.into()))
                         .collect(),
                 })?
@@ -75,7 +78,7 @@ impl Driver {
 
     /// Pauses or resumes the agent. The response includes a `warning` if the new state could not be
     /// persisted.
-    fn pause(&mut self, paused: bool) -> PauseAnswer {
+    fn set_paused(&mut self, paused: bool) -> PauseAnswer {
         let changed = self.state.paused() != paused;
         let saved = self.state.set_paused(paused);
         let warning = saved.err().map(|error| {
@@ -99,7 +102,7 @@ impl Driver {
     fn status(&self) -> AgentStatus {
         let steering = self.steering.borrow();
         let is_lasting = self.config.switch().has_lasting_flows();
-        let status = AgentStatus::of(Parts {
+        let status = AgentStatus::from_parts(Parts {
             config: &self.config,
             model: &self.model,
             northd_version: northd_version(self.model.rows()).map(|version| &**version),
@@ -115,7 +118,6 @@ impl Driver {
             incidents: &self.neighbours.incidents,
         });
         let lookups = self.lookup_status();
-        let suspended = self.suspended.iter();
         let active = &self.lookup.report.borrow().active;
         AgentStatus {
             // `pause` must also wait for the shared lookup flows to be removed.
@@ -128,7 +130,9 @@ impl Driver {
             lasting_flows: Some(self.losses.verdicts(&steering, is_lasting, Instant::now())),
             shared_lookup: Some(lookups),
             healing: self.healing_status(),
-            suspended: suspended
+            suspended: self
+                .suspended
+                .iter()
                 .map(|(bridge, reason)| (Arc::clone(bridge), reason.to_string()))
                 .collect(),
             not_checked: self.neighbours.unchecked_bridges(),

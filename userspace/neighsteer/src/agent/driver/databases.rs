@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Driver {
-    pub(super) fn event(&mut self, database: Database, event: Event) {
+    pub(super) fn database_event(&mut self, database: Database, event: Event) {
         let _activity = Activity::begin("applying a database update");
         let status = self.statuses.entry(database.name()).or_default();
         match event {
@@ -79,7 +79,7 @@ impl Driver {
         let is_renamed = self
             .nodes
             .as_mut()
-            .is_some_and(|nodes| nodes.follow_name(&self.model));
+            .is_some_and(|nodes| nodes.update_name(&self.model));
         if representors::rebuild(&mut self.model, self.host.as_mut()) {
             self.groups_changed();
         } else if self.nodes.is_some() || self.mirrors.is_some() {

@@ -87,7 +87,8 @@ impl Driver {
                 if let Frame::Probe(ip, _) | Frame::Request(ip) = frame
                     && let Some((mirror, now)) = self.mirror_of(&bridge)
                 {
-                    mirror.note_own_request(ip, frame != Frame::Request(ip), now);
+                    let is_unicast = matches!(frame, Frame::Probe(..));
+                    mirror.note_own_request(ip, is_unicast, now);
                 }
             }
 

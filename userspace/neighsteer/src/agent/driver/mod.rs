@@ -131,7 +131,7 @@ impl Driver {
                     if let Some(report) = self.resolvers.try_next() {
                         self.resolver_event(report);
                     }
-                    self.event(database, event);
+                    self.database_event(database, event);
                     self.update_redirects(None);
                 }
                 event = self.resolvers.next() => self.resolver_event(event),
@@ -166,7 +166,7 @@ impl Driver {
                     self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|mirrors| mirrors.source_knows(ip)));
                     self.scans.resolve_next_hops(self.model.topology());
                 }
-                call = self.control.next() => call?.answer(|command| self.call(command)),
+                call = self.control.next() => call?.answer(|command| self.handle_command(command)),
                 Ok(()) = self.steering.changed() => self.steering_changed(),
                 _ = check.tick() => {
                     lock::ensure_not_deleted(&self.config.connection.ovs_run_directory)?;

@@ -87,27 +87,32 @@ pub(super) fn members(
 
 /// Finds static bindings left by earlier runs, even if their ports have been deleted. On failure,
 /// logs the error and returns an empty result.
-pub(super) async fn inherited(config: &Config, model: &Model, state: &StateFile) -> Inherited {
+pub(super) async fn find_inherited_rows(
+    config: &Config,
+    model: &Model,
+    state: &StateFile,
+) -> Inherited {
     let connection = &config.connection;
     let recorded = state.static_ports();
     let found = if recorded.is_empty() {
-        let ports = marked_ports(connection, model).await;
-        ports.map(|ports| Inherited {
-            ports,
-            ..Inherited::default()
-        })
+        marked_ports(connection, model)
+            .await
+            .map(|ports| Inherited {
+                ports,
+                ..Inherited::default()
+            })
     } else {
         let gates = gates(connection, model).await;
         let masquerade = &config.nodes.settings.masquerade;
-        let survey = Survey::read(
+        Survey::read(
             connection,
             model.local_routers(),
             gates,
             &recorded,
             masquerade,
         )
-        .await;
-        survey.map(Inherited::from)
+        .await
+        .map(Inherited::from)
     };
     found.unwrap_or_else(|error| {
         tracing::warn!(error = %chain(&error), "cannot read the static bindings of earlier runs; `neighsteer doctor` shows those that matter");

@@ -107,22 +107,23 @@ impl Driver {
                 (Arc::clone(&group.bridge), members)
             })
             .collect();
-        let modes = mirrored().map(|group| {
-            let mode = Mode {
-                setting: self.config.mirror_to,
-                ovn_version: northd_version(self.model.rows()).cloned(),
-                has_packet_ins: self.resolvers.is_connected(&group.bridge),
-                drops_requests: false,
-            };
-            (Arc::clone(&group.bridge), mode)
-        });
-        let modes = modes.collect();
+        let modes = mirrored()
+            .map(|group| {
+                let mode = Mode {
+                    setting: self.config.mirror_to,
+                    ovn_version: northd_version(self.model.rows()).cloned(),
+                    has_packet_ins: self.resolvers.is_connected(&group.bridge),
+                    drops_requests: false,
+                };
+                (Arc::clone(&group.bridge), mode)
+            })
+            .collect();
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.set_modes(modes);
             mirrors.regroup(members);
         }
 
-        let wanted = desired_of(&self.model, &duties, &self.suspended);
+        let wanted = desired_state(&self.model, &duties, &self.suspended);
         if **self.desired.borrow() != wanted {
             self.desired.send_replace(Arc::new(wanted));
         }
@@ -136,7 +137,7 @@ impl Driver {
     /// Decides which bridges to steer, mirror and write static bindings for, based on the feature
     /// gates, the pause state and whether another program is already steering.
     pub(super) fn duties(&self) -> Duties {
-        duties_of(
+        compute_duties(
             &self.model,
             &self.config,
             &self.state,
@@ -145,7 +146,7 @@ impl Driver {
     }
 }
 
-pub(super) fn duties_of(
+pub(super) fn compute_duties(
     model: &Model,
     config: &Config,
     state: &StateFile,
@@ -166,7 +167,7 @@ pub(super) fn duties_of(
 }
 
 /// Computes the desired state for every bridge. Suspended bridges are treated as observe-only.
-pub(super) fn desired_of(model: &Model, duties: &Duties, suspended: &Suspended) -> Desired {
+pub(super) fn desired_state(model: &Model, duties: &Duties, suspended: &Suspended) -> Desired {
     let (gates, install) = duties.flows();
     let mut desired = model.desired(gates, install);
     if !suspended.is_empty() {

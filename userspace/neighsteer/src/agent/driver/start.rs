@@ -8,7 +8,7 @@ use tokio::{sync::watch, time::sleep};
 
 use super::{
     Driver, Sources, commands, host, nodes,
-    reconcile::{desired_of, duties_of},
+    reconcile::{compute_duties, desired_state},
     suspension::{HealthChecks, Suspended},
 };
 use crate::{
@@ -69,6 +69,7 @@ pub(crate) async fn run_with(
     }
     config.nodes.check()?;
 
+    // Take the node's locks, load the saved state and start listening.
     tokio::pin!(shutdown);
     let ovs_run_directory = &config.connection.ovs_run_directory;
     let mut control = tokio::select! {
@@ -88,6 +89,7 @@ pub(crate) async fn run_with(
     http::start(&config, why, &mut control);
     systemd::ready();
 
+    // Load the databases, build the topology and attach the eBPF programs.
     let switch = config.switch();
     let start = async {
         let links = match &mut host {
@@ -108,7 +110,7 @@ pub(crate) async fn run_with(
             tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
         }
 
-        let inherited = nodes::inherited(&config, &model, &state).await;
+        let inherited = nodes::find_inherited_rows(&config, &model, &state).await;
         ensure_unmanaged(&model, &config, &switch).await?;
         warn_if_cannot_drop(&model, &config);
         let mut attachments = Attachments::from_config(&config);
@@ -139,13 +141,14 @@ pub(crate) async fn run_with(
         error = control.reject_while_starting() => return Err(error),
     };
 
+    // Start the components that write to the switch.
     let clock = Clock::start();
     let resolvers = Resolvers::start(&switch).context("cannot start the resolver's thread")?;
     let redirector = Redirector::new(&switch, clock.clone());
     let healers = Healers::new(&switch, clock.clone());
     let lookup = SharedLookup::start(switch.clone(), clock.clone());
-    let duties = duties_of(&model, &config, &state, &Statuses::new());
-    let wanted = desired_of(&model, &duties, &Suspended::new());
+    let duties = compute_duties(&model, &config, &state, &Statuses::new());
+    let wanted = desired_state(&model, &duties, &Suspended::new());
     let (desired, desired_receiver) = watch::channel(Arc::new(wanted));
     let (statuses, steering) = watch::channel(Statuses::new());
     let task = Steering {
@@ -160,6 +163,7 @@ pub(crate) async fn run_with(
     let (managers_sender, managers) = watch::channel(Managers::new());
     let steering_failed = thread.supervise(task.run_and_report(managers_sender));
 
+    // Set up the mirrors, the monitor and the static bindings.
     let mirrors = if config.gates.steering() {
         let client = databases.southbound.client.clone();
         let lock = client.lock(lock_name("mirror", &databases.chassis))?;
@@ -236,6 +240,7 @@ pub(crate) async fn run_with(
         }
     };
     driver.drive(shutdown, steering_failed).await?;
+
     if !has_successor() {
         // At this point the steering thread has exited, but we still hold the node lock.
         let desired = Arc::clone(&driver.desired.borrow());

@@ -46,8 +46,11 @@ impl Evidence {
         has_neighbours: bool,
     ) -> Result<(), String> {
         let maps = attachments.path_maps(group);
-        self.open
-            .take_if(|(open, _)| maps.as_ref().ok() != Some(open));
+        if let Some((open_maps, _)) = &self.open
+            && maps.as_ref() != Ok(open_maps)
+        {
+            self.open = None;
+        }
         let maps = maps?;
         if self.open.is_none() {
             let paths = maps.open().map_err(|error| chain(&error))?;
@@ -58,6 +61,7 @@ impl Evidence {
             let paths = AsyncFd::with_interest(paths, Interest::READABLE);
             self.open = Some((maps, paths.map_err(|error| chain(&error))?));
         }
+
         let blind_spot = attachments.path_blind_spot(group);
         if let Some((_, paths)) = &mut self.open {
             let result = match blind_spot {
@@ -66,7 +70,10 @@ impl Evidence {
             };
             result.map_err(|error| chain(&error))?;
         }
-        blind_spot.map_or(Ok(()), |reason| Err(reason.to_owned()))
+        match blind_spot {
+            Some(reason) => Err(reason.to_owned()),
+            None => Ok(()),
+        }
     }
 
     /// Returns `true` if [`take_reports`](Self::take_reports) should be called. Otherwise, arranges
@@ -82,11 +89,12 @@ impl Evidence {
     }
 
     pub(super) fn take_reports(&mut self) -> Vec<PathReport> {
-        let reports = iter::from_fn(|| {
+        let reports: Vec<_> = iter::from_fn(|| {
             let (_, paths) = self.open.as_mut()?;
             paths.get_mut().next_report()
-        });
-        let reports: Vec<_> = reports.take(MAX_REPORTS).collect();
+        })
+        .take(MAX_REPORTS)
+        .collect();
         self.has_backlog = reports.len() == MAX_REPORTS;
         reports
     }

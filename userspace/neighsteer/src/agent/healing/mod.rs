@@ -30,6 +30,8 @@ use crate::{
 /// Minimum interval between reads of an uplink's reports, so that a flood cannot monopolise the
 /// main loop.
 const READ_INTERVAL_MS: u64 = 20;
+/// A deadline that has always passed.
+const IMMEDIATELY: Millis = Millis(0);
 
 /// Manages one healer per bridge.
 #[derive(Debug)]
@@ -118,7 +120,7 @@ impl Healers {
             bridge.healer.set_healing(state == State::Active);
             bridge.status.state = state;
             bridge.status.reason = reason;
-            bridge.due = Some(Millis::default());
+            bridge.due = Some(IMMEDIATELY);
         }
     }
 
@@ -126,7 +128,7 @@ impl Healers {
     pub(crate) fn probe(&mut self, bridge: &str, (ip, mac): (IpAddr, Mac), requester: Requester) {
         if let Some(bridge) = self.bridges.get_mut(bridge) {
             bridge.healer.probe(ip, mac, requester, self.clock.now().at);
-            bridge.due = Some(Millis::default());
+            bridge.due = Some(IMMEDIATELY);
         }
     }
 
@@ -141,7 +143,7 @@ impl Healers {
         };
         for (ip, mac) in replies.filter(|(ip, _)| bridge.probed.contains_key(ip)) {
             bridge.packet_ins.insert(ip, mac);
-            bridge.due = Some(Millis::default());
+            bridge.due = Some(IMMEDIATELY);
         }
     }
 
@@ -160,7 +162,7 @@ impl Healers {
                 } else if !may_read || !bridge.evidence.has_reports(context) {
                     continue;
                 }
-                bridge.due = Some(Millis::default());
+                bridge.due = Some(IMMEDIATELY);
                 poll = Poll::Ready(());
             }
             poll

@@ -68,6 +68,7 @@ async fn send(
         }
     }
     connection.barrier()?;
+    // Wait for the barrier reply, which confirms that the packet-outs were processed.
     while connection.next_or_barrier().await?.is_some() {}
     Ok(connection)
 }

@@ -139,10 +139,11 @@ impl Bridge {
             self.neighbors = NeighborTable::default();
         }
 
+        // Split each interface's reading into events, senders and totals.
         let mut counted = BTreeMap::new();
         let mut senders = Vec::new();
         for (interface, mut new) in reading.interfaces {
-            events.take(
+            events.record_frames(
                 &group.bridge,
                 &interface,
                 std::mem::take(&mut new.events),
@@ -164,6 +165,7 @@ impl Bridge {
             .host_traffic
             .remove(group, &self.own.interfaces, &mut senders);
 
+        // Sort the senders by direction, and count the frames since the last reading.
         let mut incoming = Vec::new();
         let mut outgoing = Vec::new();
         let mut frames = 0;
@@ -209,6 +211,7 @@ impl Bridge {
         self.own
             .read(&self.neighbors, &self.gateway, group.bridge_mac, read_at);
 
+        // Update the carrier state, then the unanswered requests and connection attempts.
         let last_frame = group
             .counted_interfaces()
             .filter_map(|name| counted.get(name))
@@ -237,8 +240,8 @@ impl Bridge {
     /// incident.
     pub(super) fn note_unanswered(&mut self, addresses: Vec<IpAddr>) -> Option<Urgency> {
         let is_checked = |address| self.unanswered.get(&address) == Some(&true);
-        let addresses = addresses.into_iter();
         self.unanswered = addresses
+            .into_iter()
             .map(|address| (address, is_checked(address)))
             .collect();
         if self.unanswered.is_empty() {

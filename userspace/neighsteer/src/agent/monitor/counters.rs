@@ -124,61 +124,67 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
     // Netlink reads can block on the RTNL lock for a long time. Do them first so that `now_ns`
     // reflects when the counters were read.
     let namespace = Host::read();
-    let hosts = bridges.iter().map(|(bridge, interfaces)| {
-        let host = netlink::neighbours(bridge).unwrap_or_else(|error| {
-            tracing::debug!(%bridge, %error, "the host's neighbours are not read");
-            BTreeMap::new()
-        });
-        let host_interfaces =
-            namespace.other_interfaces(bridge, interfaces.uplink.iter().chain(&interfaces.others));
-        (
-            host,
-            host_interfaces,
-            links(&interfaces.links).unwrap_or_default(),
-        )
-    });
-    let hosts: Vec<_> = hosts.collect();
+    let hosts: Vec<_> = bridges
+        .iter()
+        .map(|(bridge, interfaces)| {
+            let host = netlink::neighbours(bridge).unwrap_or_else(|error| {
+                tracing::debug!(%bridge, %error, "the host's neighbours are not read");
+                BTreeMap::new()
+            });
+            let host_interfaces = namespace
+                .other_interfaces(bridge, interfaces.uplink.iter().chain(&interfaces.others));
+            (
+                host,
+                host_interfaces,
+                read_links(&interfaces.links).unwrap_or_default(),
+            )
+        })
+        .collect();
 
     let now_ns = read::now_ns();
-    let bridges = bridges.into_iter().zip(hosts);
-    let bridges = bridges.map(|((bridge, interfaces), (host, host_interfaces, links))| {
-        // Read requests before senders so that we never see a request but miss its reply.
-        let Interfaces { uplink, others, .. } = interfaces;
-        let requests: Option<Vec<_>> = uplink.iter().map(|name| requests(name, bpffs)).collect();
-        let requests = requests
-            .filter(|lists| !lists.is_empty())
-            .map(|lists| lists.concat());
-        let destinations = match uplink.as_slice() {
-            [only] => destinations(only, bpffs),
-            _ => None,
-        };
+    let bridges = bridges.into_iter().zip(hosts).map(
+        |((bridge, interfaces), (host, host_interfaces, links))| {
+            // Read requests before senders so that we never see a request but miss its reply.
+            let Interfaces { uplink, others, .. } = interfaces;
+            let requests: Option<Vec<_>> = uplink
+                .iter()
+                .map(|name| read_requests(name, bpffs))
+                .collect();
+            let requests = requests
+                .filter(|lists| !lists.is_empty())
+                .map(|lists| lists.concat());
+            let destinations = match uplink.as_slice() {
+                [only] => read_destinations(only, bpffs),
+                _ => None,
+            };
 
-        let mut interfaces = Vec::new();
-        let mut uplink_error = None;
-        for name in uplink.iter().chain(&others) {
-            match read(name) {
-                Ok(counted) => interfaces.push((Arc::clone(name), counted)),
-                // Debug level is enough, since `status` already reports attach failures.
-                Err(error) => {
-                    tracing::debug!(interface = %name, %error, "neighbours not read");
-                    if uplink.contains(name) {
-                        uplink_error = Some(error.to_string());
+            let mut interfaces = Vec::new();
+            let mut uplink_error = None;
+            for name in uplink.iter().chain(&others) {
+                match read(name) {
+                    Ok(counted) => interfaces.push((Arc::clone(name), counted)),
+                    // Debug level is enough, since `status` already reports attach failures.
+                    Err(error) => {
+                        tracing::debug!(interface = %name, %error, "neighbours not read");
+                        if uplink.contains(name) {
+                            uplink_error = Some(error.to_string());
+                        }
                     }
                 }
             }
-        }
-        let reading = BridgeReading {
-            interfaces,
-            error: uplink_error,
-            host,
-            host_addresses: namespace.addresses(&bridge),
-            host_interfaces,
-            requests,
-            destinations,
-            links,
-        };
-        (bridge, reading)
-    });
+            let reading = BridgeReading {
+                interfaces,
+                error: uplink_error,
+                host,
+                host_addresses: namespace.addresses(&bridge),
+                host_interfaces,
+                requests,
+                destinations,
+                links,
+            };
+            (bridge, reading)
+        },
+    );
 
     Reading {
         bridges: bridges.collect(),
@@ -187,7 +193,7 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
     }
 }
 
-fn requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
+fn read_requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
     let requested = read::requested(uplink, bpffs)
         .inspect_err(|error| tracing::debug!(interface = uplink, %error, "requests not read"));
     let counts = requested.ok()?.into_iter().map(|counted| RequestCounts {
@@ -201,7 +207,7 @@ fn requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
     Some(counts.collect())
 }
 
-fn links(interfaces: &[Arc<str>]) -> Option<BTreeMap<Arc<str>, LinkState>> {
+fn read_links(interfaces: &[Arc<str>]) -> Option<BTreeMap<Arc<str>, LinkState>> {
     interfaces
         .iter()
         .map(|interface| {
@@ -219,12 +225,12 @@ fn links(interfaces: &[Arc<str>]) -> Option<BTreeMap<Arc<str>, LinkState>> {
         .collect()
 }
 
-fn destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
-    let read = datapath::destinations(uplink, bpffs)
+fn read_destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
+    let entries = datapath::destinations(uplink, bpffs)
         .inspect_err(|error| tracing::debug!(interface = uplink, %error, "attempts not read"));
-    let destinations = read.ok()?.into_iter().map(|read| {
-        let all = read.attempts;
-        let expected = read.expected;
+    let destinations = entries.ok()?.into_iter().map(|entry| {
+        let all = entry.attempts;
+        let expected = entry.expected;
         let answered_by = if all.answered_by == [0; 6] {
             None
         } else {
@@ -238,7 +244,7 @@ fn destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
                 first: millis_from_ns(all.first_ns),
                 last: millis_from_ns(all.last_ns),
                 has_answered: answered_by.is_some(),
-                silent_since: read.silent_ns.map(millis_from_ns),
+                silent_since: entry.silent_ns.map(millis_from_ns),
             },
             expected: (
                 expected.count.into(),

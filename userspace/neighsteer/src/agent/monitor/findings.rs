@@ -22,6 +22,8 @@ impl Neighbours {
         let inventory = known.nodes.and_then(NodeBindings::inventory);
         let own_name = known.nodes.and_then(|nodes| nodes.own_name(known.topology));
         let nodes = inventory.as_deref().map(|all| (all, own_name.as_ref()));
+
+        // Apply each bridge's reading, and record which inputs were unavailable.
         for (name, mut bridge_reading) in reading.bridges {
             let (Some(bridge), Some(group)) =
                 (self.bridges.get_mut(&name), known.topology.group(&name))
@@ -70,6 +72,7 @@ impl Neighbours {
             .filter_map(|table| self.overflows.since_last(table).finding())
             .collect();
 
+        // Diagnose each bridge.
         let mut previous = std::mem::take(&mut self.unrepaired);
         let mut unrepaired = BTreeMap::new();
         for mut inspection in self.inspections(known) {
@@ -122,6 +125,7 @@ impl Neighbours {
         });
         findings.extend(failovers.into_iter().map(Finding::from));
 
+        // Attribute findings to faults on this node or to a lost carrier, where possible.
         self.node_checks
             .history
             .explain(&mut findings, &self.incidents, now);
@@ -134,6 +138,7 @@ impl Neighbours {
             }
         }
 
+        // Open and close incidents. Those that could not be checked stay open.
         self.node_checks.needs.observe(&findings, &self.meters);
         let unchecked = &mut self.node_checks.unchecked;
         unchecked.retain(|bridge| known.topology.group(bridge).is_some(), now.at);

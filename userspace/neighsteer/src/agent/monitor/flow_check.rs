@@ -19,6 +19,8 @@ use crate::{
 /// Resubmit budget per round; no new trace starts once it is spent. It covers every frame on a
 /// steered bridge, or a single frame through a large fan-out.
 const ROUND_RESUBMITS: usize = 1_000;
+/// How many actions count as one extra entry when estimating the size of a dump.
+const ACTIONS_PER_ENTRY: usize = 32;
 
 /// Optional work for this check. Every check dumps the common flows and retraces lost frames
 /// regardless.
@@ -135,7 +137,7 @@ async fn check_bridge(
     let has_flags = ports.iter().any(|port| port.no_flood);
     if has_flags && faults.is_empty() && !traces.lost(group).is_empty() {
         let all = switch.dump_flows(bridge, None).await?;
-        costs.flows += Cost::of_dump(entries(&all));
+        costs.flows += Cost::of_dump(dump_size(&all));
         flags = FollowerNoFlood::find(group, &all, &ports);
     }
     traces.add_faults(subject, flags.as_ref(), &mut faults);
@@ -147,12 +149,12 @@ async fn check_bridge(
 pub(super) async fn dump(
     switch: &Switch,
     bridge: &Arc<str>,
-    all: Vec<Match>,
+    filters: Vec<Match>,
     cost: &mut Cost,
 ) -> anyhow::Result<Vec<InstalledFlow>> {
     let mut dumps = JoinSet::new();
-    cost.turns += all.len().saturating_sub(1);
-    for matches in all {
+    cost.turns += filters.len().saturating_sub(1);
+    for matches in filters {
         let switch = switch.clone();
         let bridge = Arc::clone(bridge);
         dumps.spawn(async move { switch.dump_flows_matching(&bridge, &matches).await });
@@ -161,15 +163,15 @@ pub(super) async fn dump(
     while let Some(dumped) = dumps.join_next().await {
         flows.extend(dumped??);
     }
-    *cost += Cost::of_dump(entries(&flows));
+    *cost += Cost::of_dump(dump_size(&flows));
     Ok(flows)
 }
 
 /// Estimates the size of a dump. Flows with many actions, such as an output to every router, are
 /// weighted as several entries.
-fn entries(flows: &[InstalledFlow]) -> usize {
+fn dump_size(flows: &[InstalledFlow]) -> usize {
     flows
         .iter()
-        .map(|installed| 1 + installed.flow.actions.len() / 32)
+        .map(|installed| 1 + installed.flow.actions.len() / ACTIONS_PER_ENTRY)
         .sum()
 }

@@ -15,6 +15,8 @@ use crate::{
 
 /// Maximum number of stored events.
 const MAX_EVENTS: usize = 2_000;
+/// A VLAN tag follows the destination and source MACs.
+const VLAN_TAG_OFFSET: usize = 12;
 
 /// A frame reported by the eBPF program, or the start or end of a redirect, in the format printed
 /// by `neighsteer events --output json`.
@@ -79,12 +81,12 @@ impl Deref for LoggedEvent {
 #[derive(Debug, Default)]
 pub(super) struct Events {
     entries: VecDeque<LoggedEvent>,
-    last: u64,
+    last_number: u64,
 }
 
 impl Events {
     /// Stores the events reported by the eBPF program on `interface`.
-    pub(super) fn take(
+    pub(super) fn record_frames(
         &mut self,
         bridge: &Arc<str>,
         interface: &Arc<str>,
@@ -109,7 +111,7 @@ impl Events {
     }
 
     /// Stores the start or end of a redirect.
-    pub(super) fn take_redirect(&mut self, bridge: Arc<str>, event: redirect::Event, now: Now) {
+    pub(super) fn record_redirect(&mut self, bridge: Arc<str>, event: redirect::Event, now: Now) {
         self.push(KeptEvent {
             at_ms: now.wall_ms,
             bridge,
@@ -123,7 +125,7 @@ impl Events {
     }
 
     /// Stores a repair.
-    pub(super) fn take_repair(&mut self, bridge: Arc<str>, repair: Repair, now: Now) {
+    pub(super) fn record_repair(&mut self, bridge: Arc<str>, repair: Repair, now: Now) {
         let entry = self.push(KeptEvent {
             at_ms: now.wall_ms,
             bridge,
@@ -134,11 +136,11 @@ impl Events {
     }
 
     fn push(&mut self, mut event: KeptEvent) -> &mut LoggedEvent {
-        self.last += 1;
+        self.last_number += 1;
         if self.entries.len() >= MAX_EVENTS {
             self.entries.pop_front();
         }
-        event.number = self.last;
+        event.number = self.last_number;
         self.entries.push_back_mut(LoggedEvent {
             event,
             repair: None,
@@ -155,7 +157,7 @@ impl Events {
 /// Hex-encodes the frame as it appeared on the wire, restoring the VLAN tag that the kernel
 /// stripped.
 fn hex(event: &Event) -> String {
-    let (addresses, rest) = event.bytes.split_at(event.bytes.len().min(12));
+    let (addresses, rest) = event.bytes.split_at(event.bytes.len().min(VLAN_TAG_OFFSET));
     let tag = event
         .outer_tag
         .map(|tag| [tag.tpid.to_be_bytes(), tag.tci.to_be_bytes()].concat());
@@ -196,7 +198,7 @@ mod tests {
             wall_ms: 10_000,
         };
         let mut events = Events::default();
-        events.take(
+        events.record_frames(
             &"br-ex".into(),
             &"eth1".into(),
             vec![event; MAX_EVENTS + 10],

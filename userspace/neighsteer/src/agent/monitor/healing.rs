@@ -24,8 +24,10 @@ impl Neighbours {
 
     /// The addresses of a bridge's own interface at the last reading.
     pub(crate) fn host_addresses(&self, bridge: &str) -> impl Iterator<Item = IpAddr> {
-        let bridge = self.bridges.get(bridge).into_iter();
-        bridge.flat_map(|bridge| bridge.gateway.host_addresses())
+        self.bridges
+            .get(bridge)
+            .into_iter()
+            .flat_map(|bridge| bridge.gateway.host_addresses())
     }
 
     /// Returns the latest ARP or NDP claim for `address` on the gateway VLAN with a MAC other than
@@ -55,7 +57,7 @@ impl Neighbours {
 
     /// Records a repair in the event log.
     pub(crate) fn note_repair(&mut self, bridge: Arc<str>, repair: Repair) {
-        self.events.take_repair(bridge, repair, self.clock.now());
+        self.events.record_repair(bridge, repair, self.clock.now());
     }
 
     /// Returns the events after sequence number `number`, including repair details.
@@ -66,17 +68,17 @@ impl Neighbours {
     /// Returns `true` if this finding should not open an incident yet because healing may still fix
     /// it.
     pub(super) fn may_heal(&self, finding: &Finding) -> bool {
-        let found = &finding.diagnosis;
-        let Some(key) = found.bridge.clone().zip(found.subject.address()) else {
+        let diagnosis = &finding.diagnosis;
+        let Some(key) = diagnosis.bridge.clone().zip(diagnosis.subject.address()) else {
             return false;
         };
         matches!(
-            found.cause,
+            diagnosis.cause,
             Cause::SilentHost | Cause::NoAnswer | Cause::OldMac
         ) && self.healing.contains(&key)
             && !self
                 .incidents
                 .open()
-                .any(|open| open.issue.subject == found.subject)
+                .any(|open| open.issue.subject == diagnosis.subject)
     }
 }

@@ -63,8 +63,10 @@ impl Host {
     }
 
     fn networks(&self, name: &str) -> impl Iterator<Item = &Prefix> {
-        let interface = self.0.get(name).into_iter();
-        interface.flat_map(|interface| &interface.networks)
+        self.0
+            .get(name)
+            .into_iter()
+            .flat_map(|interface| &interface.networks)
     }
 
     /// Describes every interface except `bridge`. `ports` lists the bridge's ports that have an

@@ -22,7 +22,7 @@ const FAMILIES: [(AddressFamily, &str, &str, &str); 2] = [
 /// This reads `/proc`, which is cheap enough to do on every poll. Individual entries are only
 /// listed once a table is half full.
 pub(super) fn tables() -> Vec<KernelTableUse> {
-    let tables = FAMILIES
+    FAMILIES
         .into_iter()
         .filter_map(|(address_family, family, cache, sysctl)| {
             let text = fs::read_to_string(format!("/proc/thread-self/net/stat/{cache}")).ok()?;
@@ -43,8 +43,8 @@ pub(super) fn tables() -> Vec<KernelTableUse> {
                 },
                 overflows: column(&text, "table_fulls").sum(),
             })
-        });
-    tables.collect()
+        })
+        .collect()
 }
 
 /// The IPv4 and IPv6 neighbour tables with a breakdown of their entries; `overflows` is always 0.
@@ -74,14 +74,14 @@ fn host_entries(family: AddressFamily) -> Option<HostEntries> {
     let busiest = interfaces
         .iter()
         .filter(|(_, entries)| entries.counted > 0)
-        .max_by_key(|(_, entries)| entries.counted);
-    let busiest = busiest.and_then(|(index, entries)| {
-        Some(BusiestInterface {
-            name: if_indextoname(*index).ok()?.to_string_lossy().into_owned(),
-            entries: entries.counted,
-            unresolved: entries.unresolved,
-        })
-    });
+        .max_by_key(|(_, entries)| entries.counted)
+        .and_then(|(index, entries)| {
+            Some(BusiestInterface {
+                name: if_indextoname(*index).ok()?.to_string_lossy().into_owned(),
+                entries: entries.counted,
+                unresolved: entries.unresolved,
+            })
+        });
     Some(HostEntries {
         counted: interfaces.values().map(|entries| entries.counted).sum(),
         exempt: interfaces.values().map(|entries| entries.exempt).sum(),

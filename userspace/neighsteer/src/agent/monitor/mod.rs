@@ -123,7 +123,7 @@ pub struct Neighbours {
     meters: MeterHistory,
     overflows: kernel::Overflows,
     /// When ovs-vswitchd last answered.
-    switch_answered: Millis,
+    switch_answered_at: Millis,
     /// When a stall in the agent or ovs-vswitchd was last detected. Initially the agent's start
     /// time.
     stalled: Millis,
@@ -158,7 +158,7 @@ impl Neighbours {
             dropped: None,
             meters: MeterHistory::default(),
             overflows: kernel::Overflows::default(),
-            switch_answered: now,
+            switch_answered_at: now,
             stalled: now,
             bridges: BTreeMap::new(),
             unrepaired: BTreeMap::new(),
@@ -227,8 +227,10 @@ impl Neighbours {
             .retain(|name, _| topology.group(name).is_some());
         self.rates.retain(|name, _| topology.group(name).is_some());
         for group in groups {
-            let bridge = self.bridges.entry(Arc::clone(&group.bridge));
-            let bridge = bridge.or_insert_with(|| Bridge::new(group));
+            let bridge = self
+                .bridges
+                .entry(Arc::clone(&group.bridge))
+                .or_insert_with(|| Bridge::new(group));
             let mode = mode_of(&group.bridge);
             if bridge.mode != mode {
                 self.node_checks.note_change();
@@ -340,14 +342,15 @@ impl Neighbours {
         let now = self.clock.now().at;
         self.note_stall(now);
         if !stats.tables.is_empty() {
-            self.switch_answered = now;
+            self.switch_answered_at = now;
         }
         self.note_switch_errors(&stats, now);
         for (read, cost) in stats.costs {
             self.budget.charge(read, cost, self.poller.switch_began);
         }
         for (name, (mut fdb, entries)) in stats.tables {
-            fdb.ports = entries.map(|entries| switch::named(entries, &PortNames::of(rows, &name)));
+            fdb.ports = entries
+                .map(|entries| switch::port_names_by_key(entries, &PortNames::of(rows, &name)));
             if let Some(bridge) = self.bridges.get_mut(&name) {
                 bridge.forwarding.take(fdb, &bridge.neighbors, now);
             }
@@ -364,7 +367,7 @@ impl Neighbours {
     }
 
     const fn note_stall(&mut self, now: Millis) {
-        if now.since(self.switch_answered) > STALL_MS {
+        if now.since(self.switch_answered_at) > STALL_MS {
             self.stalled = now;
         }
     }
@@ -423,7 +426,7 @@ impl Neighbours {
 
     /// Records the start or end of a redirect in the event log.
     pub(crate) fn note_redirect(&mut self, bridge: Arc<str>, event: crate::redirect::Event) {
-        self.events.take_redirect(bridge, event, self.clock.now());
+        self.events.record_redirect(bridge, event, self.clock.now());
     }
 
     fn inspections<'a>(&'a self, known: Known<'a>) -> impl Iterator<Item = Inspection<'a>> {

@@ -216,7 +216,10 @@ impl NodeChecks {
             None
         };
         if *groups == self.groups && interfaces == self.interfaces {
-            self.has_changed |= self.settle_deadline.take_if(|at| now >= *at).is_some();
+            if self.settle_deadline.is_some_and(|deadline| now >= deadline) {
+                self.settle_deadline = None;
+                self.has_changed = true;
+            }
             return;
         }
 

@@ -103,16 +103,18 @@ impl Poller {
             return;
         }
         self.skipped_ticks = 0;
-        let interfaces = groups.iter().map(|group| {
-            let mut interfaces = Interfaces::default();
-            if self.has_datapath {
-                interfaces.uplink = group.counted_interfaces().cloned().collect();
-                interfaces.others.clone_from(&group.other_ports);
-            }
-            interfaces.links.extend(group.uplink_interfaces().cloned());
-            (Arc::clone(&group.bridge), interfaces)
-        });
-        let interfaces = interfaces.collect();
+        let interfaces = groups
+            .iter()
+            .map(|group| {
+                let mut interfaces = Interfaces::default();
+                if self.has_datapath {
+                    interfaces.uplink = group.counted_interfaces().cloned().collect();
+                    interfaces.others.clone_from(&group.other_ports);
+                }
+                interfaces.links.extend(group.uplink_interfaces().cloned());
+                (Arc::clone(&group.bridge), interfaces)
+            })
+            .collect();
         let bpffs = self.bpffs.clone();
         self.counters
             .spawn_blocking(move || PollResult::Reading(read_all(interfaces, &bpffs)));

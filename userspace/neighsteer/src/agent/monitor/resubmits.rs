@@ -100,8 +100,8 @@ pub(crate) async fn measure_frames(
     for (kind, frame) in frames {
         let fields = Fields::of(&frame);
         let datapath = DatapathPorts::default();
-        let translated = translate(group, names, in_port, &fields, &datapath, control).await;
-        let (translation, deliveries) = translated?;
+        let (translation, deliveries) =
+            translate(group, names, in_port, &fields, &datapath, control).await?;
         // A flow may output to the source and also flood to it.
         let routers = unrequested(&translation, &deliveries).map(|delivery| &delivery.router);
         measurements.push(Lookups {
@@ -138,15 +138,15 @@ pub(crate) async fn trace_probes(
     for (probe, port, fields) in probes {
         let is_round_robin = traces.turn(probe).is_some() && !lost.contains(&probe);
         if budget > 0 || !is_round_robin {
-            let translated = translate(
+            let (translation, deliveries) = translate(
                 group,
                 &subject.names,
                 port.into(),
                 &fields,
                 &datapath,
                 control,
-            );
-            let (translation, deliveries) = translated.await?;
+            )
+            .await?;
             if is_round_robin {
                 budget = budget.saturating_sub(translation.lookups);
             }
@@ -159,9 +159,10 @@ pub(crate) async fn trace_probes(
         for (kind, fields) in &reply.frames {
             let bridge = &reply.bridge;
             let flow = flow(reply.port.into(), fields);
-            let text = control.trace_text(bridge, &flow).await;
-            let text =
-                text.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
+            let text = control
+                .trace_text(bridge, &flow)
+                .await
+                .with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
             let translation = Translation::parse(&text);
             cost += Cost::of_trace(translation.lookups);
             if !traces.insert_follower(&reply, *kind, &translation) {
@@ -185,8 +186,8 @@ pub(crate) async fn trace_node_requests(
     let mut requests = Vec::new();
     for fields in node_requests(group) {
         let uplink = group.uplink.ofport.into();
-        let translated = translate(group, &subject.names, uplink, &fields, &datapath, control);
-        let (translation, deliveries) = translated.await?;
+        let (translation, deliveries) =
+            translate(group, &subject.names, uplink, &fields, &datapath, control).await?;
         cost += Cost::of_trace(translation.lookups);
         requests.push(node_request_cost(&translation, &deliveries));
     }
@@ -204,8 +205,10 @@ pub(crate) async fn translate(
     control: &mut impl Tracing,
 ) -> anyhow::Result<(Translation, Vec<Delivery>)> {
     let bridge = &group.bridge;
-    let output = control.trace_text(bridge, &flow(in_port, fields)).await;
-    let text = output.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
+    let text = control
+        .trace_text(bridge, &flow(in_port, fields))
+        .await
+        .with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
     let translation = Translation::parse(&text).with_names(names, datapath);
     let deliveries = deliveries(group, names, &translation);
     Ok((translation, deliveries))

@@ -63,11 +63,9 @@ pub(super) struct FdbReader {
 
 /// The bridge that ovn-controller writes flows to.
 pub(crate) fn integration_bridge(rows: &Rows) -> Arc<str> {
-    let named = rows
-        .open_vswitch
+    rows.open_vswitch
         .values()
-        .find_map(|row| row.external_ids.get("ovn-bridge"));
-    named
+        .find_map(|row| row.external_ids.get("ovn-bridge"))
         .cloned()
         .unwrap_or_else(|| DEFAULT_INTEGRATION_BRIDGE.into())
 }
@@ -139,14 +137,17 @@ pub(super) async fn read_meters(
     dropped: Option<&Dropped>,
     snapshot: &mut SwitchStats,
 ) {
-    if let Err(error) = meters(run_directory, bridge, dropped, snapshot).await {
+    if let Err(error) = try_read_meters(run_directory, bridge, dropped, snapshot).await {
         tracing::debug!(error = %chain(&*error), "meters of ovn-controller not read");
         snapshot.meter_error = Some(chain(&*error));
     }
 }
 
 /// Maps FDB entries to the names of their ports.
-pub(super) fn named(entries: Vec<FdbEntry>, names: &PortNames) -> BTreeMap<FdbKey, Arc<str>> {
+pub(super) fn port_names_by_key(
+    entries: Vec<FdbEntry>,
+    names: &PortNames,
+) -> BTreeMap<FdbKey, Arc<str>> {
     entries
         .into_iter()
         .filter_map(|entry| {
@@ -159,8 +160,9 @@ pub(super) fn named(entries: Vec<FdbEntry>, names: &PortNames) -> BTreeMap<FdbKe
 /// Parses the current and maximum number of FDB entries from the output of `fdb/stats-show`.
 pub(crate) fn fdb_size(text: &str) -> Option<FdbSnapshot> {
     let value = |title: &str| {
-        let mut lines = text.lines().filter(|line| line.contains(title));
-        Some(lines.next()?.rsplit_once(':')?.1.trim())
+        let line = text.lines().find(|line| line.contains(title))?;
+        let (_, value) = line.rsplit_once(':')?;
+        Some(value.trim())
     };
     let (entries, most) = value("Current/maximum MAC entries")?.split_once('/')?;
     Some(FdbSnapshot {
@@ -170,7 +172,7 @@ pub(crate) fn fdb_size(text: &str) -> Option<FdbSnapshot> {
     })
 }
 
-async fn meters(
+async fn try_read_meters(
     run_directory: &Path,
     bridge: &str,
     dropped: Option<&Dropped>,
@@ -218,11 +220,13 @@ async fn meters(
     snapshot.rates = rates
         .filter_map(|(number, rate)| Some((names.get(&number)?.clone(), rate)))
         .collect();
-    let named = drops.into_iter().filter_map(|(number, packets)| {
-        let meter = names.get(&number)?.clone();
-        Some(MeterDrops { meter, packets })
-    });
-    snapshot.drops = named.collect();
+    snapshot.drops = drops
+        .into_iter()
+        .filter_map(|(number, packets)| {
+            let meter = names.get(&number)?.clone();
+            Some(MeterDrops { meter, packets })
+        })
+        .collect();
     Ok(())
 }
 
@@ -235,14 +239,14 @@ async fn read_meter_names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, 
     let control = [run_directory]
         .into_iter()
         .chain(defaults)
-        .find_map(|directory| UnixCtl::of_daemon(directory, "ovn-controller").ok());
-    let control = control.ok_or_else(|| anyhow::anyhow!("ovn-controller has no control socket"))?;
+        .find_map(|directory| UnixCtl::of_daemon(directory, "ovn-controller").ok())
+        .ok_or_else(|| anyhow::anyhow!("ovn-controller has no control socket"))?;
     let text = control.call("meter-table-list", &[]).await?;
-    Ok(meter_names(&text))
+    Ok(parse_meter_names(&text))
 }
 
 /// Parses lines such as `arp-rate-limiter: 3`, stripping the `__` suffix from fair meters.
-fn meter_names(text: &str) -> BTreeMap<u32, String> {
+fn parse_meter_names(text: &str) -> BTreeMap<u32, String> {
     text.lines()
         .filter_map(|line| {
             let (name, number) = line.rsplit_once(':')?;
@@ -280,7 +284,7 @@ mod tests {
         let size = fdb_size(text).unwrap();
         assert_eq!((size.entries, size.most), (3, 8192));
         assert_eq!(fdb_size("no such bridge"), None);
-        let names = meter_names("arp-rate-limiter: 2\nacl-logging__6f4b: 3\n");
+        let names = parse_meter_names("arp-rate-limiter: 2\nacl-logging__6f4b: 3\n");
         assert_eq!(
             names,
             [

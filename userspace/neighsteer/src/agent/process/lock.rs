@@ -72,7 +72,7 @@ impl NodeLock {
         ovs: Option<&Path>,
     ) -> Result<Self, LockError> {
         let mut locks = vec![try_lock_file(directory, LOCK)?];
-        if let Some(name) = ovs.and_then(switch_name) {
+        if let Some(name) = ovs.and_then(switch_lock_name) {
             match try_lock_file(switches, &name) {
                 Ok(switch) => locks.push(switch),
                 Err(error @ LockError::Held { .. }) => return Err(error),
@@ -88,7 +88,7 @@ impl NodeLock {
 
 /// Returns the lock file name for a switch. It is derived from the run directory's inode because a
 /// pod may mount that directory at a different path.
-fn switch_name(ovs_run_directory: &Path) -> Option<String> {
+fn switch_lock_name(ovs_run_directory: &Path) -> Option<String> {
     let metadata = fs::metadata(ovs_run_directory).ok()?;
     let device = metadata.dev();
     let inode = metadata.ino();
@@ -100,7 +100,7 @@ fn switch_name(ovs_run_directory: &Path) -> Option<String> {
 /// `ovs_run_directory`; `None` if that is not a directory.
 #[must_use]
 pub fn switch_lock(ovs_run_directory: &Path) -> Option<PathBuf> {
-    Some(Path::new(SWITCH_LOCKS).join(switch_name(ovs_run_directory)?))
+    Some(Path::new(SWITCH_LOCKS).join(switch_lock_name(ovs_run_directory)?))
 }
 
 /// Checks that the switch's run directory has not been deleted. A container keeps its mount of a
@@ -146,8 +146,10 @@ fn try_lock_file(directory: &Path, name: &str) -> Result<Flock<File>, LockError>
 
 /// Opens a lock file with owner-only permissions, creating the file and its directory if necessary.
 pub(crate) fn open(directory: &Path, path: &Path) -> io::Result<File> {
-    let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o700).create(directory)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory)?;
     let file = OpenOptions::new()
         .read(true)
         .write(true)

@@ -53,8 +53,10 @@ pub(crate) fn start() -> io::Result<()> {
         let _result = done_rx.recv_timeout(LOG_TIMEOUT);
         std::process::abort();
     };
-    let thread = thread::Builder::new().name("watchdog".to_owned());
-    thread.spawn(watch).map(drop)
+    thread::Builder::new()
+        .name("watchdog".to_owned())
+        .spawn(watch)?;
+    Ok(())
 }
 
 /// Records that the main loop has run.
@@ -67,8 +69,16 @@ pub(crate) fn is_stalled() -> bool {
     CHECKS_SINCE_FEED.load(Ordering::Relaxed) >= STALL_CHECKS
 }
 
-fn wait_for_silence(mut check: impl FnMut() -> bool) {
-    while (0..MAX_SILENT_CHECKS).any(|_| check()) {}
+/// Returns once `was_fed` has returned `false` [`MAX_SILENT_CHECKS`] times in a row.
+fn wait_for_silence(mut was_fed: impl FnMut() -> bool) {
+    let mut silent_checks = 0;
+    while silent_checks < MAX_SILENT_CHECKS {
+        if was_fed() {
+            silent_checks = 0;
+        } else {
+            silent_checks += 1;
+        }
+    }
 }
 
 fn log_hang() {

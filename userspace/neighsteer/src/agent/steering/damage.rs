@@ -17,28 +17,32 @@ pub(super) struct Damage {
     /// How many times one of the planned flows was deleted or changed.
     pub(super) losses: u64,
     /// Whether the whole bridge must be compared with its plan.
-    pub(super) compare: bool,
+    pub(super) needs_comparison: bool,
     /// Whether another program changed a flow on which ours depend.
-    pub(super) dependencies: bool,
+    pub(super) dependencies_changed: bool,
 }
 
 impl Damage {
-    /// Whether no flow needs restoring and no comparison is needed. Ignores `dependencies`.
+    /// Whether no flow needs restoring and no comparison is needed. Ignores `dependencies_changed`.
     #[must_use]
     pub(super) fn is_empty(&self) -> bool {
-        self.lost.is_empty() && !self.compare
+        self.lost.is_empty() && !self.needs_comparison
     }
 
     /// Records the effect of a flow event on the `wanted` flows. Events from our own writes cause
     /// no damage.
-    pub(super) fn flow(&mut self, wanted: &BTreeMap<FlowKey, Flow>, event: &FlowEvent) {
+    pub(super) fn record_flow_event(
+        &mut self,
+        wanted: &BTreeMap<FlowKey, Flow>,
+        event: &FlowEvent,
+    ) {
         match event {
             FlowEvent::Deleted(flow) => {
                 let key = flow.key();
                 match wanted.get(&key) {
                     Some(ours) if flow.cookie == ours.cookie => self.mark_lost(key, ours),
                     // A foreign flow with the same table, priority and match as ours was deleted.
-                    Some(_) => self.compare = true,
+                    Some(_) => self.needs_comparison = true,
                     None => {}
                 }
             }
@@ -47,53 +51,56 @@ impl Damage {
                 match wanted.get(&key) {
                     Some(ours) if flow.cookie != ours.cookie => {
                         self.lost.remove(&key);
-                        self.compare = true;
+                        self.needs_comparison = true;
                     }
                     Some(ours) if flow.actions != ours.actions => self.mark_lost(key, ours),
                     Some(_) => {
                         self.lost.remove(&key);
                     }
-                    None => self.compare |= flow.cookie == COOKIE,
+                    None => self.needs_comparison |= flow.cookie == COOKIE,
                 }
             }
             FlowEvent::Paused => {}
-            FlowEvent::Resumed => self.compare = true,
+            FlowEvent::Resumed => self.needs_comparison = true,
         }
     }
 
-    /// Sets `dependencies` if the event affects a service address or indicates a different
+    /// Sets `dependencies_changed` if the event affects a service address or indicates a different
     /// ovnkube-node release.
-    pub(super) fn dependency(
+    pub(super) fn check_dependencies(
         &mut self,
         plan: &BridgePlan,
         manager: &ManagerSigns,
         event: &FlowEvent,
     ) {
-        self.dependencies |= manager.is_outdated_by(event);
+        self.dependencies_changed |= manager.is_outdated_by(event);
         if let FlowEvent::Added(flow) | FlowEvent::Modified(flow) | FlowEvent::Deleted(flow) = event
         {
-            self.dependencies |= plan.services.is_some_and(|scope| scope.depends_on(flow));
+            self.dependencies_changed |= plan.services.is_some_and(|scope| scope.depends_on(flow));
         }
     }
 
     fn mark_lost(&mut self, key: FlowKey, ours: &Flow) {
         // A lasting flow has two halves that each produce an event, so only count the first.
         let is_new = self.lost.insert(key, ours.clone()).is_none();
-        self.losses += u64::from(is_new && ours.cookie == COOKIE);
+        if is_new && ours.cookie == COOKIE {
+            self.losses += 1;
+        }
     }
 
-    /// Sets `compare` if a port event leaves a no-flood flag or the static FDB entry different from
+    /// Sets `needs_comparison` if a port event leaves a no-flood flag or the static FDB entry different from
     /// the plan.
-    pub(super) fn port(&mut self, plan: &BridgePlan, event: &PortEvent) {
+    pub(super) fn record_port_event(&mut self, plan: &BridgePlan, event: &PortEvent) {
         match event {
             PortEvent::Added(port) | PortEvent::Modified(port) => {
                 // A recreated port has lost its static FDB entry.
                 let is_host = |fdb: &StaticFdb| fdb.leads_to == Port::Number(port.ofport);
-                self.compare |= matches!(event, PortEvent::Added(_))
+                self.needs_comparison |= matches!(event, PortEvent::Added(_))
                     && plan.static_fdb.as_ref().is_some_and(is_host);
                 let must_flood = plan.flood.contains(&port.ofport);
                 let must_not_flood = plan.no_flood.contains(&port.ofport);
-                self.compare |= (must_flood && port.no_flood) || (must_not_flood && !port.no_flood);
+                self.needs_comparison |=
+                    (must_flood && port.no_flood) || (must_not_flood && !port.no_flood);
             }
             // Port deletions reach the plan through the database instead.
             PortEvent::Deleted(_) => {}
@@ -105,16 +112,20 @@ impl Damage {
 /// on, based on its protocols and the shared MAC. If the plan handles more than ARP and ICMPv6,
 /// returns a single catch-all match.
 #[must_use]
-pub(super) fn cover(plan: &BridgePlan) -> Vec<Match> {
-    let kinds = plan.flows.iter().map(|flow| Match {
-        protocol: flow.matches.protocol,
-        ..Match::default()
-    });
+pub(super) fn covering_matches(plan: &BridgePlan) -> Vec<Match> {
+    let kinds: BTreeSet<Match> = plan
+        .flows
+        .iter()
+        .map(|flow| Match {
+            protocol: flow.matches.protocol,
+            ..Match::default()
+        })
+        .collect();
     let to_node = plan.static_fdb.as_ref().map(|fdb| Match {
         dl_dst: Some(fdb.mac),
         ..Match::default()
     });
-    let kinds: BTreeSet<Match> = kinds.collect();
+
     let is_narrow = |kind: &Match| matches!(kind.protocol, Some(Protocol::Arp | Protocol::Icmp6));
     if kinds.iter().all(is_narrow) {
         kinds.into_iter().chain(to_node).collect()
@@ -142,7 +153,7 @@ mod tests {
     fn damage_after(events: &[FlowEvent]) -> Damage {
         let mut damage = Damage::default();
         for event in events {
-            damage.flow(&wanted(), event);
+            damage.record_flow_event(&wanted(), event);
         }
         damage
     }
@@ -168,7 +179,7 @@ mod tests {
                 [&flow(OURS)],
                 "{event:?}"
             );
-            assert_eq!((damage.losses, damage.compare), (1, false));
+            assert_eq!((damage.losses, damage.needs_comparison), (1, false));
         }
     }
 
@@ -186,10 +197,10 @@ mod tests {
             FlowEvent::Deleted(flow(OURS)),
             FlowEvent::Added(theirs.clone()),
         ]);
-        assert!(damage.lost.is_empty() && damage.compare);
-        assert!(damage_after(&[FlowEvent::Modified(theirs.clone())]).compare);
+        assert!(damage.lost.is_empty() && damage.needs_comparison);
+        assert!(damage_after(&[FlowEvent::Modified(theirs.clone())]).needs_comparison);
         assert!(
-            damage_after(&[FlowEvent::Deleted(theirs)]).compare,
+            damage_after(&[FlowEvent::Deleted(theirs)]).needs_comparison,
             "steering may resume once the foreign flow is gone"
         );
     }
@@ -204,7 +215,7 @@ mod tests {
     #[test]
     fn resumed_monitor_triggers_full_comparison() {
         assert!(damage_after(&[FlowEvent::Paused]).is_empty());
-        assert!(damage_after(&[FlowEvent::Resumed]).compare);
+        assert!(damage_after(&[FlowEvent::Resumed]).needs_comparison);
     }
 
     #[test]
@@ -217,7 +228,7 @@ mod tests {
         };
         let needs_comparison = |port, no_flood| {
             let mut damage = Damage::default();
-            damage.port(
+            damage.record_port_event(
                 &plan,
                 &PortEvent::Modified(PortDescription {
                     ofport: number(port),
@@ -225,7 +236,7 @@ mod tests {
                     no_flood,
                 }),
             );
-            damage.compare
+            damage.needs_comparison
         };
         assert!(needs_comparison(3, false) && needs_comparison(2, true));
         assert!(
@@ -238,7 +249,7 @@ mod tests {
         let arp = flow(OURS);
         let validation = flow("priority=9, table=0, in_port=3, actions=drop");
         let matches_for = |flows| {
-            cover(&BridgePlan {
+            covering_matches(&BridgePlan {
                 flows,
                 ..BridgePlan::default()
             })

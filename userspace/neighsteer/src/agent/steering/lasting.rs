@@ -33,7 +33,7 @@ pub(crate) struct Losses(BTreeMap<Arc<str>, (u64, Instant)>);
 
 impl Losses {
     pub(crate) fn update(&mut self, statuses: &Statuses, now: Instant) {
-        let losses = statuses
+        self.0 = statuses
             .iter()
             .filter(|(_, status)| status.flows_lost > 0)
             .map(|(bridge, status)| {
@@ -46,8 +46,8 @@ impl Losses {
                     Arc::clone(bridge),
                     previous.unwrap_or((status.flows_lost, now)),
                 )
-            });
-        self.0 = losses.collect();
+            })
+            .collect();
     }
 
     /// Returns a verdict for each bridge with our flows on it. `enabled` indicates whether lasting
@@ -58,8 +58,9 @@ impl Losses {
         enabled: bool,
         now: Instant,
     ) -> BTreeMap<Arc<str>, Lasting> {
-        let steered = statuses.iter().filter(|(_, status)| status.flows > 0);
-        steered
+        statuses
+            .iter()
+            .filter(|(_, status)| status.flows > 0)
             .map(|(bridge, status)| {
                 let verdict = match self.0.get(bridge) {
                     _ if !enabled => Lasting::Off,

@@ -117,8 +117,11 @@ impl Watches {
         let State::Watching(watches) = &mut self.state else {
             return self.switch.add_flows(&self.bridge, flows).await;
         };
-        let result = watches.0.write(&self.switch, flows).await;
-        result.inspect_err(|_| self.reconnect_later())
+        let (flow_watch, _) = &mut **watches;
+        flow_watch
+            .write(&self.switch, flows)
+            .await
+            .inspect_err(|_| self.reconnect_later())
     }
 
     async fn connect(&mut self) -> Result<Event, SwitchError> {

@@ -41,8 +41,9 @@ impl ConfigFile {
             }
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        let agent = command.find_subcommand("agent");
-        let agent = agent.context("the command line has no command agent")?;
+        let agent = command
+            .find_subcommand("agent")
+            .context("the command line has no command agent")?;
         let values = parse(&text, agent).with_context(|| path.display().to_string())?;
         Ok(Self {
             path,
@@ -71,7 +72,7 @@ impl ConfigFile {
     pub(super) fn add_running(&mut self, values: BTreeMap<String, Vec<String>>, agent: &Command) {
         let agent = agent.clone().mut_args(|flag| flag.env(None));
         for (key, raw_values) in values {
-            if let Ok((name, raw_values)) = setting(&key, &raw_values.into(), &agent) {
+            if let Ok((name, raw_values)) = parse_setting(&key, &raw_values.into(), &agent) {
                 self.values.insert(name.to_owned(), raw_values);
                 self.from_running_agent.insert(name.to_owned());
             }
@@ -112,7 +113,7 @@ fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<Str
     let mut errors = Vec::new();
     let mut values = BTreeMap::new();
     for (key, value) in table {
-        match setting(&key, &value, &agent) {
+        match parse_setting(&key, &value, &agent) {
             Ok((name, raw_values)) => {
                 if values.insert(name.to_owned(), raw_values).is_some() {
                     errors.push(format!("{name} is set twice, in different spellings"));
@@ -141,20 +142,21 @@ fn syntax_error(text: &str, error: &toml::de::Error) -> anyhow::Error {
 }
 
 /// Validates one entry and returns the flag's long name and raw values.
-fn setting<'a>(
+fn parse_setting<'a>(
     key: &str,
     value: &toml::Value,
     agent: &'a Command,
 ) -> Result<(&'a str, Vec<String>), String> {
-    let flags = agent
+    let names: Vec<&str> = agent
         .get_arguments()
-        .filter(|flag| flag.get_id() != "dry_run");
-    let names: Vec<&str> = flags.filter_map(Arg::get_long).collect();
+        .filter(|flag| flag.get_id() != "dry_run")
+        .filter_map(Arg::get_long)
+        .collect();
     let normalised = key.to_ascii_lowercase().replace('_', "-");
-    let other = spelling::other(&normalised);
+    let alternative = spelling::alternative(&normalised);
     let name = names
         .iter()
-        .find(|name| **name == normalised || Some(**name) == other.as_deref());
+        .find(|name| **name == normalised || Some(**name) == alternative.as_deref());
     let name = *name.ok_or_else(|| match value {
         toml::Value::Table(_) => {
             format!("[{key}] is a table, but settings must be at the top level")
@@ -194,11 +196,9 @@ fn setting<'a>(
 /// The first paragraph of a clap error, joined into one line.
 pub(super) fn in_one_line(error: &clap::Error) -> String {
     let text = error.to_string();
-    let lines = text
-        .trim_start_matches("error: ")
+    text.trim_start_matches("error: ")
         .split('\n')
-        .map(str::trim);
-    lines
+        .map(str::trim)
         .take_while(|line| !line.is_empty())
         .collect::<Vec<_>>()
         .join(" ")
@@ -222,7 +222,11 @@ mod tests {
         let schema: serde_json::Value = serde_json::from_str(schema).unwrap();
         let settings = <AgentSettings as clap::Args>::augment_args(clap::Command::new("agent"));
         let names = settings.get_arguments().filter_map(clap::Arg::get_long);
-        let spellings = |name: &str| [name.to_owned()].into_iter().chain(spelling::other(name));
+        let spellings = |name: &str| {
+            [name.to_owned()]
+                .into_iter()
+                .chain(spelling::alternative(name))
+        };
         let mut names: Vec<_> = names.flat_map(spellings).collect();
         names.sort_unstable();
         let schema_names = &schema["definitions"]["settings"]["propertyNames"]["enum"];

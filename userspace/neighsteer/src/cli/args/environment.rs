@@ -27,7 +27,9 @@ const DEVELOPMENT_VARIABLES: [&str; 8] = [
 pub(super) fn apply(command: Command) -> Command {
     let is_set = |name: &String| env::var_os(name).is_some_and(|value| !value.is_empty());
     let flag = |flag: Arg| {
-        let Some(name) = name(&flag) else { return flag };
+        let Some(name) = variable_name(&flag) else {
+            return flag;
+        };
         match spellings(name).find(is_set) {
             Some(name) => flag.env(name),
             None if env::var_os(name).is_some() => flag.env(None),
@@ -37,12 +39,14 @@ pub(super) fn apply(command: Command) -> Command {
     command.mut_args(flag).mut_subcommands(apply)
 }
 
-fn name(flag: &Arg) -> Option<&str> {
+fn variable_name(flag: &Arg) -> Option<&str> {
     flag.get_env()?.to_str()
 }
 
 fn spellings(name: &str) -> impl Iterator<Item = String> + use<> {
-    [name.to_owned()].into_iter().chain(spelling::other(name))
+    [name.to_owned()]
+        .into_iter()
+        .chain(spelling::alternative(name))
 }
 
 fn flags(command: &Command) -> Vec<&Arg> {
@@ -52,10 +56,10 @@ fn flags(command: &Command) -> Vec<&Arg> {
 
 /// Returns a warning for each `NEIGHSTEER_` variable that is unknown or ends with a carriage
 /// return. Warnings never include the value.
-pub(super) fn unknown(command: &Command) -> Vec<String> {
+pub(super) fn warnings(command: &Command) -> Vec<String> {
     let known: BTreeSet<String> = flags(command)
         .into_iter()
-        .filter_map(name)
+        .filter_map(variable_name)
         .flat_map(spellings)
         .collect();
     let set: BTreeSet<String> = env::vars_os()
@@ -77,7 +81,7 @@ pub(super) fn unknown(command: &Command) -> Vec<String> {
     let with_cr = set
         .intersection(&known)
         .filter(has_cr)
-        .map(|name| carriage_return(name));
+        .map(|name| carriage_return_message(name));
     set.difference(&known)
         .filter(|name| !is_development_variable(name) && !is_service_variable(name, &services))
         .map(warning)
@@ -102,7 +106,7 @@ fn is_service_variable(name: &str, prefixes: &[&str]) -> bool {
 }
 
 /// Builds the message for a variable loaded from a file with Windows line endings.
-pub(super) fn carriage_return(name: &str) -> String {
+pub(super) fn carriage_return_message(name: &str) -> String {
     format!(
         "the environment variable {name} ends with a carriage return; save the file that sets \
          it with LF line ends"
@@ -110,7 +114,7 @@ pub(super) fn carriage_return(name: &str) -> String {
 }
 
 /// Returns the name of the environment variable that caused a clap error, if any.
-pub(super) fn refused<'a>(
+pub(super) fn invalid_variable<'a>(
     error: &clap::Error,
     command: &'a Command,
     arguments: &[OsString],
@@ -131,6 +135,6 @@ pub(super) fn refused<'a>(
     flags(command)
         .into_iter()
         .filter(|flag| flag.get_long() == long.strip_prefix("--"))
-        .filter_map(name)
+        .filter_map(variable_name)
         .find(|name| env::var_os(name).is_some())
 }

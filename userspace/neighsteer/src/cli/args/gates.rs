@@ -37,6 +37,7 @@ impl GateArgs {
 pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
     let steers = *matches.get_one::<bool>(STEER)?;
     let is_gate = id == STEERING || (steers && id == SEGMENTATION);
+    // clap orders value sources by precedence.
     if is_gate && matches.value_source(STEER) >= matches.value_source(id) {
         Some(steers)
     } else {
@@ -80,8 +81,12 @@ impl clap::Args for GateArgs {
     fn augment_args(command: Command) -> Command {
         let flag = |id: &'static str, help: &'static str| {
             let variable = format!("NEIGHSTEER_{}", id.to_ascii_uppercase());
-            let flag = Arg::new(id).long(id.replace('_', "-")).env(variable);
-            flag.switch().help(help).help_heading("Feature gates")
+            Arg::new(id)
+                .long(id.replace('_', "-"))
+                .env(variable)
+                .switch()
+                .help(help)
+                .help_heading("Feature gates")
         };
         command.args([
             flag(

@@ -34,11 +34,13 @@ pub(crate) struct Parsed {
 pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     let arguments: Vec<OsString> = env::args_os().collect();
     let command = spelling::add_aliases(deprecated::add_flags(command));
-    let mut warnings = environment::unknown(&command);
+    let mut warnings = environment::warnings(&command);
     let command = environment::apply(command);
 
-    let first_pass = command.clone().ignore_errors(true);
-    let first_pass = first_pass
+    // A lenient first pass finds `--config` and the subcommand.
+    let first_pass = command
+        .clone()
+        .ignore_errors(true)
         .try_get_matches_from(&arguments)
         .unwrap_or_default();
     let path = first_pass
@@ -63,25 +65,25 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
         }
     };
 
+    // Parse again, with the file's values as defaults.
     let without_defaults = command;
     let mut command = file.as_defaults(without_defaults.clone());
     let matches = short_help::apply(command.clone(), &arguments).try_get_matches_from(&arguments);
-    let mut matches =
-        matches.map_err(
-            |error| match environment::refused(&error, &command, &arguments) {
-                Some(variable)
-                    if std::env::var(variable).is_ok_and(|value| value.ends_with('\r')) =>
-                {
-                    anyhow!("{}", environment::carriage_return(variable))
-                }
-                Some(variable) => anyhow!(
-                    "the environment variable {variable}: {}",
-                    config_file::in_one_line(&error)
-                ),
-                None => error.into(),
-            },
-        )?;
+    let mut matches = matches.map_err(|error| {
+        match environment::invalid_variable(&error, &command, &arguments) {
+            Some(variable) if std::env::var(variable).is_ok_and(|value| value.ends_with('\r')) => {
+                anyhow!("{}", environment::carriage_return_message(variable))
+            }
+            Some(variable) => anyhow!(
+                "the environment variable {variable}: {}",
+                config_file::in_one_line(&error)
+            ),
+            None => error.into(),
+        }
+    })?;
     warnings.extend(deprecated::warnings(&matches));
+
+    // If the command inherits the running agent's settings, parse once more with those.
     if let Some(running) = running_agent::merge_settings(&file, &command, &matches) {
         command = running.as_defaults(without_defaults);
         file = running;

@@ -77,7 +77,10 @@ pub(crate) fn given(
 /// Whether the command line or the environment sets a flag.
 fn is_explicit(matches: &ArgMatches, id: &str) -> bool {
     matches.ids().any(|known| known == id)
-        && matches.value_source(id) > Some(ValueSource::DefaultValue)
+        && matches!(
+            matches.value_source(id),
+            Some(ValueSource::EnvVariable | ValueSource::CommandLine)
+        )
 }
 
 /// Overlays the running agent's settings on `file`. Returns `None` if no agent responds or the
@@ -94,7 +97,7 @@ pub(super) fn merge_settings(
     }
 
     let agent = command.find_subcommand("agent")?;
-    let (settings, is_complete) = query(&state_directory(agent, sub_matches)?)?;
+    let (settings, is_complete) = fetch_settings(&state_directory(agent, sub_matches)?)?;
     let mut file = file.clone();
     let mut values = BTreeMap::new();
     let is_in_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some();
@@ -160,9 +163,12 @@ fn state_directory(agent: &Command, sub_matches: &ArgMatches) -> Option<PathBuf>
 
 /// Fetches the agent's settings and returns them with a flag indicating whether they are complete.
 /// Agents up to 0.2.0 only expose two settings, through their status.
-fn query(directory: &Path) -> Option<(Settings, bool)> {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    runtime.enable_all().build().ok()?.block_on(async {
+fn fetch_settings(directory: &Path) -> Option<(Settings, bool)> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .ok()?;
+    runtime.block_on(async {
         match socket::send(directory, &Message::Settings).await {
             Ok(Some(settings)) => return Some((settings, true)),
             Ok(None) | Err(ControlError::Refused { .. }) => {}

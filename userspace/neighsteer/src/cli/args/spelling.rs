@@ -3,11 +3,14 @@
 
 use clap::{Arg, Command};
 
+/// The largest edit distance at which a name is still suggested.
+const MAX_TYPOS: usize = 2;
+
 /// Adds an alias to each command and flag that has "neighbor" or "neighbour" in its name.
 pub(super) fn add_aliases(command: Command) -> Command {
-    let aliases = other(command.get_name());
+    let aliases = alternative(command.get_name());
     let flag = |flag: Arg| {
-        let aliases = flag.get_long().and_then(other);
+        let aliases = flag.get_long().and_then(alternative);
         flag.aliases(aliases)
     };
     command
@@ -17,7 +20,7 @@ pub(super) fn add_aliases(command: Command) -> Command {
 }
 
 /// Swaps "neighbor" and "neighbour" in a name; `None` if the name has neither.
-pub(super) fn other(name: &str) -> Option<String> {
+pub(super) fn alternative(name: &str) -> Option<String> {
     let spellings = [("neighbor", "neighbour"), ("NEIGHBOR", "NEIGHBOUR")];
     let (from, to) = spellings
         .into_iter()
@@ -33,7 +36,7 @@ pub(super) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str
         .into_iter()
         .map(|known| (strsim::damerau_levenshtein(name, known), known));
     match distances.min() {
-        Some((distance @ ..=2, known)) if 2 * distance < known.len() => {
+        Some((distance, known)) if distance <= MAX_TYPOS && 2 * distance < known.len() => {
             format!(" (did you mean {known}?)")
         }
         _ => String::new(),

@@ -15,7 +15,7 @@ impl Switch for Arg {
     fn switch(self) -> Self {
         self.action(ArgAction::Set)
             .value_name("BOOL")
-            .value_parser(boolean)
+            .value_parser(parse_bool)
             .num_args(0..=1)
             .require_equals(true)
             .default_value("false")
@@ -23,7 +23,7 @@ impl Switch for Arg {
     }
 }
 
-fn boolean(text: &str) -> Result<bool, &'static str> {
+fn parse_bool(text: &str) -> Result<bool, &'static str> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
         "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
@@ -33,15 +33,15 @@ fn boolean(text: &str) -> Result<bool, &'static str> {
 
 /// Parses a duration such as `90`, `90s` or `1m30s` into whole seconds within `range`.
 pub(crate) fn seconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = u64> {
-    move |text: &str| duration(text, Duration::from_secs(1), "seconds", &range)
+    move |text: &str| parse_duration(text, Duration::from_secs(1), "seconds", &range)
 }
 
 /// Parses a duration such as `1500`, `1500ms` or `1.5s` into whole milliseconds within `range`.
 pub(crate) fn milliseconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = u64> {
-    move |text: &str| duration(text, Duration::from_millis(1), "milliseconds", &range)
+    move |text: &str| parse_duration(text, Duration::from_millis(1), "milliseconds", &range)
 }
 
-fn duration(
+fn parse_duration(
     text: &str,
     unit: Duration,
     units: &str,
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn duration_accepts_bare_number_or_explicit_unit() {
-        let read = |text| duration(text, Duration::from_secs(1), "seconds", &(1..=3600));
+        let read = |text| parse_duration(text, Duration::from_secs(1), "seconds", &(1..=3600));
         for text in [
             "90",
             " 90\r",
@@ -105,12 +105,12 @@ mod tests {
             (["true", "Yes", "ON\r", "1"], true),
             (["False", "no", "off", "0"], false),
         ] {
-            assert_eq!(inputs.map(boolean), [Ok(value); 4]);
+            assert_eq!(inputs.map(parse_bool), [Ok(value); 4]);
         }
         assert!(
             ["", "2", "ture"]
                 .into_iter()
-                .all(|text| boolean(text).is_err())
+                .all(|text| parse_bool(text).is_err())
         );
     }
 }

@@ -96,9 +96,10 @@ impl Bundle {
     /// Reads a bundle from a directory, archive or pipe, or from standard input if `path` is `-`.
     /// The input must contain exactly one bundle.
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
-        let input = Input::open(path).map_err(anyhow::Error::from);
-        let bundle = input.and_then(|input| Self::read_single(&input));
-        bundle.with_context(|| format!("cannot read the bundle {}", path.display()))
+        Input::open(path)
+            .map_err(anyhow::Error::from)
+            .and_then(|input| Self::read_single(&input))
+            .with_context(|| format!("cannot read the bundle {}", path.display()))
     }
 
     fn read_single(input: &Input) -> anyhow::Result<Self> {

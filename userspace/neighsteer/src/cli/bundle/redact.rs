@@ -37,8 +37,9 @@ fn is_secret(key: &str, value: &str) -> bool {
     let lower = value.to_ascii_lowercase();
     let json_keys = lower
         .split("\":")
-        .zip(lower.split("\":").skip(1))
-        .filter_map(|(before, _)| before.rsplit('"').next());
+        .take(lower.matches("\":").count())
+        .filter_map(|before| before.rsplit('"').next());
+    // A URL with `user:password@` before its host contains credentials.
     let mut hosts = value
         .split("://")
         .skip(1)

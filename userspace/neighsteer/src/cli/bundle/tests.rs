@@ -39,12 +39,12 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn round_trip_preserves_parts_and_missing_part_reasons() {
-    let read = unpack(&bundle().pack().unwrap()).unwrap();
-    assert_eq!(read.folder(), "neighsteer-..%2Fa%20b-20231114T221320Z");
-    let status: Value = read.answer(Command::Status).unwrap();
+    let unpacked = unpack(&bundle().pack().unwrap()).unwrap();
+    assert_eq!(unpacked.folder(), "neighsteer-..%2Fa%20b-20231114T221320Z");
+    let status: Value = unpacked.answer(Command::Status).unwrap();
     assert_eq!(status, json!({ "paused": true }));
     assert_eq!(
-        read.host().unwrap_err().to_string(),
+        unpacked.host().unwrap_err().to_string(),
         "the bundle lacks host.json, which could not be read on the node: it hangs"
     );
 }
@@ -110,23 +110,23 @@ fn rejects_invalid_bundles_with_reason() {
 #[test]
 fn accepts_unknown_parts_and_fields() {
     let manifest = r#"{"format":1,"node":"a","new":[],"parts":{"new.bin":1}}"#;
-    let read = unpack(&packed(&[("new.bin", "x"), (MANIFEST, manifest)])).unwrap();
-    assert_eq!(read.manifest.node, "a");
+    let unpacked = unpack(&packed(&[("new.bin", "x"), (MANIFEST, manifest)])).unwrap();
+    assert_eq!(unpacked.manifest.node, "a");
 }
 
 #[test]
 fn reads_uncompressed_and_flat_archives() {
     let manifest = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
     let files = [(MANIFEST, manifest.as_bytes()), (parts::STATUS, b"7")];
-    let inside = archive::pack(".", 0, files).unwrap();
+    let flat = archive::pack(".", 0, files).unwrap();
     let usual = archive::pack("folder", 0, files).unwrap();
-    let mut plain = Vec::new();
+    let mut uncompressed = Vec::new();
     flate2::read::GzDecoder::new(&*usual)
-        .read_to_end(&mut plain)
+        .read_to_end(&mut uncompressed)
         .unwrap();
-    for archive in [inside, plain] {
-        let read = unpack(&archive).unwrap();
-        assert_eq!(read.answer::<u8>(Command::Status).unwrap(), 7);
+    for archive in [flat, uncompressed] {
+        let unpacked = unpack(&archive).unwrap();
+        assert_eq!(unpacked.answer::<u8>(Command::Status).unwrap(), 7);
     }
 }
 
@@ -135,9 +135,9 @@ fn oversized_part_is_omitted() {
     let mut bundle = bundle();
     let large = vec![0; usize::try_from(MAX_UNPACKED_BYTES).unwrap()];
     bundle.add(parts::BINDINGS, 3, Ok(large));
-    let read = unpack(&bundle.pack().unwrap()).unwrap();
-    assert!(read.manifest.missing[parts::BINDINGS].contains("more than 128 MiB"));
-    assert!(read.has(parts::STATUS));
+    let unpacked = unpack(&bundle.pack().unwrap()).unwrap();
+    assert!(unpacked.manifest.missing[parts::BINDINGS].contains("more than 128 MiB"));
+    assert!(unpacked.has(parts::STATUS));
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn rows_round_trip_with_secrets_redacted() {
         }
     };
     let text = parts::encode_rows(&[change(ids(None))]).unwrap();
-    let mut read = Vec::new();
-    parts::decode_rows(str::from_utf8(&text).unwrap(), |row| read.push(row.new)).unwrap();
-    assert_eq!(read, [change(ids(Some("(redacted)"))).new]);
+    let mut unpacked = Vec::new();
+    parts::decode_rows(str::from_utf8(&text).unwrap(), |row| unpacked.push(row.new)).unwrap();
+    assert_eq!(unpacked, [change(ids(Some("(redacted)"))).new]);
 }

@@ -8,8 +8,10 @@ const INTERFACE: u32 = 1;
 const ENHANCED_PACKET: u32 = 6;
 const END_OF_OPTIONS: u16 = 0;
 const COMMENT: u16 = 1;
-/// The `epb_flags` option, which marks a frame as inbound (1) or outbound (2).
+/// The `epb_flags` option, which marks a frame as inbound or outbound.
 const FLAGS: u16 = 2;
+const INBOUND: u32 = 1;
+const OUTBOUND: u32 = 2;
 /// The link type of Ethernet frames (`LINKTYPE_ETHERNET`).
 const ETHERNET: u16 = 1;
 
@@ -25,11 +27,11 @@ impl<W: Write> Pcapng<W> {
         let mut header = 0x1a2b_3c4d_u32.to_le_bytes().to_vec();
         header.extend([1, 0, 0, 0]);
         header.extend([0xff; 8]);
-        file.block(SECTION, header)?;
+        file.write_block(SECTION, header)?;
         // Link type, two reserved bytes and an unlimited snapshot length.
         let mut interface = ETHERNET.to_le_bytes().to_vec();
         interface.extend([0; 6]);
-        file.block(INTERFACE, interface)?;
+        file.write_block(INTERFACE, interface)?;
         Ok(file)
     }
 
@@ -55,21 +57,18 @@ impl<W: Write> Pcapng<W> {
         }
         body.extend(bytes);
         pad(&mut body);
-        option(&mut body, COMMENT, comment.as_bytes());
-        option(
-            &mut body,
-            FLAGS,
-            &(1 + u32::from(is_outbound)).to_le_bytes(),
-        );
-        option(&mut body, END_OF_OPTIONS, &[]);
-        self.block(ENHANCED_PACKET, body)
+        push_option(&mut body, COMMENT, comment.as_bytes());
+        let direction = if is_outbound { OUTBOUND } else { INBOUND };
+        push_option(&mut body, FLAGS, &direction.to_le_bytes());
+        push_option(&mut body, END_OF_OPTIONS, &[]);
+        self.write_block(ENHANCED_PACKET, body)
     }
 
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
     }
 
-    fn block(&mut self, kind: u32, body: Vec<u8>) -> io::Result<()> {
+    fn write_block(&mut self, kind: u32, body: Vec<u8>) -> io::Result<()> {
         let length = u32::try_from(body.len() + 12).map_or([0; 4], u32::to_le_bytes);
         let block = [&kind.to_le_bytes()[..], &length, &body, &length].concat();
         self.0.write_all(&block)
@@ -77,7 +76,7 @@ impl<W: Write> Pcapng<W> {
 }
 
 /// Appends an option to a block's body. A value is truncated at 65,535 bytes.
-fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
+fn push_option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
     let length = u16::try_from(value.len()).unwrap_or(u16::MAX);
     body.extend([code, length].into_iter().flat_map(u16::to_le_bytes));
     body.extend(value.iter().take(length.into()));

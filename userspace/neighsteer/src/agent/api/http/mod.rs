@@ -38,7 +38,7 @@ use self::{
     query::parameter,
     why::{PassiveWhy, Why},
 };
-use super::named::named;
+use super::named::with_node_name;
 use super::{
     agent_status::AgentStatus,
     socket::{Caller, Command, Control},
@@ -88,7 +88,7 @@ const CONTENT_POLICY: &str =
 pub(crate) enum Audience {
     /// The loopback `--http` port. Serves every route, including those that reveal addresses and
     /// tenant networks.
-    Machine,
+    Loopback,
     /// The `--metrics` port. Serves only `/metrics`, which doesn't reveal addresses or tenant
     /// networks.
     Network,
@@ -105,7 +105,7 @@ pub(crate) fn start(config: &Config, why: PassiveWhy, control: &mut Control) {
             listen(
                 address,
                 Vec::new(),
-                Port::new(Audience::Machine, caller, Why::new(config, why)),
+                Port::new(Audience::Loopback, caller, Why::new(config, why)),
             )
         });
     }
@@ -207,7 +207,7 @@ impl Port {
             let is_why = &is_why;
             async move {
                 let path = request.uri().path();
-                let is_local = port.audience == Audience::Machine;
+                let is_local = port.audience == Audience::Loopback;
                 is_why.store(is_local && path == "/why", Ordering::Relaxed);
                 // `/why` has its own queue and a small response, so it doesn't need a slot.
                 if !["/healthz", "/readyz", "/why"].contains(&path) {
@@ -218,7 +218,8 @@ impl Port {
                     _ => None,
                 };
                 let answer = answer(&request, port).await;
-                let is_json = answer.1 == JSON;
+                let (_, media_type, _) = answer;
+                let is_json = media_type == JSON;
                 let mut response = response(answer);
                 if is_json && let Some(name) = port.node_name().await {
                     response.headers_mut().insert(NODE_HEADER, name);
@@ -228,7 +229,7 @@ impl Port {
         });
 
         let request_timeout = match self.audience {
-            Audience::Machine => LOCAL_REQUEST_TIMEOUT,
+            Audience::Loopback => LOCAL_REQUEST_TIMEOUT,
             Audience::Network => REQUEST_TIMEOUT,
         };
         let connection = http1::Builder::new()
@@ -311,7 +312,7 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
                     (
                         StatusCode::OK,
                         JSON,
-                        named(Command::NodeName, report, node).to_string(),
+                        with_node_name(Command::NodeName, report, node).to_string(),
                     )
                 }
                 Err(error) => plain(StatusCode::UNPROCESSABLE_ENTITY, &chain(&*error)),
@@ -334,7 +335,7 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
     match (request.uri().path(), value) {
         ("/metrics", Value::String(text)) => (StatusCode::OK, OPENMETRICS, text),
         ("/readyz", status) => {
-            match AgentStatus::deserialize(status).map(|status| status.not_ready()) {
+            match AgentStatus::deserialize(status).map(|status| status.not_ready_reason()) {
                 Ok(None) => plain(StatusCode::OK, "ok"),
                 Ok(Some(reason)) => plain(StatusCode::SERVICE_UNAVAILABLE, &reason),
                 Err(error) => plain(

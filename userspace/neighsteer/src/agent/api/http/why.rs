@@ -66,8 +66,9 @@ impl Why {
         };
         let passive = self.passive;
         let run_checks = move || -> anyhow::Result<Value> {
-            let mut runtime = tokio::runtime::Builder::new_current_thread();
-            let runtime = runtime.enable_all().build()?;
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
             let report = async { timeout(TIMEOUT, passive(request)).await };
             runtime.block_on(report).context("no result in time")?
         };

@@ -190,7 +190,7 @@ impl Task {
             } else if let Some(port) = self.resolver.flooding_port(self.clock.now().at) {
                 self.bypasses.add(port);
             }
-            self.publish();
+            self.publish_status();
             // Yield so that a constantly readable ring buffer can't starve the other bridges.
             tokio::task::consume_budget().await;
         }
@@ -202,7 +202,7 @@ impl Task {
             self.resolver_lease.released(),
             self.broadcast_lease.released(),
         ];
-        self.publish();
+        self.publish_status();
         async move {
             for deletion in deletions {
                 deletion.await;
@@ -277,16 +277,20 @@ impl Task {
         }
     }
 
-    fn send(&self, packet_outs: Vec<PacketOut>, to: &mut FrameWatch) -> Result<(), SwitchError> {
+    fn send(
+        &self,
+        packet_outs: Vec<PacketOut>,
+        connection: &mut FrameWatch,
+    ) -> Result<(), SwitchError> {
         for packet_out in packet_outs {
             match packet_out {
-                _ if to.backlog() >= MAX_BACKLOG => {
+                _ if connection.backlog() >= MAX_BACKLOG => {
                     self.status
                         .send_modify(|status| status.dropped_packet_outs += 1);
                 }
-                PacketOut::Request(port, frame) => to.switch(port, &frame)?,
+                PacketOut::Request(port, frame) => connection.switch(port, &frame)?,
                 PacketOut::Reply(port, frame) => {
-                    to.output(port, &frame)?;
+                    connection.output(port, &frame)?;
                     tracing::trace!(bridge = %self.bridge, to = %port, "frame relayed");
                 }
             }
@@ -294,7 +298,7 @@ impl Task {
         Ok(())
     }
 
-    fn publish(&self) {
+    fn publish_status(&self) {
         self.status.send_modify(|status| {
             status.counters = self.resolver.counters();
             status.lost_mac_changes = self.mac_changes.lost;

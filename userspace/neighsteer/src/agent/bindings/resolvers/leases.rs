@@ -69,9 +69,11 @@ impl Holder {
     /// This returns immediately because, until the flow is gone, requests are delivered only to the
     /// agent and must still be served.
     pub(super) fn release(&mut self) {
-        if !std::mem::take(&mut self.is_held) {
+        if !self.is_held {
             return;
         }
+        self.is_held = false;
+
         let switch = self.switch.clone();
         let bridge = Arc::clone(&self.bridge);
         let cookie = self.lease.cookie;

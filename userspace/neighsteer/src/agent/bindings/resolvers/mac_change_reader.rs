@@ -66,7 +66,7 @@ impl Reader {
             .ring
             .as_mut()
             .map(AsyncFd::get_mut)
-            .map(read)
+            .map(read_batch)
             .unwrap_or_default();
         self.discard_old(changes)
     }
@@ -81,7 +81,7 @@ impl Reader {
             self.ring = None;
             return Vec::new();
         };
-        let changes = read(ready.get_inner_mut());
+        let changes = read_batch(ready.get_inner_mut());
         if changes.len() < MAX_BATCH {
             ready.clear_ready();
         }
@@ -97,7 +97,9 @@ impl Reader {
         for old in changes.extract_if(.., |change| change.age >= MAX_REPORT_AGE) {
             // Don't count reports from before startup or `resume` as lost, since the agent wasn't
             // steering then.
-            self.lost += u64::from(self.opened_at.is_some_and(|at| old.age < at.elapsed()));
+            if self.opened_at.is_some_and(|at| old.age < at.elapsed()) {
+                self.lost += 1;
+            }
             if let Some(ring) = &mut self.ring {
                 ring.get_mut().report_again(&old);
             }
@@ -106,6 +108,6 @@ impl Reader {
     }
 }
 
-fn read(ring: &mut MacChanges) -> Vec<MacChange> {
+fn read_batch(ring: &mut MacChanges) -> Vec<MacChange> {
     iter::from_fn(|| ring.next()).take(MAX_BATCH).collect()
 }

@@ -150,7 +150,9 @@ impl Resolvers {
                 .get(name)
                 .is_some_and(ManagerSigns::relies_on_floods);
             bridge.setup.send_if_modified(|setup| {
-                std::mem::replace(&mut setup.filters_requests, filters) != filters
+                let has_changed = setup.filters_requests != filters;
+                setup.filters_requests = filters;
+                has_changed
             });
         }
     }
@@ -163,17 +165,17 @@ impl Resolvers {
     /// Returns `false` if the bridge's resolver has been disconnected for `OUTAGE`. Bridges without
     /// a resolver are considered connected.
     pub(crate) fn is_connected(&self, bridge: &str) -> bool {
-        let bridge = self.bridges.get(bridge);
-        bridge.is_none_or(|bridge| !bridge.status.borrow().is_down)
+        self.bridges
+            .get(bridge)
+            .is_none_or(|bridge| !bridge.status.borrow().is_down)
     }
 
     /// Returns the resolver status for each bridge.
     pub(crate) fn status(&self) -> BTreeMap<Arc<str>, Status> {
-        let statuses = self
-            .bridges
+        self.bridges
             .iter()
-            .map(|(name, bridge)| (Arc::clone(name), *bridge.status.borrow()));
-        statuses.collect()
+            .map(|(name, bridge)| (Arc::clone(name), *bridge.status.borrow()))
+            .collect()
     }
 
     /// Waits for a resolver's report, or for the start or end of an OpenFlow outage. Cancel-safe.

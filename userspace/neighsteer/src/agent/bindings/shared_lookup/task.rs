@@ -177,7 +177,8 @@ impl Task {
                 connection.pipeline.resubmit(LEASE_TABLE).await?;
                 self.check(bridge, &connection.lookup).await?;
             }
-            if std::mem::take(&mut is_outdated) {
+            if is_outdated {
+                is_outdated = false;
                 self.report_flows(&connection.lookup, &groups);
                 if let Some(wait) = rate.delay(Instant::now()) {
                     sleep(wait).await;

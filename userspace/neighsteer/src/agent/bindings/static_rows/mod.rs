@@ -46,7 +46,7 @@ pub(crate) struct Inherited {
     pub(crate) earlier: BTreeMap<Uuid, Option<Mac>>,
     /// Whether the legacy port list in the state file can be cleared once the rows in `earlier` are
     /// gone.
-    pub(crate) ends_record: bool,
+    pub(crate) may_clear_recorded_ports: bool,
     /// Bridges where we couldn't determine whether OVN-Kubernetes was steering. `None` until a
     /// survey succeeds.
     pub(crate) unknown_gates: Option<BTreeSet<Arc<str>>>,
@@ -58,8 +58,8 @@ impl From<Survey> for Inherited {
         Self {
             ports: survey.ports(),
             earlier: earlier.map(|row| (row.uuid, row.mac)).collect(),
-            ends_record: survey.is_conclusive(),
-            unknown_gates: Some(survey::unknown(&survey.gates)),
+            may_clear_recorded_ports: survey.is_conclusive(),
+            unknown_gates: Some(survey::inconclusive_bridges(&survey.gates)),
         }
     }
 }
@@ -104,7 +104,7 @@ impl StaticRows {
 
     /// Like [`new`](Self::new), but starts from the `inherited` rows and defers requesting the lock
     /// until a write may be needed. Used by the agent.
-    pub(crate) fn of_agent(
+    pub(crate) fn for_agent(
         client: Client,
         clock: Clock,
         settings: Settings,
@@ -195,14 +195,20 @@ impl StaticRows {
     /// Seeds `confirmations` and `failovers` with addresses and MACs from a previous run's static
     /// bindings, once the rows for all target ports have arrived. Returns `true` if a replan is
     /// needed.
-    pub(crate) fn pass_macs_to(
+    pub(crate) fn seed_inherited_macs(
         &self,
         confirmations: &mut Confirmations,
         failovers: &mut Failovers,
     ) -> bool {
         let are_known = self.connected && self.has_targets && self.writing.covered.are_known();
         let other_mac = |bridge: &str, ip, mac| self.machine.other_mac(bridge, ip, mac);
-        are_known && (confirmations.inherit(&self.machine) | failovers.inherit(other_mac))
+        if !are_known {
+            return false;
+        }
+
+        let confirmations_changed = confirmations.inherit(&self.machine);
+        let failovers_changed = failovers.inherit(other_mac);
+        confirmations_changed || failovers_changed
     }
 
     fn now(&self) -> Millis {
@@ -334,11 +340,13 @@ impl StaticRows {
     /// that future rows aren't attributed to that release.
     fn clear_recorded_ports(&mut self) {
         let mut earlier = self.inherited.earlier.keys();
-        if !self.inherited.ends_record || earlier.any(|row| self.machine.owner(*row).is_some()) {
+        if !self.inherited.may_clear_recorded_ports
+            || earlier.any(|row| self.machine.owner(*row).is_some())
+        {
             return;
         }
         match self.state.set_static_ports(BTreeSet::new()) {
-            Ok(()) => self.inherited.ends_record = false,
+            Ok(()) => self.inherited.may_clear_recorded_ports = false,
             Err(error) => {
                 tracing::warn!(error = %chain(&error), "cannot remove the ports of an earlier release from the state file");
             }
@@ -364,7 +372,7 @@ impl StaticRows {
     pub fn settle(&mut self, done: Done) {
         let now = self.now();
         let ((), batch, result) = match done {
-            Done::Lock(state) => return self.writing.note_lock(state),
+            Done::Lock(state) => return self.writing.log_lock_state(state),
             Done::Batch(finished) => *finished,
         };
         self.is_dirty = true;

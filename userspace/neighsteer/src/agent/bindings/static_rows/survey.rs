@@ -56,11 +56,11 @@ impl Gate {
 /// Reads the [`Gate`] for every bridge with gateway routers, including bridges without a group.
 pub(crate) async fn gates(connection: &Connection, model: &Model) -> BTreeMap<Arc<str>, Gate> {
     let bridges: Vec<_> = model.bridges_with_routers().into_iter().cloned().collect();
-    gates_of(connection, bridges).await
+    read_gates(connection, bridges).await
 }
 
 /// Reads the [`Gate`] for each of `bridges`.
-pub(crate) async fn gates_of(
+pub(crate) async fn read_gates(
     connection: &Connection,
     bridges: Vec<Arc<str>>,
 ) -> BTreeMap<Arc<str>, Gate> {
@@ -79,7 +79,7 @@ pub(crate) async fn gates_of(
 }
 
 /// Returns the bridges whose [`Gate`] is inconclusive.
-pub(crate) fn unknown(gates: &BTreeMap<Arc<str>, Gate>) -> BTreeSet<Arc<str>> {
+pub(crate) fn inconclusive_bridges(gates: &BTreeMap<Arc<str>, Gate>) -> BTreeSet<Arc<str>> {
     gates
         .iter()
         .filter(|(_, gate)| !gate.is_known())
@@ -120,7 +120,7 @@ impl Survey {
         let columns = ["ip_prefix", "nexthop", "output_port"];
         let request = request(&COLUMNS).table(TableRequest::new(routes, columns));
         let snapshot = oneshot::read(connection, request).await?;
-        let ports = Ports::of(&snapshot, local_routers);
+        let ports = Ports::from_snapshot(&snapshot, local_routers);
         let route_subnets = snapshot.rows(routes).filter_map(|(_, route)| {
             let port = route.optional_string("output_port").ok()??;
             if !ports.local.contains(&port) {
@@ -198,7 +198,7 @@ pub(crate) async fn marked_ports(
     model: &Model,
 ) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
     let snapshot = oneshot::read(connection, request(&["logical_port"])).await?;
-    let ports = Ports::of(&snapshot, model.local_routers());
+    let ports = Ports::from_snapshot(&snapshot, model.local_routers());
     let marked = snapshot
         .rows(TABLE)
         .filter(|(uuid, _)| marked_mac(*uuid).is_some())
@@ -224,7 +224,7 @@ struct Ports {
 }
 
 impl Ports {
-    fn of(snapshot: &Snapshot, local_routers: &[LocalRouter]) -> Self {
+    fn from_snapshot(snapshot: &Snapshot, local_routers: &[LocalRouter]) -> Self {
         let all = snapshot.rows(Table::LogicalRouterPort.name());
         Self {
             local: local_routers

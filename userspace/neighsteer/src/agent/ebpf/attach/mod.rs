@@ -145,11 +145,11 @@ impl Attachments {
     /// and, on a DPU, the host representor. An interface that stops being an uplink keeps its
     /// program and settings until `cleanup` detaches it.
     pub fn want(&mut self, topology: &Topology) {
-        let groups = topology.groups.iter();
+        let groups = &topology.groups;
         self.has_hardware_offload = topology.hardware_offload;
         self.has_tc_offload =
-            topology.hardware_offload && groups.clone().all(|group| group.has_kernel_datapath());
-        let members = groups.clone().map(|group| {
+            topology.hardware_offload && groups.iter().all(|group| group.has_kernel_datapath());
+        let members = groups.iter().map(|group| {
             let sorted: BTreeSet<_> = group
                 .counted_interfaces()
                 .map(ToString::to_string)
@@ -159,14 +159,14 @@ impl Attachments {
         self.bonds = members.filter(|members| members.len() > 1).collect();
 
         let representors = groups
-            .clone()
+            .iter()
             .filter_map(|group| group.counted_representor())
             .map(|name| (Arc::clone(name), Behind::Host));
         let others = groups
-            .clone()
+            .iter()
             .flat_map(|group| &group.other_ports)
             .map(|name| (Arc::clone(name), Behind::Hosts));
-        let uplinks = groups.flat_map(|group| {
+        let uplinks = groups.iter().flat_map(|group| {
             let behind = Behind::Network(group.wire_policy());
             group
                 .counted_interfaces()
@@ -220,8 +220,9 @@ impl Attachments {
     /// counters.
     pub fn renamed(&mut self, from: &str, to: &str) {
         // A running job may be attaching to the old name.
-        let is_ours = self.attempts.contains_key(from) || !self.tasks.is_empty();
-        let is_ours = is_ours || self.renames.iter().any(|(_, name)| name == from);
+        let is_ours = self.attempts.contains_key(from)
+            || !self.tasks.is_empty()
+            || self.renames.iter().any(|(_, name)| name == from);
         if is_ours && self.renames.len() < MAX_RENAMES {
             self.renames.push((from.to_owned(), to.to_owned()));
         }
@@ -236,7 +237,7 @@ impl Attachments {
 
     /// Returns the attach options if an attempt is due, or `None` if the interface is unwanted, up
     /// to date or backing off.
-    fn due(&self, interface: &str) -> Option<AttachOptions> {
+    fn options_if_due(&self, interface: &str) -> Option<AttachOptions> {
         let options = self.wanted.get(interface)?;
         let bond = self.bond_of(interface);
         let shared = bond
@@ -268,7 +269,7 @@ impl Attachments {
             if self.renames.is_empty()
                 && let Some(interface) = self.waiting.pop_first()
             {
-                let Some(options) = self.due(&interface) else {
+                let Some(options) = self.options_if_due(&interface) else {
                     continue;
                 };
                 let bond = self.bond_of(&interface).to_vec();
@@ -278,7 +279,8 @@ impl Attachments {
                     let result = attach_member(&options, &bond, is_offloaded);
                     Outcome::Attempted(options, result)
                 });
-            } else if mem::take(&mut self.is_survey_due) || !self.renames.is_empty() {
+            } else if self.is_survey_due || !self.renames.is_empty() {
+                self.is_survey_due = false;
                 self.start_survey();
             } else {
                 return;
@@ -299,7 +301,8 @@ impl Attachments {
             wanted: self.wanted.keys().cloned().collect(),
         };
         if survey.attached.is_empty() && survey.lost.is_empty() {
-            return self.waiting.extend(survey.wanted);
+            self.waiting.extend(survey.wanted);
+            return;
         }
         self.tasks
             .spawn_blocking(|| Outcome::Surveyed(survey.run()));

@@ -143,8 +143,9 @@ fn bond_reports_once_all_members_share_maps() {
             .into_iter(),
     );
     attachments.bonds = vec![members.map(str::to_owned).into()];
+    // Returns whether each member is due for an attach, and whether the bond reports MAC changes.
     let state = |attachments: &Attachments| {
-        let due = members.map(|member| attachments.due(member).is_some());
+        let due = members.map(|member| attachments.options_if_due(member).is_some());
         (due, attachments.reporting_of(members.into_iter()).is_some())
     };
     assert_eq!(state(&attachments), ([true, true], false));

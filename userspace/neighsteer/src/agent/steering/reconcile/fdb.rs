@@ -29,7 +29,7 @@ impl Bridge<'_> {
         let present = self.control().await?.fdb_show(self.name).await?;
         let present: Vec<FdbEntry> = present
             .iter()
-            .filter_map(|installed| self.entry(installed))
+            .filter_map(|installed| self.to_state_entry(installed))
             .collect();
         let wanted = plan.static_fdb.as_ref().map(|fdb| FdbEntry {
             mac: fdb.mac,
@@ -102,8 +102,11 @@ impl Bridge<'_> {
         if self.desired.is_egress_gateway() {
             return Ok(false);
         }
-        let theirs = self.switch.dump_flows(self.name, Some(MANAGER_COOKIE));
-        Ok(!theirs.await?.is_empty())
+        let theirs = self
+            .switch
+            .dump_flows(self.name, Some(MANAGER_COOKIE))
+            .await?;
+        Ok(!theirs.is_empty())
     }
 
     pub(super) async fn write_fdb(&self, writes: &[FdbWrite]) -> anyhow::Result<()> {
@@ -126,18 +129,19 @@ impl Bridge<'_> {
 
     /// Converts an installed entry to its form in the state file; `None` if it is not static, or
     /// its port is unknown.
-    fn entry(&self, installed: &unixctl::FdbEntry) -> Option<FdbEntry> {
+    fn to_state_entry(&self, installed: &unixctl::FdbEntry) -> Option<FdbEntry> {
         if !installed.is_static {
             return None;
         }
         let port = match installed.port {
             Some(Port::Local) => self.name,
             Some(Port::Number(ofport)) => {
-                self.desired
+                let (name, _) = self
+                    .desired
                     .ports
                     .iter()
-                    .find(|(_, number)| **number == ofport)?
-                    .0
+                    .find(|(_, number)| **number == ofport)?;
+                name
             }
             None => return None,
         };

@@ -8,7 +8,7 @@ mod flags;
 use anyhow::Context as _;
 use neighsteer_ovn::shared_lookup;
 
-use super::damage::cover;
+use super::damage::covering_matches;
 #[cfg(not(without_released))]
 pub use crate::released::config::refuse_managed;
 use crate::{
@@ -90,8 +90,9 @@ impl Bridge<'_> {
 
     /// The second half of [`Self::converge`]: writes the result of a comparison, and returns it.
     pub(crate) async fn write(&self, difference: Difference) -> anyhow::Result<Difference> {
-        let result = self.apply(&difference).await;
-        result.with_context(|| format!("cannot steer on bridge {}", self.name))?;
+        self.apply(&difference)
+            .await
+            .with_context(|| format!("cannot steer on bridge {}", self.name))?;
         if let Some(flows) = difference.managed {
             let bridge = self.name.to_owned();
             return Err(Managed { bridge, flows }.into());
@@ -112,8 +113,9 @@ impl Bridge<'_> {
 
     /// Like [`Self::compare`], but with an explicit `purpose`.
     pub(crate) async fn compare_for(&self, purpose: Purpose) -> anyhow::Result<Difference> {
-        let difference = self.difference(purpose).await;
-        difference.with_context(|| format!("cannot read bridge {}", self.name))
+        self.difference(purpose)
+            .await
+            .with_context(|| format!("cannot read bridge {}", self.name))
     }
 
     async fn difference(&self, purpose: Purpose) -> anyhow::Result<Difference> {
@@ -180,8 +182,10 @@ impl Bridge<'_> {
         }
         difference.no_flood_ports = plan.no_flood.len();
         if !plan.flows.iter().any(is_steering) {
-            let meters = self.switch.packet_in_meters(self.name, &plan::METERS);
-            difference.meters = meters.await?;
+            difference.meters = self
+                .switch
+                .packet_in_meters(self.name, &plan::METERS)
+                .await?;
         }
 
         // If another program is steering, it needs the same flags and FDB entry and might not
@@ -226,7 +230,7 @@ impl Bridge<'_> {
     ) -> Result<Vec<InstalledFlow>, SwitchError> {
         let mut flows = Vec::new();
         if !self.desired.plan.flows.is_empty() {
-            for matches in cover(&self.desired.plan) {
+            for matches in covering_matches(&self.desired.plan) {
                 flows.extend(self.switch.dump_flows_matching(self.name, &matches).await?);
             }
             flows.retain(|installed| !installed.flow.cookie.is_own());
@@ -258,8 +262,11 @@ impl Bridge<'_> {
             in_port: self.desired.plan.flood.first().map(|port| (*port).into()),
             ..Match::default()
         };
-        let flows = self.switch.dump_flows_matching(self.name, &from_source);
-        Ok(awaits_manager(&flows.await?)
+        let flows = self
+            .switch
+            .dump_flows_matching(self.name, &from_source)
+            .await?;
+        Ok(awaits_manager(&flows)
             && awaits_manager(&self.switch.dump_flows(self.name, None).await?))
     }
 
@@ -296,8 +303,9 @@ impl Bridge<'_> {
         self.write_flags(no_flood, false).await?;
         if difference.ends_lease() {
             // ovs-vswitchd may abort if the bundle that deletes the lease also adds flows.
-            let lease = self.switch.delete_by_cookie(self.name, LEASE_COOKIE);
-            lease.await?;
+            self.switch
+                .delete_by_cookie(self.name, LEASE_COOKIE)
+                .await?;
         }
         let flows = difference.all_flows();
         self.switch.change_flows(self.name, &flows).await?;

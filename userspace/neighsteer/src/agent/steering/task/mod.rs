@@ -126,7 +126,7 @@ impl BridgeTask {
             tokio::select! {
                 biased;
                 changed = all_desired.changed() => match changed {
-                    Ok(()) => self.take_desired(&all_desired.borrow_and_update()),
+                    Ok(()) => self.update_desired(&all_desired.borrow_and_update()),
                     Err(_) => return,
                 },
                 () = if_any(due.map(sleep_until)) => self.pass().await,
@@ -148,7 +148,7 @@ impl BridgeTask {
         });
     }
 
-    fn take_desired(&mut self, all: &Desired) {
+    fn update_desired(&mut self, all: &Desired) {
         // Nothing to do if the update was for another bridge, or if this bridge was removed and the
         // task is about to be aborted.
         let Some(desired) = all.get(&self.bridge).filter(|new| **new != self.desired) else {
@@ -158,12 +158,12 @@ impl BridgeTask {
         // Never restore flows from the old plan, even if the following passes fail.
         self.is_installed &= plan.flows == self.desired.plan.flows;
         self.watches
-            .want((!plan.flows.is_empty()).then(|| damage::cover(plan)));
+            .want((!plan.flows.is_empty()).then(|| damage::covering_matches(plan)));
         self.desired = desired.clone();
         self.due = Some(Instant::now());
     }
 
-    fn due_at(&mut self, time: Instant) {
+    fn schedule_pass_by(&mut self, time: Instant) {
         self.due = Some(self.due.map_or(time, |due| due.min(time)));
     }
 
@@ -197,8 +197,11 @@ impl BridgeTask {
             state: &steering.state,
         };
         let difference = self.compare(&bridge).await?;
-        let wanted = difference.wanted.iter();
-        self.wanted = wanted.map(|flow| (flow.key(), flow.clone())).collect();
+        self.wanted = difference
+            .wanted
+            .iter()
+            .map(|flow| (flow.key(), flow.clone()))
+            .collect();
         self.manager = difference.manager.clone();
         self.managers.send_modify(|managers| {
             managers.insert(Arc::clone(&name), self.manager.clone());

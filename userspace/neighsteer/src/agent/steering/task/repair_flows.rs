@@ -63,7 +63,7 @@ impl BridgeTask {
     /// Schedules a pass, which writes all flows again if it succeeds.
     fn write_after_pass(&mut self) {
         self.is_installed = false;
-        self.due_at(Instant::now());
+        self.schedule_pass_by(Instant::now());
     }
 
     /// Adds `first` and the queued flow and port events to `damage`.
@@ -86,11 +86,11 @@ impl BridgeTask {
                     {
                         self.note_expiry();
                     }
-                    self.damage.flow(&self.wanted, &event);
+                    self.damage.record_flow_event(&self.wanted, &event);
                     self.damage
-                        .dependency(&self.desired.plan, &self.manager, &event);
+                        .check_dependencies(&self.desired.plan, &self.manager, &event);
                 }
-                Event::Port(event) => self.damage.port(&self.desired.plan, &event),
+                Event::Port(event) => self.damage.record_port_event(&self.desired.plan, &event),
                 // Events may have been missed.
                 Event::Connected => self.write_after_pass(),
                 Event::Ended(error) => {
@@ -115,7 +115,7 @@ impl BridgeTask {
         if self.damage.lost.is_empty() {
             self.record.flows_lost += mem::take(&mut self.damage.losses);
         }
-        if mem::take(&mut self.damage.dependencies) {
+        if mem::take(&mut self.damage.dependencies_changed) {
             self.verify_soon();
         }
     }
@@ -149,8 +149,8 @@ impl BridgeTask {
     async fn repair(&mut self) {
         self.repair_at = None;
         let damage = mem::take(&mut self.damage);
-        if damage.compare || !self.may_write() {
-            self.due_at(Instant::now());
+        if damage.needs_comparison || !self.may_write() {
+            self.schedule_pass_by(Instant::now());
         }
         let lost: Vec<Flow> = damage
             .lost
@@ -187,8 +187,8 @@ impl BridgeTask {
                 }
             }
             anyhow::Ok(())
-        };
-        let result = result.await;
+        }
+        .await;
         if let Err(error) = &result {
             tracing::debug!(bridge = %self.bridge, error = %chain(&**error), "cannot write flows");
             self.is_installed = false;
@@ -200,6 +200,6 @@ impl BridgeTask {
     /// Schedules a comparison. The delay prevents back-to-back flow dumps on nodes with many
     /// services and networks.
     fn verify_soon(&mut self) {
-        self.due_at(Instant::now() + VERIFY_AFTER.max(2 * self.comparison_time));
+        self.schedule_pass_by(Instant::now() + VERIFY_AFTER.max(2 * self.comparison_time));
     }
 }

@@ -16,7 +16,7 @@ fn is_hex(text: &str) -> bool {
 impl<'a> Row<'a> {
     /// Parses `line` as a dump row. Returns `None` if it looks more like plain hex, such as the
     /// VRRP MAC `0000 5e00 0101`. Set `in_dump` if the previous line was a row.
-    pub(super) fn of(line: &'a str, in_dump: bool) -> Option<Self> {
+    pub(super) fn parse(line: &'a str, in_dump: bool) -> Option<Self> {
         let line = line.trim();
         let (first, rest) = line.split_at(line.find(char::is_whitespace).unwrap_or(line.len()));
         let digits = first.strip_suffix(':').unwrap_or(first);
@@ -69,12 +69,13 @@ impl<'a> Row<'a> {
                 }
                 return Err(format!("byte {} of the row is not hex", bytes.len() + 1));
             }
-            bytes.extend(plain(group)?);
+            bytes.extend(parse_plain(group)?);
             rest = after.trim_start();
             // A wide gap ends the hex columns, but hexdump and Wireshark also add an extra space
             // mid-row.
             let is_middle = group.len() == 2 && bytes.len() % 16 == 8;
-            if after.len() - rest.len() > 1 + usize::from(is_middle) {
+            let max_gap = if is_middle { 2 } else { 1 };
+            if after.len() - rest.len() > max_gap {
                 break;
             }
         }
@@ -84,7 +85,7 @@ impl<'a> Row<'a> {
 
 /// Parses a line of plain hex. Bytes may be separated by whitespace, `:`, `-`, `.` or `,`, and
 /// prefixed with `0x` or `\x`.
-pub(super) fn plain(text: &str) -> Result<Vec<u8>, String> {
+pub(super) fn parse_plain(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut high = None;
     // Append a space so that a trailing lone digit is detected.
@@ -129,7 +130,7 @@ pub(super) enum Wrapped {
 impl Wrapped {
     /// Detects a full-width line of `xxd -p` or `od -An -tx1` output. No ARP or NDP frame is that
     /// short, so the frame may continue on the next line.
-    pub(super) fn of_full(line: &str) -> Option<Self> {
+    pub(super) fn detect_full_line(line: &str) -> Option<Self> {
         let digits = line.bytes().filter(u8::is_ascii_hexdigit).count();
         let shape = match digits {
             60 => Self::Digits,

@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, io};
 
 use super::{
-    hex_line::{Row, Wrapped, plain},
+    hex_line::{Row, Wrapped, parse_plain},
     input::{CaptureError, Input, MAX_FRAME, hex},
     link::{CapturedFrame, Link},
 };
@@ -19,6 +19,11 @@ const MAX_DESCRIPTION: usize = 1_000;
 const ARP_BYTES: std::ops::RangeInclusive<usize> = 42..=64;
 /// Length of an Ethernet header in hex digits.
 const HEADER_DIGITS: usize = 28;
+const ETHERTYPE_FIELD: std::ops::Range<usize> = 12..14;
+const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
+/// The first bytes of a little-endian pcap file.
+const PCAP_MAGIC: [u8; 4] = [0xd4, 0xc3, 0xb2, 0xa1];
+const PCAPNG_MAGIC: [u8; 4] = [0x0a, 0x0d, 0x0d, 0x0a];
 
 type Parsed = Result<CapturedFrame, CaptureError>;
 
@@ -41,7 +46,7 @@ pub(super) struct HexText<'a> {
     /// NDP.
     short_line: Option<u64>,
     has_warned: bool,
-    open: Option<Dump>,
+    current_dump: Option<Dump>,
     ready: VecDeque<Parsed>,
 }
 
@@ -70,8 +75,7 @@ enum Layout {
 
 impl<'a> HexText<'a> {
     pub(super) fn new(input: Input<'a>, start: &[u8]) -> Result<Self, CaptureError> {
-        let encoding = Encoding::detect(start);
-        let encoding = encoding.map_err(|error| unknown_format(&error))?;
+        let encoding = Encoding::detect(start).map_err(|error| unknown_format(&error))?;
         Ok(Self {
             lines: Lines::new(input, encoding, MAX_LINE),
             start: hex(start),
@@ -82,7 +86,7 @@ impl<'a> HexText<'a> {
             after_option_heading: false,
             short_line: None,
             has_warned: false,
-            open: None,
+            current_dump: None,
             ready: VecDeque::new(),
         })
     }
@@ -91,15 +95,15 @@ impl<'a> HexText<'a> {
         while self.ready.is_empty() {
             self.line += 1;
             match self.lines.next_line() {
-                Ok(Some(Line::Text(text))) => self.take(&without_formatting(text)),
+                Ok(Some(Line::Text(text))) => self.push_line(&without_formatting(text)),
                 Ok(Some(Line::TooLong)) => self.add_plain_line(Err(too_long())),
                 Ok(None) => {
-                    self.close();
+                    self.finish_dump();
                     self.reject_description();
                     break;
                 }
                 Err(error) => {
-                    self.close();
+                    self.finish_dump();
                     self.ready.push_back(Err(self.unreadable(&error)));
                 }
             }
@@ -107,48 +111,52 @@ impl<'a> HexText<'a> {
         self.ready.pop_front().transpose()
     }
 
-    fn take(&mut self, line: &str) {
+    fn push_line(&mut self, line: &str) {
         let text = line.split('#').next().unwrap_or_default();
-        let layout = self.open.as_ref().map(|dump| dump.layout);
+        let layout = self.current_dump.as_ref().map(|dump| dump.layout);
         // `tcpdump -vv` prints some options as separate dumps, indented further than the frame.
         let is_option = line.trim_start().starts_with("0x")
             && (line.starts_with("\t ") || line.starts_with(&" ".repeat(12)));
         if is_option && self.after_option_heading && !self.description.is_empty() {
             return;
         }
-        if let Some(dump) = &mut self.open
-            && dump.take(line, text, self.line)
+        if let Some(dump) = &mut self.current_dump
+            && dump.push_line(line, text, self.line)
         {
             let is_last = match dump.layout {
                 Layout::Rows(_) => false,
-                Layout::Wrapped(_) => Wrapped::of_full(text).is_none() && text.trim() != "*",
+                Layout::Wrapped(_) => {
+                    Wrapped::detect_full_line(text).is_none() && text.trim() != "*"
+                }
                 Layout::Array => line.contains('}'),
                 Layout::BareArray => !text.trim_end().ends_with(','),
             };
             if is_last {
-                self.close();
+                self.finish_dump();
             }
             return;
         }
-        self.close();
-        if let Some(row) = Row::of(line, matches!(layout, Some(Layout::Rows(_)))) {
+
+        // The line does not continue a dump, so check whether it starts one.
+        self.finish_dump();
+        if let Some(row) = Row::parse(line, matches!(layout, Some(Layout::Rows(_)))) {
             let radix = if row.offset.len() == 7 { 8 } else { 16 };
             self.description.clear();
-            self.begin(Layout::Rows(radix), line, text);
+            self.begin_dump(Layout::Rows(radix), line, text);
         } else if text.contains("char ") && text.trim_end().ends_with('{') {
             self.description.clear();
-            self.begin(Layout::Array, "", "");
+            self.begin_dump(Layout::Array, "", "");
         } else if text.starts_with("  0x")
             && text.trim_end().ends_with(',')
             && text.matches(',').count() == 12
         {
             self.may_be_other_format = false;
             self.reject_description();
-            self.begin(Layout::BareArray, line, text);
-        } else if let Some(shape) = Wrapped::of_full(text) {
+            self.begin_dump(Layout::BareArray, line, text);
+        } else if let Some(shape) = Wrapped::detect_full_line(text) {
             self.may_be_other_format = false;
             self.reject_description();
-            self.begin(Layout::Wrapped(shape), line, text);
+            self.begin_dump(Layout::Wrapped(shape), line, text);
         } else if !is_summary(text.trim()) {
             self.after_option_heading = line.starts_with([' ', '\t']) && line.contains(" option ");
             // A line with over 80% hex digits is a frame with a typo, not another format.
@@ -157,7 +165,7 @@ impl<'a> HexText<'a> {
             let all = count(u8::is_ascii_alphanumeric);
             self.may_be_other_format &= 10 * digits <= 8 * all;
             self.is_cut |= line.contains("[|");
-            self.add_plain_line(plain(text));
+            self.add_plain_line(parse_plain(text));
             // A frame with a typo (over 95% hex digits) is an error, not the description of the
             // dump that follows.
             if digits >= HEADER_DIGITS && 20 * digits > 19 * all && !line.starts_with([' ', '\t']) {
@@ -167,7 +175,7 @@ impl<'a> HexText<'a> {
     }
 
     fn add_plain_line(&mut self, bytes: Result<Vec<u8>, String>) {
-        self.close();
+        self.finish_dump();
         match bytes {
             Ok(bytes) if bytes.is_empty() => {}
             Ok(bytes) if bytes.len() <= MAX_FRAME => {
@@ -199,7 +207,7 @@ impl<'a> HexText<'a> {
         }
     }
 
-    fn begin(&mut self, layout: Layout, line: &str, text: &str) {
+    fn begin_dump(&mut self, layout: Layout, line: &str, text: &str) {
         self.may_be_other_format = false;
         let mut dump = Dump {
             layout,
@@ -209,14 +217,16 @@ impl<'a> HexText<'a> {
             last_row: Vec::new(),
             repeats: false,
         };
-        dump.take(line, text, self.line);
-        self.open = Some(dump);
+        dump.push_line(line, text, self.line);
+        self.current_dump = Some(dump);
     }
 
-    fn close(&mut self) {
-        let Some(dump) = self.open.take() else { return };
+    fn finish_dump(&mut self) {
+        let Some(dump) = self.current_dump.take() else {
+            return;
+        };
         if let (Layout::Wrapped(_), Ok(bytes)) = (dump.layout, &dump.bytes)
-            && bytes.get(12..14) == Some(&[8, 6])
+            && bytes.get(ETHERTYPE_FIELD) == Some(&ETHERTYPE_ARP)
             && bytes.len() > *ARP_BYTES.end()
         {
             let line = dump.first_line;
@@ -230,7 +240,8 @@ impl<'a> HexText<'a> {
 
     /// Logs a warning about ambiguous line breaks, at most once for each input.
     fn warn(&mut self, text: std::fmt::Arguments<'_>) {
-        if !std::mem::replace(&mut self.has_warned, true) {
+        if !self.has_warned {
+            self.has_warned = true;
             tracing::warn!("{text}");
         }
     }
@@ -259,13 +270,13 @@ impl<'a> HexText<'a> {
 impl Dump {
     /// Adds a line to the dump, or returns `false` if the line is not part of it. `text` is the
     /// line without its comment.
-    fn take(&mut self, line: &str, text: &str, number: u64) -> bool {
+    fn push_line(&mut self, line: &str, text: &str, number: u64) -> bool {
         let bytes = match self.layout {
             Layout::BareArray if !text.trim_start().starts_with("0x") => return false,
             // A web page may add blank lines. Offset 0 begins the next frame.
             Layout::Rows(_) if line.trim().is_empty() => return true,
             Layout::Array | Layout::BareArray => {
-                plain(line.split(['/', '}']).next().unwrap_or_default())
+                parse_plain(line.split(['/', '}']).next().unwrap_or_default())
             }
             Layout::Rows(_) if text.trim() == "*" => {
                 self.repeats = true;
@@ -274,10 +285,10 @@ impl Dump {
             Layout::Wrapped(_) if text.trim() == "*" => {
                 Err("`*` hides how many rows are left out: use `od -v`".to_owned())
             }
-            Layout::Wrapped(shape) if shape.fits(text) => plain(text),
+            Layout::Wrapped(shape) if shape.fits(text) => parse_plain(text),
             Layout::Wrapped(_) => return false,
             Layout::Rows(radix) => {
-                let Some(row) = Row::of(line, true) else {
+                let Some(row) = Row::parse(line, true) else {
                     return false;
                 };
                 let offset = usize::from_str_radix(row.offset, radix).ok();
@@ -333,12 +344,11 @@ impl Dump {
             if self.repeats {
                 return Err("ends with `*`, so its length is unknown".to_owned());
             }
-            if let [0xd4, 0xc3, 0xb2, 0xa1, ..] | [0x0a, 0x0d, 0x0d, 0x0a, ..] = *bytes {
+            if bytes.starts_with(&PCAP_MAGIC) || bytes.starts_with(&PCAPNG_MAGIC) {
                 return Err("shows a capture file, not a frame: pass that file itself".to_owned());
             }
-            let link = Link::detect(&bytes, self.is_cut);
-            let link =
-                link.ok_or("has no link-layer header: use tcpdump's -xx or -XX, not -x or -X")?;
+            let link = Link::detect(&bytes, self.is_cut)
+                .ok_or("has no link-layer header: use tcpdump's -xx or -XX, not -x or -X")?;
             let frame = link.frame(&bytes, 0)?;
             Ok(CapturedFrame {
                 is_cut: self.is_cut,

@@ -38,7 +38,7 @@ pub(super) enum Link {
 impl Link {
     /// Converts a pcap link type. For unsupported types, the error message is phrased to follow
     /// "the record …".
-    pub(super) fn of(link_type: Linktype) -> Result<Self, String> {
+    pub(super) fn from_link_type(link_type: Linktype) -> Result<Self, String> {
         // The upper bits describe a frame check sequence.
         match link_type.0 & 0xffff {
             1 => Ok(Self::Ethernet),
@@ -58,13 +58,17 @@ impl Link {
             let length = header + usize::from(u16::from_be_bytes([high, low]));
             length == bytes.len() || is_cut && length > bytes.len()
         };
+        // IPv4, ARP, IPv6, 802.1Q or 802.1ad.
         let has_ethertype = matches!(
             bytes.get(12..14),
             Some([0x08, 0x00 | 0x06] | [0x86, 0xdd] | [0x81, 0x00] | [0x88, 0xa8])
         );
         match *bytes {
+            // A bare ARP header.
             [0, 1, 8, 0, 6, 4, 0, ..] => None,
+            // A bare IPv4 header.
             [0x45, _, _, _, _, _, 0 | 0x40, 0, ..] if !has_ethertype => None,
+            // A bare IPv6 header, which is 40 bytes long and contains the payload length.
             [0x60..=0x6f, _, _, _, high, low, ..]
                 if !has_ethertype && length_matches(high, low, 40) =>
             {

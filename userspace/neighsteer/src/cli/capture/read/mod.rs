@@ -26,6 +26,7 @@ use pcap::{Pcap, Pcapng};
 
 /// Read buffer size in bytes.
 const CHUNK: usize = 64 << 10;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// Reads frames from pcap, pcapng or hex text input.
 pub struct Capture<'a>(Format<'a>);
@@ -41,8 +42,7 @@ pub(crate) fn open(path: Option<&Path>) -> anyhow::Result<Box<dyn Read>> {
     let Some(path) = path.filter(|path| path.as_os_str() != "-") else {
         return Ok(Box::new(io::stdin().lock()));
     };
-    let file = File::open(path);
-    let file = file.with_context(|| format!("cannot open {}", path.display()))?;
+    let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
     Ok(Box::new(file))
 }
 
@@ -54,11 +54,12 @@ impl<'a> Capture<'a> {
     pub fn new(reader: impl Read + 'a) -> Result<Self, CaptureError> {
         let (mut start, mut input) = peek(reader)?;
         // Only unwrap one layer of gzip, since each decoder uses memory.
-        if start.starts_with(&[0x1f, 0x8b]) {
+        if start.starts_with(&GZIP_MAGIC) {
             (start, input) = peek(MultiGzDecoder::new(input))?;
         }
         Ok(Self(match start.as_slice() {
             [0x0a, 0x0d, 0x0d, 0x0a] => Format::Pcapng(Pcapng::new(input)),
+            // The half of the magic number that all pcap variants share, in either byte order.
             [_, _, 0xb2, 0xa1] | [0xa1, 0xb2, _, _] => Format::Pcap(Pcap::new(input)?),
             _ => Format::Hex(HexText::new(input, &start)?),
         }))
@@ -81,7 +82,10 @@ impl<'a> Capture<'a> {
 fn peek<'a>(reader: impl Read + 'a) -> Result<(Vec<u8>, Input<'a>), CaptureError> {
     let mut input = BufReader::with_capacity(CHUNK, reader);
     let mut start = Vec::new();
-    let read = input.by_ref().take(4).read_to_end(&mut start);
-    read.map_err(|error| CaptureError::File(format!("cannot read the input: {error}")))?;
+    input
+        .by_ref()
+        .take(4)
+        .read_to_end(&mut start)
+        .map_err(|error| CaptureError::File(format!("cannot read the input: {error}")))?;
     Ok((start.clone(), Box::new(Cursor::new(start).chain(input))))
 }

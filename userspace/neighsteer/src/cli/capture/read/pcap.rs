@@ -25,6 +25,12 @@ const MAX_INTERFACES: usize = 65_536;
 const MIN_BLOCK: usize = 12;
 /// The type of pcapng's obsolete Packet Block.
 const OBSOLETE_PACKET: u32 = 2;
+/// The offset of a block's leading length field.
+const LENGTH_OFFSET: usize = 4;
+/// The offset of the byte-order magic in a section header.
+const BOM_OFFSET: usize = 8;
+/// The byte-order magic as it appears when read in the wrong byte order.
+const SWAPPED_BOM_MAGIC: u32 = 0x4d3c_2b1a;
 
 type ParseRecord = fn(&[u8]) -> nom::IResult<&[u8], LegacyPcapBlock<'_>, PcapError<&[u8]>>;
 
@@ -58,10 +64,10 @@ impl<'a> Records<'a> {
     /// boundary, and an error on EOF mid-record.
     fn fill(&mut self, needed: usize) -> Result<bool, CaptureError> {
         let missing = needed.saturating_sub(self.record.len()) as u64;
-        let read = (&mut self.input)
+        (&mut self.input)
             .take(missing)
-            .read_to_end(&mut self.record);
-        read.map_err(|error| self.fatal(&format!("cannot be read: {error}")))?;
+            .read_to_end(&mut self.record)
+            .map_err(|error| self.fatal(&format!("cannot be read: {error}")))?;
         match self.record.len() {
             left if (1..needed).contains(&left) => Err(CaptureError::File(format!(
                 "the {} file is cut short: the record at offset {} needs {needed} bytes, {left} are left",
@@ -104,7 +110,7 @@ impl<'a> Records<'a> {
         time: Option<Timestamp>,
     ) -> Result<Option<CapturedFrame>, CaptureError> {
         self.check_length(captured.len(), MAX_FRAME)?;
-        let frame = Link::of(link_type)
+        let frame = Link::from_link_type(link_type)
             .and_then(|link| link.frame(captured, length as usize))
             .map_err(|problem| CaptureError::Frame(self.describe(&problem)))?;
         Ok(Some(CapturedFrame { time, ..frame }))
@@ -128,9 +134,9 @@ impl<'a> Pcap<'a> {
     pub(super) fn new(input: Input<'a>) -> Result<Self, CaptureError> {
         let mut file = Records::new(input, "pcap");
         file.advance(PcapHeader::new().size())?;
-        let header = parse_pcap_header(&file.record);
-        let (_, header) = header.map_err(|_| file.malformed("its magic number is unknown"))?;
-        Link::of(header.network).map_err(|problem| file.fatal(&problem))?;
+        let (_, header) = parse_pcap_header(&file.record)
+            .map_err(|_| file.malformed("its magic number is unknown"))?;
+        Link::from_link_type(header.network).map_err(|problem| file.fatal(&problem))?;
         Ok(Self { file, header })
     }
 
@@ -149,8 +155,8 @@ impl<'a> Pcap<'a> {
             file.check_length(captured.get(), MAX_FRAME)?;
             file.fill(header_length + captured.get())?;
         }
-        let record = parse(&file.record);
-        let (_, record) = record.map_err(|_| file.malformed("its length is impossible"))?;
+        let (_, record) =
+            parse(&file.record).map_err(|_| file.malformed("its length is impossible"))?;
         let per_second = if header.is_nanosecond_precision() {
             1_000_000_000
         } else {
@@ -215,20 +221,20 @@ impl<'a> Pcapng<'a> {
         }
         // The type of a section header reads the same in either byte order.
         let kind = self.word(0);
-        match (kind, self.word(8)) {
-            (SHB_MAGIC, 0x4d3c_2b1a) => self.big_endian = !self.big_endian,
+        match (kind, self.word(BOM_OFFSET)) {
+            (SHB_MAGIC, SWAPPED_BOM_MAGIC) => self.big_endian = !self.big_endian,
             (SHB_MAGIC, magic) if magic != pcap_parser::BOM_MAGIC => {
                 return Err(self.file.malformed("its byte-order magic is unknown"));
             }
             _ => {}
         }
-        let length = self.word(4) as usize;
+        let length = self.word(LENGTH_OFFSET) as usize;
         self.file.check_length(length, MAX_BLOCK)?;
         if length < MIN_BLOCK || !length.is_multiple_of(4) {
             return Err(self.file.malformed("its length is impossible"));
         }
         self.file.fill(length)?;
-        if self.word(length - 4) != self.word(4) {
+        if self.word(length - 4) != self.word(LENGTH_OFFSET) {
             return Err(self.file.malformed("its two lengths differ"));
         }
         Ok(Some(kind))

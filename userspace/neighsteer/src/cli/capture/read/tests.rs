@@ -8,16 +8,30 @@ use super::*;
 #[derive(Clone, Copy)]
 pub(crate) struct Order(pub(crate) fn(u32) -> [u8; 4], pub(crate) fn(u16) -> [u8; 2]);
 
+impl Order {
+    fn encode_u32(self, value: u32) -> [u8; 4] {
+        self.0(value)
+    }
+
+    fn encode_u16(self, value: u16) -> [u8; 2] {
+        self.1(value)
+    }
+}
+
+const MICROSECOND_MAGIC: u32 = 0xa1b2_c3d4;
+const NANOSECOND_MAGIC: u32 = 0xa1b2_3c4d;
+const ETHERNET: u32 = 1;
+
 pub(crate) const LITTLE: Order = Order(u32::to_le_bytes, u16::to_le_bytes);
 pub(crate) const BIG: Order = Order(u32::to_be_bytes, u16::to_be_bytes);
 
 pub(crate) fn pcap(order: Order, magic: u32, link_type: u32, frames: &[&[u8]]) -> Vec<u8> {
     let mut file = Vec::new();
-    file.extend(order.0(magic));
-    file.extend(order.1(2));
-    file.extend(order.1(4));
+    file.extend(order.encode_u32(magic));
+    file.extend(order.encode_u16(2));
+    file.extend(order.encode_u16(4));
     for word in [0, 0, 65_535, link_type] {
-        file.extend(order.0(word));
+        file.extend(order.encode_u32(word));
     }
     for frame in frames {
         record(order, frame, frame.len(), &mut file);
@@ -27,16 +41,16 @@ pub(crate) fn pcap(order: Order, magic: u32, link_type: u32, frames: &[&[u8]]) -
 
 fn record(order: Order, frame: &[u8], length: usize, file: &mut Vec<u8>) {
     for word in [1_700_000_000, 0, frame.len() as u32, length as u32] {
-        file.extend(order.0(word));
+        file.extend(order.encode_u32(word));
     }
     file.extend(frame);
 }
 
 pub(crate) fn block(order: Order, kind: u32, body: &[u8]) -> Vec<u8> {
     let padded = body.len().next_multiple_of(4);
-    let length = order.0(padded as u32 + 12);
+    let length = order.encode_u32(padded as u32 + 12);
     let mut block = Vec::new();
-    block.extend(order.0(kind));
+    block.extend(order.encode_u32(kind));
     block.extend(length);
     block.extend(body);
     block.resize(8 + padded, 0);
@@ -45,23 +59,26 @@ pub(crate) fn block(order: Order, kind: u32, body: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn section(order: Order) -> Vec<u8> {
-    let mut body = order.0(0x1a2b_3c4d).to_vec();
-    body.extend(order.1(1));
-    body.extend(order.1(0));
+    let mut body = order.encode_u32(0x1a2b_3c4d).to_vec();
+    body.extend(order.encode_u16(1));
+    body.extend(order.encode_u16(0));
     body.extend([0xff; 8]);
     block(order, 0x0a0d_0d0a, &body)
 }
 
 pub(crate) fn interface(order: Order, link_type: u16, snapshot_length: u32) -> Vec<u8> {
-    let mut body = order.1(link_type).to_vec();
-    body.extend(order.1(0));
-    body.extend(order.0(snapshot_length));
+    let mut body = order.encode_u16(link_type).to_vec();
+    body.extend(order.encode_u16(0));
+    body.extend(order.encode_u32(snapshot_length));
     block(order, 1, &body)
 }
 
 pub(crate) fn enhanced(order: Order, interface: u32, frame: &[u8], length: u32) -> Vec<u8> {
     let words = [interface, 0, 0, frame.len() as u32, length];
-    let mut body: Vec<u8> = words.into_iter().flat_map(order.0).collect();
+    let mut body: Vec<u8> = words
+        .into_iter()
+        .flat_map(|word| order.encode_u32(word))
+        .collect();
     body.extend(frame);
     block(order, 6, &body)
 }
@@ -116,8 +133,8 @@ const TWO: &[u8] = b"and two";
 #[test]
 fn reads_pcap_in_either_byte_order_and_precision() {
     for order in [LITTLE, BIG] {
-        for magic in [0xa1b2_c3d4, 0xa1b2_3c4d] {
-            let file = pcap(order, magic, 1, &[ONE, TWO, b""]);
+        for magic in [MICROSECOND_MAGIC, NANOSECOND_MAGIC] {
+            let file = pcap(order, magic, ETHERNET, &[ONE, TWO, b""]);
             assert_eq!(read_good(&file), [ONE, TWO, b""]);
         }
     }
@@ -141,7 +158,7 @@ fn reads_pcapng_with_mixed_byte_order_sections() {
 #[test]
 fn simple_packet_block_respects_snapshot_length() {
     let simple = |length: u32| {
-        let body = [LITTLE.0(length).as_slice(), ONE].concat();
+        let body = [LITTLE.encode_u32(length).as_slice(), ONE].concat();
         block(LITTLE, 3, &body)
     };
     let file = [section(LITTLE), interface(LITTLE, 1, 5), simple(9)].concat();
@@ -152,7 +169,7 @@ fn simple_packet_block_respects_snapshot_length() {
 
 #[test]
 fn wire_length_is_preserved() {
-    let mut file = pcap(LITTLE, 0xa1b2_c3d4, 1, &[]);
+    let mut file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[]);
     record(LITTLE, ONE, 1500, &mut file);
     let mut capture = Capture::new(file.as_slice()).unwrap();
     let frame = capture.next_frame().unwrap().unwrap();
@@ -243,7 +260,7 @@ fn unknown_format_is_rejected() {
 
 #[test]
 fn pcap_with_unsupported_link_type_is_rejected() {
-    let (_, errors) = read_all(&pcap(LITTLE, 0xa1b2_c3d4, 101, &[ONE]));
+    let (_, errors) = read_all(&pcap(LITTLE, MICROSECOND_MAGIC, 101, &[ONE]));
     assert_eq!(
         errors,
         [
@@ -273,7 +290,7 @@ fn unsupported_pcapng_frames_are_reported_and_skipped() {
 
 #[test]
 fn truncated_file_yields_complete_frames_then_error() {
-    let file = pcap(LITTLE, 0xa1b2_c3d4, 1, &[ONE, TWO]);
+    let file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[ONE, TWO]);
     let (frames, errors) = read_all(&file[..file.len() - 1]);
     assert_eq!(frames, [ONE]);
     assert_eq!(
@@ -309,7 +326,7 @@ fn truncated_file_yields_complete_frames_then_error() {
 
 #[test]
 fn corrupt_length_is_rejected_before_reading_body() {
-    let mut file = pcap(LITTLE, 0xa1b2_c3d4, 1, &[ONE]);
+    let mut file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[ONE]);
     file[24 + 11] = 0x7f;
     let (_, errors) = read_all(&file);
     assert!(errors[0].contains("claims 2130706441 bytes"), "{errors:?}");
@@ -333,7 +350,7 @@ fn frame_on_undeclared_interface_is_rejected() {
 #[test]
 fn single_byte_reads_yield_same_frames() {
     for file in [
-        pcap(BIG, 0xa1b2_c3d4, 1, &[ONE, TWO]),
+        pcap(BIG, MICROSECOND_MAGIC, ETHERNET, &[ONE, TWO]),
         [
             section(LITTLE),
             interface(LITTLE, 1, 0),
@@ -357,7 +374,7 @@ proptest! {
     fn reader_never_panics_on_arbitrary_input(
         start in prop::sample::select(vec![
             Vec::new(),
-            pcap(LITTLE, 0xa1b2_c3d4, 1, &[]),
+            pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[]),
             [section(BIG), interface(BIG, 1, 0)].concat(),
             [section(LITTLE), interface(LITTLE, 1, 0), enhanced(LITTLE, 0, ONE, 9)].concat(),
         ]),
