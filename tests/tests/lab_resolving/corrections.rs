@@ -17,16 +17,14 @@ use crate::{
     scenarios::{ASKED, HOSTS},
 };
 
-const MACS: [Mac; 3] = [
-    Mac([2, 0xaa, 0, 0, 0, 1]),
-    Mac([2, 0xaa, 0, 0, 0, 2]),
-    Mac([2, 0xaa, 0, 0, 0, 3]),
-];
+const ORIGINAL_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
+const SECOND_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
+const THIRD_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 3]);
 const IP: Ipv4Addr = Ipv4Addr::new(172, 18, 7, 7);
 
 fn insert_bindings(rig: &Rig, networks: &[u16], ip: IpAddr) {
     let ip = ip.to_string();
-    let mac = MACS[0].to_string();
+    let mac = ORIGINAL_MAC.to_string();
     for network in networks {
         rig.lab
             .insert_mac_binding(Network(*network), &ip, &mac, now_ms())
@@ -56,10 +54,10 @@ pub fn failover_reaches_followers_when_source_has_no_row(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 3, &[]);
     insert_bindings(&rig, &[1, 3], IP.into());
     let _agent = rig.steering_agent_with(&STEER);
-    send(&rig, arp_announcement(MACS[1], IP));
-    wait_for_mac(&rig, IP.into(), MACS[1], TIMEOUT);
-    send(&rig, who_has(MACS[2], IP, Ipv4Addr::new(172, 18, 7, 8)));
-    wait_for_mac(&rig, IP.into(), MACS[2], TIMEOUT);
+    send(&rig, arp_announcement(SECOND_MAC, IP));
+    wait_for_mac(&rig, IP.into(), SECOND_MAC, TIMEOUT);
+    send(&rig, who_has(THIRD_MAC, IP, Ipv4Addr::new(172, 18, 7, 8)));
+    wait_for_mac(&rig, IP.into(), THIRD_MAC, TIMEOUT);
     // Routers that had no row must not learn the address, just as they wouldn't without steering.
     rig.wait_for_bindings(HOSTS[0], &[1, 3]);
 }
@@ -71,7 +69,7 @@ pub fn multicast_mac_reaches_followers(version: OvnVersion) {
     let _agent = rig.steering_agent_with(&ASKED);
     // Only the ARP payload carries the multicast MAC. The Ethernet source is an ordinary host MAC.
     let mut frame = Arp::announcement(CLUSTER, IP).frame(BROADCAST).to_bytes();
-    frame[6..12].copy_from_slice(&MACS[0].0);
+    frame[6..12].copy_from_slice(&ORIGINAL_MAC.0);
     send(&rig, frame);
     wait_for_mac(&rig, IP.into(), CLUSTER, TIMEOUT);
 }
@@ -80,7 +78,7 @@ pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
     insert_bindings(&rig, &[0, 1], IP.into());
     let _agent = rig.steering_agent_with(&ASKED);
-    let mut macs = [MACS[1], MACS[0]].into_iter().cycle();
+    let mut macs = [SECOND_MAC, ORIGINAL_MAC].into_iter().cycle();
     eventually("the neighbour to be reported as moving", || {
         send(&rig, arp_announcement(macs.next().unwrap(), IP));
         let moving = rig.status()["mirror"]["br-ex"]["moving"].clone();
@@ -89,9 +87,9 @@ pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion
     // Updates for a flapping address are paused for at least 10 s, so use a shorter deadline. Keep
     // resending the announcement in case OVN's meter drops it.
     wait_until(Duration::from_secs(7), "the last MAC in both rows", || {
-        send(&rig, arp_announcement(MACS[2], IP));
+        send(&rig, arp_announcement(THIRD_MAC, IP));
         let rows = rig.lab.mac_bindings(IP.into()).unwrap();
-        let all_updated = rows.iter().all(|row| row.mac == MACS[2].to_string());
+        let all_updated = rows.iter().all(|row| row.mac == THIRD_MAC.to_string());
         if all_updated {
             Ok(())
         } else {
@@ -107,7 +105,7 @@ pub fn missed_failover_reaches_followers_after_restart(version: OvnVersion) {
     insert_bindings(&rig, &[1], IP.into());
     let mut agent = rig.steering_agent_with(&ASKED);
     agent.kill().unwrap();
-    send(&rig, arp_announcement(MACS[1], IP));
+    send(&rig, arp_announcement(SECOND_MAC, IP));
     let _agent = rig.steering_agent_with(&ASKED);
-    wait_for_mac(&rig, IP.into(), MACS[1], TIMEOUT);
+    wait_for_mac(&rig, IP.into(), SECOND_MAC, TIMEOUT);
 }

@@ -28,7 +28,7 @@ use crate::{
 const MODES: [Option<&[&str]>; 3] = [None, Some(&[]), Some(&["--mirror=all"])];
 
 /// Number of idle hosts per address family.
-const HOSTS: u8 = 10;
+const HOSTS_PER_FAMILY: u8 = 10;
 
 /// Returns the MAC binding age threshold for the lab's routers. Production nodes use 300 s.
 fn threshold() -> Duration {
@@ -80,7 +80,7 @@ fn start(version: OvnVersion, udns: u16, mode: Option<&[&str]>) -> (Option<Agent
 /// many requests the node sent for them, as `[ARP, NS]`.
 fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
     let families = Family::ALL.map(|family| {
-        (1..=HOSTS)
+        (1..=HOSTS_PER_FAMILY)
             .map(|number| add_host(rig, family, number))
             .collect::<Vec<_>>()
     });
@@ -120,10 +120,10 @@ fn idle_neighbours_cause_no_extra_requests() {
     for (version, [baseline, with_agent @ ..]) in counts {
         // Without the agent, OVN 25.03 probes each host at most once, depending on when its timer
         // fires. Always allow one probe per host.
-        let max_requests = baseline.map(|requests| requests.max(HOSTS.into()));
+        let [max_arp, max_ns] = baseline.map(|requests| requests.max(HOSTS_PER_FAMILY.into()));
         let is_quiet = with_agent
             .iter()
-            .all(|with_agent| with_agent[0] <= max_requests[0] && with_agent[1] <= max_requests[1]);
+            .all(|&[arp, ns]| arp <= max_arp && ns <= max_ns);
         assert!(
             is_quiet,
             "OVN {version}: {with_agent:?}, and {baseline:?} without the agent"
@@ -150,7 +150,7 @@ fn use_rows(rig: &Rig, hosts: &[IpAddr]) {
 ///
 /// Returns `[dead IPv4, dead IPv6, moved IPv4, moved IPv6]`. Recovery is complete when no router
 /// has a row for a dead host, or when a pod that keeps sending can reach a moved host again.
-fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
+fn recovery_times(rig: &Rig, _has_agent: bool) -> [Duration; 4] {
     let dead = used_hosts(rig, 1);
     let moved = used_hosts(rig, 2);
     let hosts = [dead[0], dead[1], moved[0], moved[1]];

@@ -92,10 +92,13 @@ fn wait_until_shared(rig: &Rig, hosts: &[IpAddr]) {
 /// Waits until the source has a binding for each of `hosts`.
 pub fn wait_for_source(rig: &Rig, hosts: &[IpAddr]) {
     eventually("the source's rows", || {
-        hosts
+        match hosts
             .iter()
             .find(|host| !has_mac(rig, Network::DEFAULT, **host, GATEWAY_MAC))
-            .map_or(Ok(()), Err)
+        {
+            Some(host) => Err(host),
+            None => Ok(()),
+        }
     });
 }
 
@@ -280,10 +283,13 @@ pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: Ov
                 send_request(&rig, host, false);
             }
             eventually("the new MAC in the follower's rows", || {
-                moved
+                match moved
                     .iter()
                     .find(|host| !has_mac(&rig, Network(1), **host, OTHER_MAC))
-                    .map_or(Ok(()), Err)
+                {
+                    Some(host) => Err(host),
+                    None => Ok(()),
+                }
             });
         },
     )

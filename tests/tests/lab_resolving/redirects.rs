@@ -1,7 +1,10 @@
 //! Tests redirects: temporary flows that send traffic to a neighbour's new MAC after a failover,
 //! before the routers have learnt it.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    ops::Range,
+};
 
 use neighsteer::{agent::api::metrics::Samples, ids::Mac, redirect::COOKIE};
 use neighsteer_tests::{
@@ -25,6 +28,11 @@ const OTHER_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 8));
 const MAC_A: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
 const MAC_B: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 const MAC_C: Mac = Mac([2, 0xaa, 0, 0, 0, 3]);
+
+// Field offsets in an untagged Ethernet frame.
+const DESTINATION_MAC: Range<usize> = 0..6;
+const SOURCE_MAC: Range<usize> = 6..12;
+const SOURCE_IPV4: Range<usize> = 26..30;
 
 fn with_mac(ips: &[IpAddr], mac: Mac) -> Vec<(IpAddr, Mac)> {
     ips.iter().map(|ip| (*ip, mac)).collect()
@@ -63,9 +71,9 @@ fn run(rig: &Rig, subcommand: &str) {
     });
 }
 
-fn wait_for_output(rig: &Rig, arguments: &[&str], text: &str, before: impl Fn()) {
+fn wait_for_output(rig: &Rig, arguments: &[&str], text: &str, before_attempt: impl Fn()) {
     eventually(format_args!("{text:?} from {arguments:?}"), || {
-        before();
+        before_attempt();
         let printed = query(rig, arguments);
         if printed.contains(text) {
             Ok(())
@@ -108,19 +116,18 @@ pub fn redirect_applies_only_to_gateway_traffic(version: OvnVersion) {
         wire.announce(&moved)?;
         let host = wire.frame(node, GATEWAYS[0])?;
         let pod = wire.frame(&rig.lab.pod_netns(POD), REMOTE[0])?;
-        anyhow::ensure!(pod[..6] == MAC_A.0);
+        anyhow::ensure!(pod[DESTINATION_MAC] == MAC_A.0);
         Ok([pod, host])
     });
     assert_eq!(
-        host[..6],
-        GATEWAY_MAC.0,
+        host[DESTINATION_MAC], GATEWAY_MAC.0,
         "the host should use its own neighbour table"
     );
 
     // Check the source MAC and IP: the manager's flow must still translate the network's masquerade
     // address.
     assert_eq!(
-        (&pod[6..12], &pod[26..30]),
+        (&pod[SOURCE_MAC], &pod[SOURCE_IPV4]),
         (&BRIDGE_MAC.0[..], &NODE_IPV4.octets()[..])
     );
 
@@ -166,6 +173,7 @@ pub fn redirect_does_not_split_host_or_uplink_megaflows(version: OvnVersion) {
         let arguments = ["ofproto/trace", BRIDGE, packet];
         rig.lab.appctl(Daemon::Vswitchd, &arguments).unwrap()
     };
+    // Extracts the megaflow line, followed by the datapath actions.
     let datapath_flow = |trace: &str| {
         let lines = trace.lines().map(str::to_owned);
         let is_result =
@@ -382,7 +390,7 @@ pub fn redirect_respects_static_bindings_and_opt_out_flag(version: OvnVersion) {
     agent.kill().unwrap();
     let cleanup = rig.run(&["cleanup"]);
     assert!(cleanup.status.success(), "{cleanup:?}");
-    assert_eq!(flows(&rig.lab).unwrap(), [""; 0]);
+    assert_eq!(flows(&rig.lab).unwrap(), Vec::<String>::new());
 
     let _agent = rig.steering_agent_with(&[&FLAGS[..], &["--no-redirect"]].concat());
     wire.expect(&moved, POD, &before).unwrap();

@@ -40,13 +40,13 @@ pub fn ipv6(host: u16) -> Ipv6Addr {
 fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
     let address = ip.to_string();
     let mac = MAC.to_string();
-    let source = rig
-        .lab
-        .insert_mac_binding(Network::DEFAULT, &address, &mac, now_ms());
-    source.unwrap();
+    rig.lab
+        .insert_mac_binding(Network::DEFAULT, &address, &mac, now_ms())
+        .unwrap();
     rig.lab.sync().unwrap();
+
     let capture = rig.lab.capture_outside().unwrap();
-    let requests = || capture.count(|frame| is_request(frame, ip));
+    let request_count = || capture.count(|frame| is_request(frame, ip));
     let pending_requests = || rig.status()["mirror"]["br-ex"]["unanswered"].as_u64();
     thread::scope(|scope| {
         for udn in UDNS {
@@ -57,10 +57,10 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
             });
         }
         let all_sent = || {
-            if pending_requests() == Some(5) && requests() > 0 {
+            if pending_requests() == Some(5) && request_count() > 0 {
                 Ok(())
             } else {
-                Err(requests())
+                Err(request_count())
             }
         };
         eventually("five requests", all_sent);
@@ -72,7 +72,7 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
     );
     reply();
     assert_eq!(rig.wait_for_bindings(ip, &[0, 1, 2, 3, 4, 5]), [&*mac; 6]);
-    assert!(requests() <= UDNS.len());
+    assert!(request_count() <= UDNS.len());
     let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
     assert_eq!(writes["asked"], json!(null), "{writes}");
 }
@@ -128,7 +128,7 @@ pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
         let is_synced = status["mirror"]["br-ex"]["synced"] == true;
         ports.len() == 2 && status["settled"] == true && is_synced
     });
-    let tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
+    let add_vlan_tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
     let replies = |host| {
         let v4 = ipv4(host);
         let v6 = ipv6(host.into());
@@ -136,9 +136,9 @@ pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
         [
             (
                 IpAddr::from(v4),
-                tag(arp_reply(MAC, v4, BRIDGE_MAC, NODE_IPV4)),
+                add_vlan_tag(arp_reply(MAC, v4, BRIDGE_MAC, NODE_IPV4)),
             ),
-            (IpAddr::from(v6), tag(advertisement)),
+            (IpAddr::from(v6), add_vlan_tag(advertisement)),
         ]
     };
 

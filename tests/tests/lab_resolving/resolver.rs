@@ -52,6 +52,7 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
     let announcements = || capture.count(|frame| is_request(frame, NODE_IPV4.into()));
     for (networks, connections_per_network) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
         let networks: Vec<_> = (1..=networks).map(Network).collect();
+        // Try IPv4 and then IPv6, moving on only after an undisturbed attempt.
         let mut families = [true, false].into_iter().peekable();
         while let Some(is_ipv4) = families.peek() {
             let host = hosts.find(|host| host.is_ipv4() == *is_ipv4).unwrap();
@@ -184,7 +185,8 @@ pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
     let mut learnt = rig.lab.flows(BRIDGE).unwrap();
     learnt.retain(|flow| flow.contains(" table=52,"));
     assert_eq!(
-        learnt, [""; 0],
+        learnt,
+        Vec::<String>::new(),
         "a pod's packets must not modify the flow tables"
     );
     rig.wait_for_lease(true);
@@ -277,6 +279,7 @@ pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
             .unwrap()
     };
     let before = bypassed();
+
     let main_thread = Pid::from_raw(agent.pid().cast_signed());
     nix::sys::ptrace::seize(main_thread, nix::sys::ptrace::Options::empty()).unwrap();
     nix::sys::ptrace::interrupt(main_thread).unwrap();
@@ -316,7 +319,7 @@ pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
     rig.lab.sync().unwrap();
     let _agent = rig.steering_agent_with(&ASKED);
     rig.wait_for_lease(true);
-    let has_moved = |ip: Ipv4Addr| {
+    let check_moved = |ip: Ipv4Addr| {
         let rows = rig.lab.mac_bindings(ip.into()).unwrap();
         let is_new = rows.iter().all(|row| row.mac == new.to_string());
         if is_new {
@@ -332,14 +335,14 @@ pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
         arp_reply(old, moved, BRIDGE_MAC, NODE_IPV4),
         arp_announcement(new, moved),
     ]);
-    let written = wait_until(TIMEOUT, "the new MAC", || has_moved(moved));
+    let written = wait_until(TIMEOUT, "the new MAC", || check_moved(moved));
     signal(Signal::SIGCONT);
     written.unwrap();
     rig.lab.sync_datapath().unwrap();
     send(&[arp_announcement(new, marker)]);
-    eventually("a later frame's MAC", || has_moved(marker));
+    eventually("a later frame's MAC", || check_moved(marker));
     rig.lab.sync().unwrap();
-    eventually("the new MAC again", || has_moved(moved));
+    eventually("the new MAC again", || check_moved(moved));
 }
 
 pub fn mass_failover_leaves_no_stale_macs(version: OvnVersion) {
@@ -353,7 +356,9 @@ pub fn moves_lost_in_stall_are_counted_and_fixed_on_reannouncement(version: OvnV
         wait_for_duration("reports that are too old", Duration::from_secs(3));
         agent.signal(Signal::SIGCONT).unwrap();
         rig.wait_until_status("the count of lost reports", |status| {
-            status["resolver"]["br-ex"]["lost_mac_changes"].as_u64() >= Some(1_000)
+            status["resolver"]["br-ex"]["lost_mac_changes"]
+                .as_u64()
+                .is_some_and(|lost| lost >= 1_000)
         });
         announce();
     });
@@ -367,7 +372,8 @@ fn move_a_thousand_addresses(
 ) {
     const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
-    let addresses = (0..1_000).map(|number| Ipv4Addr::from_bits(0xac12_1000 + number));
+    let addresses = (0..1_000)
+        .map(|number| Ipv4Addr::from_bits(Ipv4Addr::new(172, 18, 16, 0).to_bits() + number));
 
     // Every third address has a row on one follower but not on the source.
     let rows = addresses
@@ -416,9 +422,14 @@ pub fn row_expires_when_probes_are_unanswered(version: OvnVersion) {
     rig.lab.add_external_host(host.into()).unwrap();
     rig.ping(Network(1), host.into());
     rig.ping(Network(2), host.into());
-    let mut ip = rig.lab.external_netns().command("ip");
-    let removed = ip.args(["address", "flush", "to", &format!("{host}/32")]);
-    assert!(removed.status().unwrap().success());
+    let status = rig
+        .lab
+        .external_netns()
+        .command("ip")
+        .args(["address", "flush", "to", &format!("{host}/32")])
+        .status()
+        .unwrap();
+    assert!(status.success());
 
     eventually("no row", || {
         for udn in [1, 2] {

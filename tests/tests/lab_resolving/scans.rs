@@ -18,22 +18,29 @@ fn transact(lab: &Lab, operation: Value) -> Value {
     results.unwrap()[0]["rows"].take()
 }
 
-/// Returns the northbound rows affected by a scan limit, as
-/// `[routers, CoPP policies, meters, meter bands]`.
-fn policies(lab: &Lab) -> [Vec<Value>; 4] {
-    let tables = [
-        ("Logical_Router", "copp"),
-        ("Copp", "meters"),
-        ("Meter", "name"),
-        ("Meter_Band", "rate"),
-    ];
-    tables.map(|(table, column)| {
+/// The northbound rows affected by a scan limit.
+#[derive(Debug, PartialEq)]
+struct PolicyRows {
+    routers: Vec<Value>,
+    copps: Vec<Value>,
+    meters: Vec<Value>,
+    meter_bands: Vec<Value>,
+}
+
+fn policies(lab: &Lab) -> PolicyRows {
+    let sorted_rows = |table: &str, column: &str| {
         let select =
             json!({"op": "select", "table": table, "where": [], "columns": ["_uuid", column]});
         let mut rows: Vec<Value> = serde_json::from_value(transact(lab, select)).unwrap();
         rows.sort_by_key(Value::to_string);
         rows
-    })
+    };
+    PolicyRows {
+        routers: sorted_rows("Logical_Router", "copp"),
+        copps: sorted_rows("Copp", "meters"),
+        meters: sorted_rows("Meter", "name"),
+        meter_bands: sorted_rows("Meter_Band", "rate"),
+    }
 }
 
 pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
@@ -67,7 +74,7 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
 
     // The limit must be restored after OVN-Kubernetes rewrites its routers or an operator deletes
     // our rows.
-    let row = json!({"copp": before[1][0]["_uuid"]});
+    let row = json!({"copp": before.copps[0]["_uuid"]});
     let ours = json!([["external_ids", "!=", ["map", []]]]);
     let mut limited = policies(lab);
     for disturbance in [
@@ -77,18 +84,19 @@ pub fn scanning_tenant_is_limited_so_others_can_resolve(version: OvnVersion) {
     ] {
         transact(lab, disturbance);
         let recreated = wait_until(TIMEOUT, "the limit to be restored", || {
-            let [_, now, ..] = policies(lab);
-            let is_new = now.len() == 2 && now != limited[1];
+            let current = policies(lab).copps;
+            let is_new = current.len() == 2 && current != limited.copps;
             if is_new {
                 Ok(policies(lab))
             } else {
-                Err(format!("{now:?}"))
+                Err(format!("{current:?}"))
             }
         });
         limited = recreated.unwrap();
-        assert_ne!(limited[0], before[0]);
+        assert_ne!(limited.routers, before.routers);
+        // OVSDB encodes a map as `["map", [[key, value], ...]]`.
         let keeps_arp_meter = |policy: &Value| policy["meters"][1][0] == json!(["arp", "arp"]);
-        assert!(limited[1].iter().all(keeps_arp_meter), "{limited:?}");
+        assert!(limited.copps.iter().all(keeps_arp_meter), "{limited:?}");
     }
 
     drop(agent);
@@ -142,7 +150,7 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
             }
         }
     });
-    let [_, limited, ..] = policies(lab);
+    let limited = policies(lab).copps;
     let protocols = |policy: &Value| {
         let meters = policy["meters"][1].as_array().unwrap();
         meters
@@ -160,11 +168,11 @@ pub fn limited_router_can_still_reach_both_gateways(version: OvnVersion) {
     drop(agent);
     let observer = rig.agent(&[]);
     eventually("the original policies", || {
-        let now = policies(lab);
-        if now == before {
+        let current = policies(lab);
+        if current == before {
             Ok(())
         } else {
-            Err(format!("{now:?}"))
+            Err(format!("{current:?}"))
         }
     });
     drop(observer);

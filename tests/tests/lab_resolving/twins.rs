@@ -226,7 +226,9 @@ fn diagnoses_match_ping_results() {
     let cases = cases.map(parse_case);
     let report = campaign.diagnose(Mode::Auto, &cases, |_, _| {}).unwrap();
     assert_eq!(report.false_diagnoses, []);
-    assert!(report.answers[0] >= 2 && report.answers[1] >= 1, "{report}");
+    // `answers` counts the runs of `why` by exit code.
+    let [passed, failed, _inconclusive] = report.answers;
+    assert!(passed >= 2 && failed >= 1, "{report}");
 }
 
 /// Only the host still has the gateway's old MAC cached, so the last requests that `why` sends are

@@ -73,8 +73,8 @@ fn agent_waits_for_ovnkube_after_reboot() {
         response.contains(" 503 ") && response.contains(WAITING_MESSAGE),
         "{response}"
     );
-    let status = rig.query(&["status"]).output();
-    let status = String::from_utf8(status.unwrap().stdout).unwrap();
+    let output = rig.query(&["status"]).output().unwrap();
+    let status = String::from_utf8(output.stdout).unwrap();
     assert!(status.contains(WAITING_MESSAGE), "{status}");
 
     simulate_ovnkube_start(&rig);

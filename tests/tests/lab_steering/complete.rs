@@ -10,7 +10,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{Rig, STEER, eventually, gateway_reply},
-    seen::bare_rig,
+    seen::{COOKIE_PREFIX, bare_rig},
 };
 
 /// Deletes all flows, and starts an agent that installs the complete set.
@@ -29,7 +29,7 @@ fn wait_for_complete_flows(rig: &Rig) {
 }
 
 /// Counts the gateway routers that receive a frame from the uplink.
-fn receivers(rig: &Rig, frame: &[u8]) -> usize {
+fn receiver_count(rig: &Rig, frame: &[u8]) -> usize {
     let trace = rig.lab.trace(&rig.lab.uplink(), frame).unwrap();
     assert!(
         trace.outputs_to("br-ex"),
@@ -43,25 +43,28 @@ fn receivers(rig: &Rig, frame: &[u8]) -> usize {
 fn complete_set_steers_with_gate_and_fans_out_without() {
     let rig = bare_rig(3);
     let mut agent = start_with_complete_flows(&rig, &STEER);
-    let all = rig.lab.flows("br-ex").unwrap();
+    let all_flows = rig.lab.flows("br-ex").unwrap();
     // Ignore learnt flows: the leases, and a flow that appears whenever a router announces itself.
     let is_learnt = |flow: &String| {
-        let mut tables = [" table=52,", " table=54,", " table=56,"].into_iter();
-        flow.starts_with("cookie=0x6e656967") && tables.any(|table| flow.contains(table))
+        let learnt_tables = [" table=52,", " table=54,", " table=56,"];
+        flow.starts_with(COOKIE_PREFIX) && learnt_tables.iter().any(|table| flow.contains(table))
     };
-    let all: Vec<_> = all.into_iter().filter(|flow| !is_learnt(flow)).collect();
+    let all_flows: Vec<_> = all_flows
+        .into_iter()
+        .filter(|flow| !is_learnt(flow))
+        .collect();
     assert_eq!(
-        all.len(),
+        all_flows.len(),
         rig.our_flows().len(),
-        "unexpected foreign flows: {all:?}"
+        "unexpected foreign flows: {all_flows:?}"
     );
-    assert_eq!(receivers(&rig, &gateway_reply()), 1);
+    assert_eq!(receiver_count(&rig, &gateway_reply()), 1);
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
-    assert_eq!(receivers(&rig, &request), 1);
+    assert_eq!(receiver_count(&rig, &request), 1);
     agent.terminate(Duration::from_secs(10)).unwrap();
 
     let _agent = start_with_complete_flows(&rig, &STEER[..1]);
-    assert_eq!(receivers(&rig, &gateway_reply()), 4);
+    assert_eq!(receiver_count(&rig, &gateway_reply()), 4);
 }
 
 #[test]
@@ -95,5 +98,5 @@ fn complete_set_is_withdrawn_when_manager_takes_over() {
     // The manager has stopped. Delete its flows too.
     rig.lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
     wait_for_complete_flows(&rig);
-    assert_eq!(receivers(&rig, &gateway_reply()), 1);
+    assert_eq!(receiver_count(&rig, &gateway_reply()), 1);
 }

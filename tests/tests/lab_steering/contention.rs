@@ -24,10 +24,12 @@ const CONTENTION_TIMEOUT: Duration = Duration::from_secs(300);
 /// a busy machine cannot spawn ovs-ofctl fast enough.
 fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
     let cookie = Cookie(u64::from_str_radix(COOKIE.trim_start_matches("0x"), 16).unwrap());
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_all().build().unwrap();
-    let installed = runtime.block_on(switch.dump_flows("br-ex", Some(cookie)));
-    let flows: Vec<_> = installed
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let flows: Vec<_> = runtime
+        .block_on(switch.dump_flows("br-ex", Some(cookie)))
         .unwrap()
         .into_iter()
         .map(|installed| installed.flow)
@@ -61,7 +63,9 @@ fn repairs_continue_under_contention_and_steering_recovers() {
         .unwrap();
         let lost = bridge_counter(&rig, "flows_lost");
         rig.wait_for_bridge("more losses", |bridge| {
-            bridge["flows_lost"].as_u64() > Some(lost)
+            bridge["flows_lost"]
+                .as_u64()
+                .is_some_and(|count| count > lost)
         });
     });
     assert!(agent.log().contains("more than 20 times a second"));

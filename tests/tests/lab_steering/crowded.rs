@@ -18,6 +18,10 @@ use crate::{
     seen::watching_agent,
 };
 
+/// Index of the untagged ARP reply in the result of [`traces`].
+const UNTAGGED_ARP_REPLY: usize = 5;
+
+/// Inserts an 802.1Q tag after the MAC addresses.
 fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
     frame.splice(12..12, [0x81, 0, 0, vlan]);
     frame
@@ -40,9 +44,15 @@ fn traces(lab: &Lab) -> Vec<Trace> {
         .collect()
 }
 
-/// Returns `[host, source]`: whether the host receives the frame, and whether the source's pipeline
-/// runs to completion.
-fn receivers(lab: &Lab, trace: &Trace) -> [bool; 2] {
+#[derive(Debug)]
+struct Receivers {
+    /// Whether the host receives the frame.
+    host: bool,
+    /// Whether the source's pipeline runs to completion.
+    source: bool,
+}
+
+fn receivers(lab: &Lab, trace: &Trace) -> Receivers {
     let peer = format!("patch-br-int-to-{}", Network::DEFAULT.localnet_port());
     let in_port = format!("in_port={},", lab.ofport(&peer).unwrap());
     let source = trace
@@ -50,13 +60,14 @@ fn receivers(lab: &Lab, trace: &Trace) -> [bool; 2] {
         .split("bridge(\"br-int\")")
         .skip(1)
         .any(|pipeline| {
-            let first = pipeline.lines().nth(2).unwrap_or_default();
-            (first.contains(&peer) || first.contains(&in_port)) && !pipeline.contains("over 4096")
+            let first_lookup = pipeline.lines().nth(2).unwrap_or_default();
+            (first_lookup.contains(&peer) || first_lookup.contains(&in_port))
+                && !pipeline.contains("over 4096")
         });
-    [
-        trace.outputs_to(BRIDGE),
-        source && trace.datapath_actions != "drop",
-    ]
+    Receivers {
+        host: trace.outputs_to(BRIDGE),
+        source: source && trace.datapath_actions != "drop",
+    }
 }
 
 #[test]
@@ -79,12 +90,13 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
                     let is_crowded = traces.iter().any(|trace| trace.over_limit);
                     let reaches_both = traces
                         .iter()
-                        .any(|trace| receivers(&rig.lab, trace) == [true; 2]);
-                    let last = traces[5].raw.clone();
+                        .map(|trace| receivers(&rig.lab, trace))
+                        .any(|reached| reached.host && reached.source);
+
                     if is_crowded && reaches_both {
                         Ok(traces)
                     } else {
-                        Err(last)
+                        Err(traces[UNTAGGED_ARP_REPLY].raw.clone())
                     }
                 },
             );
@@ -95,8 +107,10 @@ fn steering_adds_no_loss_when_localnet_exceeds_resubmit_limit() {
                 {
                     let baseline = receivers(&rig.lab, baseline);
                     let with_agent = receivers(&rig.lab, &with_agent);
+                    let lost_host = baseline.host && !with_agent.host;
+                    let lost_source = baseline.source && !with_agent.source;
                     assert!(
-                        with_agent[0] >= baseline[0] && with_agent[1] >= baseline[1],
+                        !lost_host && !lost_source,
                         "{release}, {vlan:?}, {when}, frame {index}: {baseline:?}, {with_agent:?}"
                     );
                 }
@@ -124,7 +138,9 @@ fn host_receives_steered_frames_untagged_on_gateway_vlan() {
             "{release}"
         );
         let actions = trace.datapath_actions.replace('"', "");
-        let is_untagged = actions.rfind("pop_vlan") > actions.rfind("push_vlan");
+        let is_untagged = actions
+            .rsplit_once("pop_vlan")
+            .is_some_and(|(_, after_pop)| !after_pop.contains("push_vlan"));
         assert!(
             is_untagged && actions.ends_with(BRIDGE),
             "{release}: {actions}"

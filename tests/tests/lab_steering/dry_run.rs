@@ -1,6 +1,6 @@
 //! Tests that `neighsteer agent --dry-run` predicts the changes the agent actually makes.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::{
     rig::{FLOWS, Rig, STEER, TIMEOUT, bridge},
@@ -23,11 +23,23 @@ fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
         .clone()
 }
 
-/// Counts the planned flow additions, flow deletions, flag changes and FDB changes. A missing list
-/// yields 99 so that the assertion fails.
-fn writes(bridge: &Value) -> [usize; 4] {
-    let keys = ["add_flows", "delete_flows", "no_flood", "static_fdb"];
-    keys.map(|key| bridge[key].as_array().map_or(99, Vec::len))
+/// The number of changes of each kind that a dry run lists.
+#[derive(Debug, Default, PartialEq)]
+struct Writes {
+    add_flows: usize,
+    delete_flows: usize,
+    no_flood: usize,
+    static_fdb: usize,
+}
+
+fn writes(bridge: &Value) -> Writes {
+    let count = |key: &str| bridge[key].as_array().expect(key).len();
+    Writes {
+        add_flows: count("add_flows"),
+        delete_flows: count("delete_flows"),
+        no_flood: count("no_flood"),
+        static_fdb: count("static_fdb"),
+    }
 }
 
 #[test]
@@ -36,16 +48,26 @@ fn dry_run_lists_exactly_the_pending_changes() {
     rig.remove_manager();
     assert_eq!(
         writes(&dry_run(&rig, &STEER)),
-        [FLOWS + FALLBACK_FLOWS, 0, 2, 1]
+        Writes {
+            add_flows: FLOWS + FALLBACK_FLOWS,
+            delete_flows: 0,
+            no_flood: 2,
+            static_fdb: 1
+        }
     );
 
     let mut agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2]);
-    assert_eq!(writes(&dry_run(&rig, &STEER)), [0; 4]);
+    assert_eq!(writes(&dry_run(&rig, &STEER)), Writes::default());
     let steering_off = dry_run(&rig, &[]);
     assert_eq!(
         writes(&steering_off),
-        [0, FLOWS + FALLBACK_FLOWS, 2, 1],
+        Writes {
+            add_flows: 0,
+            delete_flows: FLOWS + FALLBACK_FLOWS,
+            no_flood: 2,
+            static_fdb: 1
+        },
         "{steering_off}"
     );
     wait_complete(&rig, 1, &[1, 2]);
@@ -63,14 +85,10 @@ fn dry_run_lists_exactly_the_pending_changes() {
             None
         }
     });
-    let applied = [
-        "flows_added",
-        "flows_deleted",
-        "flags_changed",
-        "fdb_changed",
-    ]
-    .map(|field| &applied[field]);
-    assert_eq!(json!(applied), json!([0, FLOWS, 2, 1]));
+    assert_eq!(applied["flows_added"], 0);
+    assert_eq!(applied["flows_deleted"], FLOWS);
+    assert_eq!(applied["flags_changed"], 2);
+    assert_eq!(applied["fdb_changed"], 1);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{STEER, bridge, eventually, packets},
-    seen::{ORDINARY, bare_rig, bridge_counter, complete, wait_complete, watching_agent},
+    seen::{ORDINARY, bare_rig, bridge_counter, check_complete, wait_complete, watching_agent},
 };
 
 #[test]
@@ -101,7 +101,7 @@ fn secondary_localnet_is_steered_until_removed() {
         .unwrap();
     eventually("only the uplink's flows to remain", || {
         rig.lab.sync().map_err(|error| error.to_string())?;
-        complete(&rig, 1, &[1])
+        check_complete(&rig, 1, &[1])
     });
 }
 
@@ -111,7 +111,8 @@ fn idle_agent_with_ordinary_flows_makes_no_changes() {
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY]].concat());
     rig.wait_until_status("the agent to settle", |status| {
         status["settled"] == true
-            && bridge(status, "br-ex").is_some_and(|bridge| bridge["checks"].as_u64() > Some(2))
+            && bridge(status, "br-ex")
+                .is_some_and(|bridge| bridge["checks"].as_u64().is_some_and(|count| count > 2))
     });
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.lab
@@ -121,13 +122,15 @@ fn idle_agent_with_ordinary_flows_makes_no_changes() {
     let before = log().len();
     let checks = bridge_counter(&rig, "checks");
     rig.wait_for_bridge("three checks", |bridge| {
-        bridge["checks"].as_u64() >= Some(checks + 3)
+        bridge["checks"]
+            .as_u64()
+            .is_some_and(|count| count >= checks + 3)
     });
     let log = log();
-    let new = &log[before..];
+    let new_log = &log[before..];
     assert!(
-        new.contains("OFPST_FLOW"),
-        "expected OpenFlow messages in the log: {new}"
+        new_log.contains("OFPST_FLOW"),
+        "expected OpenFlow messages in the log: {new_log}"
     );
     let changes = ["OFPT_FLOW_MOD", "OFPT_PORT_MOD", "OFPT_BUNDLE"];
 
@@ -137,7 +140,7 @@ fn idle_agent_with_ordinary_flows_makes_no_changes() {
             .iter()
             .any(|version| line.contains(version))
     };
-    let sent: Vec<&str> = new
+    let sent: Vec<&str> = new_log
         .lines()
         .filter(is_from_agent)
         .filter(|line| changes.iter().any(|change| line.contains(change)))
@@ -173,18 +176,18 @@ fn router_mac_change_updates_flows_and_ebpf_policy() {
 
     eventually("flows and entry for the new address", || {
         let ours = rig.our_flows();
-        let to_new = ours.iter().filter(|flow| flow.contains(mac)).count();
-        let to_old = ours
+        let new_mac_flows = ours.iter().filter(|flow| flow.contains(mac)).count();
+        let has_old_mac = ours
             .iter()
             .any(|flow| flow.contains(&BRIDGE_MAC.to_string()));
         let entries = rig
             .lab
             .appctl(Daemon::Vswitchd, &["fdb/show", "br-ex"])
             .map_err(|error| error.to_string())?;
-        let entry = entries
+        let has_fdb_entry = entries
             .lines()
             .any(|line| line.contains(mac) && line.contains("static"));
-        if to_new >= 4 && !to_old && entry && ours.len() == flows {
+        if new_mac_flows >= 4 && !has_old_mac && has_fdb_entry && ours.len() == flows {
             return Ok(());
         }
         Err(format!("{ours:?} {entries}"))

@@ -107,7 +107,9 @@ fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
         rig.wait_for_bridge("our flows to be restored", |bridge| {
             bridge["converged"] == true
                 && bridge["watched"] == true
-                && bridge["flows_added"].as_u64() >= Some(rounds * FLOWS as u64)
+                && bridge["flows_added"]
+                    .as_u64()
+                    .is_some_and(|count| count >= rounds * FLOWS as u64)
         });
         assert_eq!(bridge_counter(rig, "flows_lost"), 0);
         assert_eq!(rig.status()["lasting_flows"][BRIDGE], "yes");

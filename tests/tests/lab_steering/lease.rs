@@ -42,7 +42,10 @@ fn only_fallback_flows_remain_after_crash() {
         wait_until(Duration::from_secs(10), "the lease to expire", || {
             let mut flows = rig.lab.flows(BRIDGE).unwrap();
             flows.retain(|flow| flow.starts_with(COOKIE_PREFIX) && !flow.contains(&fallback));
-            flows.pop().map_or(Ok(()), Err)
+            match flows.pop() {
+                Some(flow) => Err(flow),
+                None => Ok(()),
+            }
         })
         .unwrap();
     }
@@ -65,8 +68,9 @@ fn flows_return_after_vswitchd_stall_and_are_not_counted_as_lost() {
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGCONT)
         .unwrap();
-    eventually("the lease to expire", || {
-        rig.our_flows().pop().map_or(Ok(()), Err)
+    eventually("the lease to expire", || match rig.our_flows().pop() {
+        Some(flow) => Err(flow),
+        None => Ok(()),
     });
     agent.signal(Signal::SIGCONT).unwrap();
     agent
@@ -98,7 +102,7 @@ fn expired_flows_are_not_restored_while_main_loop_is_stalled() {
     rig.lab.sync_datapath().unwrap();
     let remaining = rig.our_flows();
     nix::sys::ptrace::detach(main_thread, None).unwrap();
-    assert_eq!(remaining, [""; 0]);
+    assert_eq!(remaining, Vec::<String>::new());
     eventually("our flows", || match rig.our_flows().len() {
         FLOWS_WITH_SERVICE => Ok(()),
         other => Err(other),

@@ -28,8 +28,8 @@ pub fn assert_udns_work(rig: &Rig, after: &str) {
     let lab = &rig.lab;
     lab.sync_datapath().unwrap();
     for family in Family::ALL {
-        let first = lab.first_connections(&UDNS, family, 2).unwrap();
-        assert_eq!(first.retried, [], "after {after}");
+        let connections = lab.first_connections(&UDNS, family, 2).unwrap();
+        assert_eq!(connections.retried, [], "after {after}");
     }
 
     lab.clear_mac_bindings().unwrap();
@@ -79,7 +79,7 @@ fn check_shutdown_methods(builder: Builder) {
         let (flows, flags, _) = rig.lab.bridge_state().unwrap();
         (flows, flags)
     };
-    let first = state();
+    let initial_state = state();
 
     for method in ["pause", "steer=false", "cleanup", "stop", "kill"] {
         // In the iteration after "pause", this also checks that `cleanup` cleared the paused state.
@@ -95,30 +95,30 @@ fn check_shutdown_methods(builder: Builder) {
             "cleanup" => drop(stdout(&mut rig.command(&["cleanup"]))),
             _ => {}
         }
-        if let "stop" | "kill" = method {
-            let expired = wait_until(2 * TIMEOUT, "our flows to expire", || {
+        if matches!(method, "stop" | "kill") {
+            wait_until(2 * TIMEOUT, "our flows to expire", || {
                 let steers =
                     has_cookie(&rig, COOKIE) || has_cookie(&rig, &OVERRIDE_COOKIE.to_string());
                 if steers { Err("some are left") } else { Ok(()) }
-            });
-            expired.unwrap();
+            })
+            .unwrap();
         }
         if method == "kill" {
             let printed = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
             assert_eq!(
                 printed.contains("fallback flows"),
-                state() != first,
+                state() != initial_state,
                 "{printed}"
             );
         } else {
-            assert_eq!(state(), first, "after {method}");
+            assert_eq!(state(), initial_state, "after {method}");
         }
         assert_udns_work(&rig, method);
         if method == "pause" {
             agent.terminate(TIMEOUT).unwrap();
         }
         stdout(&mut rig.command(&["cleanup"]));
-        assert_eq!(state(), first, "after {method} and cleanup");
+        assert_eq!(state(), initial_state, "after {method} and cleanup");
     }
 }
 
@@ -204,7 +204,7 @@ fn cleanup_on_gateway_vlan_removes_only_our_fdb_entry() {
             .unwrap(),
     );
     rig.lab.add_static_fdb_entry().unwrap();
-    let entries = || {
+    let static_entry_count = || {
         rig.lab
             .appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE])
             .unwrap()
@@ -212,8 +212,8 @@ fn cleanup_on_gateway_vlan_removes_only_our_fdb_entry() {
             .count()
     };
     watching_agent(&rig).kill().unwrap();
-    assert_eq!(entries(), 2);
+    assert_eq!(static_entry_count(), 2);
     stdout(&mut rig.command(&["cleanup"]));
-    assert_eq!(entries(), 1);
+    assert_eq!(static_entry_count(), 1);
     assert!(rig.lab.has_static_fdb_entry().unwrap());
 }

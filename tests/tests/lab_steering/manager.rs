@@ -34,8 +34,12 @@ fn assert_flows_are_restored(min_flows: usize) {
         .unwrap()
         .stop()
         .unwrap();
-    let theirs = foreign_flows(&rig.lab);
-    assert!(theirs.len() >= min_flows, "{}", theirs.len());
+    let manager_flows_before = foreign_flows(&rig.lab);
+    assert!(
+        manager_flows_before.len() >= min_flows,
+        "{}",
+        manager_flows_before.len()
+    );
 
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
     let added = bridge_counter(&rig, "flows_added");
@@ -63,7 +67,7 @@ fn assert_flows_are_restored(min_flows: usize) {
     assert_eq!(report.gaps as u64, total_lost);
     assert_eq!(
         foreign_flows(&rig.lab),
-        theirs,
+        manager_flows_before,
         "the manager's flows should be unchanged"
     );
 }
@@ -84,7 +88,7 @@ fn repair_does_not_trigger_reconcile_loop() {
     let rig = bare_rig(2);
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
     let flows = bridge_counter(&rig, "flows");
-    let first = bridge_counter(&rig, "checks");
+    let initial_checks = bridge_counter(&rig, "checks");
 
     for round in 1..=ROUNDS {
         let before = bridge_counter(&rig, "checks");
@@ -92,10 +96,13 @@ fn repair_does_not_trigger_reconcile_loop() {
         rig.wait_for_bridge("the comparison after the repair", |bridge| {
             let repaired = bridge["flows_lost"] == round * flows
                 && bridge["flows_added"] == (round + 1) * flows;
-            repaired && bridge["checks"].as_u64() > Some(before)
+            repaired
+                && bridge["checks"]
+                    .as_u64()
+                    .is_some_and(|count| count > before)
         });
     }
-    let checks = bridge_counter(&rig, "checks") - first;
+    let checks = bridge_counter(&rig, "checks") - initial_checks;
     assert!(checks <= 2 * ROUNDS, "{checks} passes for {ROUNDS} repairs");
     wait_complete(&rig, 1, &[1, 2]);
 }
@@ -176,9 +183,11 @@ fn steering_does_not_affect_other_traffic() {
     let flows = rig.lab.manager_flows(130).unwrap();
     rig.lab.manager(flows, NEVER).unwrap().stop().unwrap();
     let before = traces(&rig.lab);
-    // Sanity check that the service packet (0) and the egress IP packet (5) hit their flows.
-    assert!(before[0].contains("priority 110"), "{}", before[0]);
-    assert!(before[5].contains("priority 105"), "{}", before[5]);
+    let service = &before[0];
+    let egress_ip = &before[5];
+    // Sanity check that the service packet and the egress IP packet hit their flows.
+    assert!(service.contains("priority 110"), "{service}");
+    assert!(egress_ip.contains("priority 105"), "{egress_ip}");
     let _agent = watching_agent(&rig);
     assert_eq!(traces(&rig.lab), before);
 }

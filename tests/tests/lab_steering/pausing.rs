@@ -22,10 +22,8 @@ fn paused_agent_only_counts_frames_even_after_restart() {
     let mut agent = watching_agent(&rig);
 
     let report = run_to_completion(&rig, "pause");
-    assert_eq!(
-        (&report["paused"], &report["changed"]),
-        (&true.into(), &true.into())
-    );
+    assert_eq!(report["paused"], true);
+    assert_eq!(report["changed"], true);
     wait_bare(&rig);
     assert_eq!(run_to_completion(&rig, "pause")["changed"], false);
     assert_eq!(rig.status()["paused"], true);
@@ -36,16 +34,20 @@ fn paused_agent_only_counts_frames_even_after_restart() {
     let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
     eventually("one more frame", || {
-        let now = packets(&rig, "arp-reply", "steer-arp");
-        if now > count_before { Ok(()) } else { Err(now) }
+        let count_after = packets(&rig, "arp-reply", "steer-arp");
+        if count_after > count_before {
+            Ok(())
+        } else {
+            Err(count_after)
+        }
     });
     rig.source_learns_next_hop("172.18.7.7");
     assert_eq!(rig.status()["mirror"], serde_json::json!({}));
 
     agent.terminate(TIMEOUT).unwrap();
-    let dry = rig.json(&[&["agent", "--dry-run"], &STEER[..]].concat());
-    assert_eq!(dry["paused"], true);
-    assert_eq!(dry["bindings"], serde_json::json!([]));
+    let dry_run = rig.json(&[&["agent", "--dry-run"], &STEER[..]].concat());
+    assert_eq!(dry_run["paused"], true);
+    assert_eq!(dry_run["bindings"], serde_json::json!([]));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
     rig.wait_until_status("the agent to start paused", |status| {
         status["paused"] == true && status["settled"] == true
@@ -59,10 +61,8 @@ fn paused_agent_only_counts_frames_even_after_restart() {
     );
 
     let report = run_to_completion(&rig, "resume");
-    assert_eq!(
-        (&report["paused"], &report["changed"]),
-        (&false.into(), &true.into())
-    );
+    assert_eq!(report["paused"], false);
+    assert_eq!(report["changed"], true);
     wait_complete(&rig, 1, &[1, 2]);
     rig.wait_for_bindings(next_hop, &[0, 1, 2]);
     assert_eq!(run_to_completion(&rig, "resume")["changed"], false);
@@ -107,7 +107,7 @@ fn pause_clears_flags_on_uplink_bridge() {
         .unwrap();
 
     let _agent = rig.agent(&STEER);
-    let no_flood = || {
+    let no_flood_count = || {
         rig.lab
             .ofctl_on(UPLINK_BRIDGE, &["dump-ports-desc"], &[])
             .unwrap()
@@ -121,9 +121,9 @@ fn pause_clears_flags_on_uplink_bridge() {
         let flags = &bridge["no_flood_ports"];
         status["settled"] == true && *flags == 1
     });
-    assert_eq!(no_flood(), 1);
+    assert_eq!(no_flood_count(), 1);
     run_to_completion(&rig, "pause");
-    assert_eq!(no_flood(), 0);
+    assert_eq!(no_flood_count(), 0);
 }
 
 #[test]

@@ -34,9 +34,9 @@ pub fn bridge_counter(rig: &Rig, key: &str) -> u64 {
     rig.wait_for_status(key, |status| bridge(status, "br-ex")?[key].as_u64())
 }
 
-/// Checks that br-ex is fully steered: our flows cover `ingress` ingress ports, only the
+/// Checks that br-ex is fully steered: our flows cover `ingress_ports` ports, only the
 /// `followers` ports are no-flood, and the static FDB entry exists.
-pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), String> {
+pub fn check_complete(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Result<(), String> {
     let all = rig
         .lab
         .whole_flows("br-ex")
@@ -57,15 +57,15 @@ pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), Stri
         .map_err(|error| error.to_string())?;
 
     // Each additional ingress port adds four steering flows, two shadow flows and two exemptions.
-    if ours.len() == FLOWS + 8 * (ingress - 1) && no_flood == wanted && has_fdb_entry {
+    if ours.len() == FLOWS + 8 * (ingress_ports - 1) && no_flood == wanted && has_fdb_entry {
         return Ok(());
     }
     Err(format!("{ours:?} {no_flood:?} {has_fdb_entry}"))
 }
 
-pub fn wait_complete(rig: &Rig, ingress: usize, followers: &[u16]) {
+pub fn wait_complete(rig: &Rig, ingress_ports: usize, followers: &[u16]) {
     eventually("the bridge to be fully steered", || {
-        complete(rig, ingress, followers)
+        check_complete(rig, ingress_ports, followers)
     });
 }
 

@@ -22,14 +22,16 @@ use crate::{
     seen::{bare_rig, bridge_counter, watching_agent},
 };
 
-const IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
-const IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x50);
-const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(IPV4), IpAddr::V6(IPV6)];
+const SERVICE_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
+const SERVICE_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x50);
+const ARP_REPLY: [u8; 2] = [0, 2];
+const NEIGHBOR_ADVERTISEMENT: u8 = 136;
+const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(SERVICE_IPV4), IpAddr::V6(SERVICE_IPV6)];
 /// An interval longer than any test, so that the manager replaces the flows only once.
 const NEVER: Duration = Duration::from_secs(3600);
 
 /// Returns ovnkube-node's flows for a dual-stack service.
-fn service(lab: &Lab, network: Network, vlan: Option<u16>) -> String {
+fn service_flows(lab: &Lab, network: Network, vlan: Option<u16>) -> String {
     let flows = ADDRESSES.map(|address| lab.service_flow(network, address, vlan).unwrap());
     flows.concat()
 }
@@ -75,12 +77,12 @@ fn wait_for_service_flows(rig: &Rig, addresses: usize, flows: usize) {
 /// NS.
 fn requests() -> [Vec<u8>; 4] {
     [
-        who_has(GATEWAY_MAC, GATEWAY_IPV4, IPV4),
-        neighbor_solicitation(GATEWAY_MAC, GATEWAY_IPV6, IPV6),
-        Arp::request(GATEWAY_MAC, GATEWAY_IPV4, IPV4)
+        who_has(GATEWAY_MAC, GATEWAY_IPV4, SERVICE_IPV4),
+        neighbor_solicitation(GATEWAY_MAC, GATEWAY_IPV6, SERVICE_IPV6),
+        Arp::request(GATEWAY_MAC, GATEWAY_IPV4, SERVICE_IPV4)
             .frame(BRIDGE_MAC)
             .to_bytes(),
-        unicast_solicitation(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, IPV6),
+        unicast_solicitation(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, SERVICE_IPV6),
     ]
 }
 
@@ -91,21 +93,32 @@ fn trace(lab: &Lab, frame: &[u8]) -> Trace {
 /// Assigns the service addresses to the host, which stands in for a load balancer speaker, and
 /// asserts that it answers `requests`.
 fn assert_host_answers(lab: &Lab, requests: &[Vec<u8>]) {
-    for address in [format!("{IPV4}/32"), format!("{IPV6}/128 nodad")] {
-        let mut ip = lab.node_netns().command("ip");
-        let ip = ip
+    for address in [
+        format!("{SERVICE_IPV4}/32"),
+        format!("{SERVICE_IPV6}/128 nodad"),
+    ] {
+        let status = lab
+            .node_netns()
+            .command("ip")
             .args(["address", "replace", "dev", "br-ex"])
-            .args(address.split(' '));
-        assert!(ip.status().unwrap().success());
+            .args(address.split(' '))
+            .status()
+            .unwrap();
+        assert!(status.success());
     }
 
     let capture = lab.capture_outside().unwrap();
     // These offsets assume an untagged frame.
     let is_reply = |frame: &[u8]| {
-        frame.get(20..22) == Some(&[0, 2]) && frame.get(28..32) == Some(&IPV4.octets())
+        let operation = frame.get(20..22);
+        let sender_ip = frame.get(28..32);
+        operation == Some(&ARP_REPLY) && sender_ip == Some(&SERVICE_IPV4.octets())
     };
-    let is_advertisement =
-        |frame: &[u8]| frame.get(54) == Some(&136) && frame.get(62..78) == Some(&IPV6.octets());
+    let is_advertisement = |frame: &[u8]| {
+        let icmp_type = frame.get(54);
+        let target = frame.get(62..78);
+        icmp_type == Some(&NEIGHBOR_ADVERTISEMENT) && target == Some(&SERVICE_IPV6.octets())
+    };
     wait_until(4 * TIMEOUT, "the host's ARP reply and NA", || {
         let counts = [capture.count(is_reply), capture.count(is_advertisement)];
         if !counts.contains(&0) {
@@ -122,10 +135,14 @@ fn assert_host_answers(lab: &Lab, requests: &[Vec<u8>]) {
 #[test]
 fn flow_and_resubmit_counts_do_not_grow_with_networks() {
     let many = std::env::var("NEIGHSTEER_LAB_MANY").map_or(100, |number| number.parse().unwrap());
-    let costs = [5, many].map(|udns| {
+    let [cost_with_few, cost_with_many] = [5, many].map(|udns| {
         let rig = Rig::unmanaged(udns, &[]);
         // Put the service in a UDN so that its requests are delivered to the source.
-        ofctl(&rig.lab, "add-flow", &service(&rig.lab, Network(1), None));
+        ofctl(
+            &rig.lab,
+            "add-flow",
+            &service_flows(&rig.lab, Network(1), None),
+        );
         let before = trace(&rig.lab, &requests()[0]);
         assert!(before.entered >= 5, "{}", before.entered);
         assert_eq!(before.over_limit, udns == many);
@@ -141,14 +158,14 @@ fn flow_and_resubmit_counts_do_not_grow_with_networks() {
         assert!(flows.len() > 3, "{flows:?}");
         (resubmits, flows.len())
     });
-    assert_eq!(costs[0], costs[1]);
+    assert_eq!(cost_with_few, cost_with_many);
 }
 
 #[test]
 fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     let rig = bare_rig(3);
     let lab = &rig.lab;
-    let flows = service(lab, Network::DEFAULT, None);
+    let flows = service_flows(lab, Network::DEFAULT, None);
     replace_flows(lab, &flows);
     let dry_run = rig.json(&[&["agent", "--dry-run"], &STEER[..]].concat());
     assert_eq!(
@@ -156,7 +173,7 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
         2,
         "{dry_run}"
     );
-    assert_eq!(our_flows(&rig), [""; 0]);
+    assert_eq!(our_flows(&rig), Vec::<String>::new());
 
     let mut agent = watching_agent(&rig);
     wait_for_service_flows(&rig, 2, 3);
@@ -170,7 +187,7 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     // The agent must also notice changes that do not touch its own flows.
     ofctl(lab, "del-flows", "cookie=0x25223f00bbd09464/-1,arp");
     wait_for_service_flows(&rig, 1, 1);
-    ofctl(lab, "add-flow", &service(lab, Network(2), None));
+    ofctl(lab, "add-flow", &service_flows(lab, Network(2), None));
     wait_for_service_flows(&rig, 2, 3);
     eventually("the source to get requests for a UDN's service", || {
         let entered = requests().map(|request| trace(lab, &request).entered);
@@ -198,7 +215,7 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
 fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
     let rig = bare_rig(3);
     let lab = &rig.lab;
-    ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
+    ofctl(lab, "add-flow", &service_flows(lab, Network::DEFAULT, None));
     let _agent = watching_agent(&rig);
     wait_for_service_flows(&rig, 2, 3);
 
@@ -221,7 +238,7 @@ fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
     assert_eq!(rig.json(&["audit"])[0]["findings"], json!([]));
 
     let flow = lab
-        .service_flow(Network::DEFAULT, IPV4.into(), None)
+        .service_flow(Network::DEFAULT, SERVICE_IPV4.into(), None)
         .unwrap();
     ofctl(
         lab,
@@ -267,7 +284,7 @@ fn host_receives_request_untagged_on_gateway_vlan() {
     ofctl(
         lab,
         "add-flow",
-        &service(lab, Network::DEFAULT, Some(VLAN.into())),
+        &service_flows(lab, Network::DEFAULT, Some(VLAN.into())),
     );
 
     let _agent = watching_agent(&rig);
@@ -280,7 +297,7 @@ fn host_receives_request_untagged_on_gateway_vlan() {
     }
     assert_host_answers(lab, &requests[..2]);
 
-    let announcement = trace(lab, &tag(arp_announcement(GATEWAY_MAC, IPV4)));
+    let announcement = trace(lab, &tag(arp_announcement(GATEWAY_MAC, SERVICE_IPV4)));
     assert_eq!(
         (announcement.priority(), announcement.entered),
         (Some(112), 1)
@@ -302,7 +319,7 @@ fn service_failover_reaches_followers_with_or_without_source_row() {
     let lab = &rig.lab;
     let other = Ipv4Addr::new(172, 18, 0, 51);
     let cases = [
-        (IPV4, &[Network::DEFAULT, Network(2)][..]),
+        (SERVICE_IPV4, &[Network::DEFAULT, Network(2)][..]),
         (other, &[Network(2)]),
     ];
 
@@ -341,10 +358,13 @@ fn service_request_from_new_mac_updates_bindings() {
     let ipv4 = Ipv4Addr::new(172, 18, 0, 77);
     let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77);
     let cases = [
-        (IpAddr::V4(ipv4), who_has(NEW_MAC, ipv4, IPV4)),
-        (IpAddr::V6(ipv6), neighbor_solicitation(NEW_MAC, ipv6, IPV6)),
+        (IpAddr::V4(ipv4), who_has(NEW_MAC, ipv4, SERVICE_IPV4)),
+        (
+            IpAddr::V6(ipv6),
+            neighbor_solicitation(NEW_MAC, ipv6, SERVICE_IPV6),
+        ),
     ];
-    ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
+    ofctl(lab, "add-flow", &service_flows(lab, Network::DEFAULT, None));
 
     for (host, _) in &cases {
         for network in lab.networks() {
@@ -374,7 +394,7 @@ fn request_from_bond_reaches_host_but_not_routers() {
     let lab = &rig.lab;
     lab.bond_uplink(BondOn::PhysicalBridge(None), FlowSet::Legacy)
         .unwrap();
-    ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
+    ofctl(lab, "add-flow", &service_flows(lab, Network::DEFAULT, None));
     let _agent = watching_agent(&rig);
     wait_for_service_flows(&rig, 2, 3);
     for request in requests() {
@@ -389,7 +409,7 @@ fn addresses_over_limit_are_counted_and_logged() {
     let rig = bare_rig(2);
     let flow = rig
         .lab
-        .service_flow(Network::DEFAULT, IPV6.into(), None)
+        .service_flow(Network::DEFAULT, SERVICE_IPV6.into(), None)
         .unwrap();
     let flows = (0..MAX_SERVICE_ADDRESSES + 2)
         .map(|number| flow.replace("::50", &format!("::1:{number:x}")));

@@ -24,7 +24,7 @@ use nix::sys::signal::Signal;
 use crate::{
     leaving::on_each_bridge,
     rig::{Rig, STEER, TIMEOUT, eventually, gateway_reply, now_ms},
-    seen::{bridge_counter, watching_agent},
+    seen::{COOKIE_PREFIX, bridge_counter, watching_agent},
 };
 
 const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
@@ -155,7 +155,11 @@ fn stop_restores_original_fan_out() {
             who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
         ];
         let before = frames.each_ref().map(copies);
-        assert!(before[0] >= rig.lab.networks().count(), "{release}");
+        let [announcement_copies, ..] = before;
+        assert!(
+            announcement_copies >= rig.lab.networks().count(),
+            "{release}"
+        );
         watching_agent(&rig).terminate(TIMEOUT).unwrap();
         assert_eq!(frames.each_ref().map(copies), before, "{release}");
     }
@@ -177,7 +181,7 @@ fn stop_during_startup_removes_leftover_flags_and_flows() {
     let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
     let lab = &rig.lab;
     watching_agent(&rig).kill().unwrap();
-    assert_ne!(lab.no_flood_ports().unwrap(), [""; 0]);
+    assert!(!lab.no_flood_ports().unwrap().is_empty());
 
     lab.signal_daemon(Daemon::Southbound, Signal::SIGSTOP)
         .unwrap();
@@ -197,11 +201,15 @@ fn stop_during_startup_removes_leftover_flags_and_flows() {
         .unwrap();
     assert!(agent.wait(TIMEOUT).unwrap().success());
 
-    assert_eq!(lab.no_flood_ports().unwrap(), [""; 0], "{}", agent.log());
+    assert_eq!(
+        lab.no_flood_ports().unwrap(),
+        Vec::<String>::new(),
+        "{}",
+        agent.log()
+    );
     let mut permanent_flows = lab.flows(BRIDGE).unwrap();
-    permanent_flows
-        .retain(|flow| flow.starts_with("cookie=0x6e656967") && !flow.contains("_timeout="));
-    assert_eq!(permanent_flows, [""; 0]);
+    permanent_flows.retain(|flow| flow.starts_with(COOKIE_PREFIX) && !flow.contains("_timeout="));
+    assert_eq!(permanent_flows, Vec::<String>::new());
 }
 
 /// Restarts the agent after a clean shutdown and again after a crash, and asserts that no pings are

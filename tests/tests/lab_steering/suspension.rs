@@ -57,14 +57,18 @@ fn wait_until_steering(rig: &Rig, followers: &[u16]) {
 #[track_caller]
 fn assert_stops_steering(rig: &Rig, reason: &str) {
     wait_until(DEADLINE, "steering to stop", || {
-        rig.our_flows().pop().map_or(Ok(()), Err)
+        match rig.our_flows().pop() {
+            Some(flow) => Err(flow),
+            None => Ok(()),
+        }
     })
     .unwrap();
     let output = rig.query(&["status"]).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
-    let first = text.lines().next().unwrap();
+    let headline = text.lines().next().unwrap();
     assert!(
-        first.contains("is not steering br-ex, because it cannot mirror") && first.contains(reason),
+        headline.contains("is not steering br-ex, because it cannot mirror")
+            && headline.contains(reason),
         "{text}"
     );
     assert!(!text.contains("verdict: br-ex is steered"), "{text}");

@@ -71,7 +71,7 @@ fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
 }
 
 /// Returns how many times the eBPF program has been attached to the uplink.
-fn swaps(agent: &AgentProcess) -> usize {
+fn attach_count(agent: &AgentProcess) -> usize {
     agent.log().matches("datapath attached").count()
 }
 
@@ -97,12 +97,14 @@ fn gateway_vlan_change_swaps_flows_and_policy() {
     let agent = watching_agent(&rig);
     let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     for vlan in [Some(VLAN), Some(VLAN + 1), None] {
-        let swaps_before = swaps(&agent);
+        let swaps_before = attach_count(&agent);
         set_gateway_vlan(&rig, vlan);
         wait_for_vlan(&rig, flows, vlan);
-        eventually("the program to be replaced", || match swaps(&agent) {
-            now if now > swaps_before => Ok(()),
-            _ => Err(agent.log()),
+        eventually("the program to be replaced", || {
+            match attach_count(&agent) {
+                now if now > swaps_before => Ok(()),
+                _ => Err(agent.log()),
+            }
         });
         assert_eq!(decision(&rig, vlan.map(Tag::customer)), "steer-arp");
         // Without a gateway VLAN the flows match frames of any VLAN.
@@ -135,19 +137,19 @@ fn every_frame_is_counted_during_policy_swap() {
             let frames = vec![reply(None); usize::try_from(FRAMES).unwrap()];
             rig.lab.send_from_outside(&frames, Duration::from_millis(1))
         });
-        let first = swaps(&agent);
+        let initial_attach_count = attach_count(&agent);
         let mut vlan = VLAN;
         while !sender.is_finished() {
-            let earlier = swaps(&agent);
+            let earlier = attach_count(&agent);
             set_gateway_vlan(rig, Some(vlan));
             vlan += 1;
-            eventually("the policy to be replaced", || match swaps(&agent) {
+            eventually("the policy to be replaced", || match attach_count(&agent) {
                 now if now > earlier => Ok(()),
                 now => Err(now),
             });
         }
         sender.join().unwrap().unwrap();
-        swaps(&agent) - first
+        attach_count(&agent) - initial_attach_count
     });
     println!("{FRAMES} frames, the policy swapped {swap_count} times meanwhile");
     assert!(swap_count >= 2, "{swap_count}");

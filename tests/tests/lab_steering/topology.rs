@@ -28,8 +28,9 @@ async fn rows(lab: &Lab) -> Rows {
     ] {
         let request = monitored(database, &lab.chassis());
         let remotes = Remote::parse_list(&remote).unwrap();
-        let snapshot = Snapshot::fetch(&remotes, database.name(), request, TIMEOUT);
-        let snapshot = snapshot.await.unwrap();
+        let snapshot = Snapshot::fetch(&remotes, database.name(), request, TIMEOUT)
+            .await
+            .unwrap();
         let is_monitored =
             |table: &Table| table.database() == database && *table != Table::DatapathBinding;
         for table in Table::ALL.into_iter().filter(is_monitored) {
@@ -41,11 +42,11 @@ async fn rows(lab: &Lab) -> Rows {
     rows
 }
 
-async fn topology(lab: &Lab) -> Topology {
+async fn read_topology(lab: &Lab) -> Topology {
     build(&rows(lab).await, &Incumbents::new())
 }
 
-fn names(group: &BridgeGroup) -> (String, Vec<String>) {
+fn router_names(group: &BridgeGroup) -> (String, Vec<String>) {
     let mut followers: Vec<String> = group
         .followers
         .iter()
@@ -58,9 +59,9 @@ fn names(group: &BridgeGroup) -> (String, Vec<String>) {
 #[tokio::test]
 async fn bridge_group_tracks_added_networks() {
     let mut lab = Lab::builder().udns(3).start().unwrap();
-    let found = topology(&lab).await;
-    assert_eq!(found.skipped, []);
-    let group = found.group(BRIDGE).unwrap();
+    let topology = read_topology(&lab).await;
+    assert_eq!(topology.skipped, []);
+    let group = topology.group(BRIDGE).unwrap();
     let routers = |networks: &[u16]| {
         let routers = networks.iter().map(|id| Network(*id).gateway_router());
         (
@@ -68,7 +69,7 @@ async fn bridge_group_tracks_added_networks() {
             routers.collect::<Vec<_>>(),
         )
     };
-    assert_eq!(names(group), routers(&[1, 2, 3]));
+    assert_eq!(router_names(group), routers(&[1, 2, 3]));
     assert_eq!(group.bridge_mac, BRIDGE_MAC);
     assert_eq!(*group.uplink.name, *lab.uplink());
     assert_eq!(group.node_addresses.len(), 2, "{:?}", group.node_addresses);
@@ -85,10 +86,10 @@ async fn bridge_group_tracks_added_networks() {
 
     lab.add_udn(4).unwrap();
     let secondary = lab.add_secondary_localnet("office").unwrap();
-    let found = topology(&lab).await;
-    assert_eq!(found.skipped, []);
-    let group = found.group(BRIDGE).unwrap();
-    assert_eq!(names(group), routers(&[1, 2, 3, 4]));
+    let topology = read_topology(&lab).await;
+    assert_eq!(topology.skipped, []);
+    let group = topology.group(BRIDGE).unwrap();
+    assert_eq!(router_names(group), routers(&[1, 2, 3, 4]));
     let [port] = group.secondary.as_slice() else {
         panic!("{:?}", group.secondary)
     };
@@ -121,9 +122,9 @@ async fn monitor_conditions_exclude_pods_and_unrelated_ports() {
 #[tokio::test]
 async fn applied_plan_steers_replies_only_to_source() {
     let lab = Lab::builder().udns(5).flows(FlowSet::Base).start().unwrap();
-    let found = topology(&lab).await;
+    let topology = read_topology(&lab).await;
     let plan = plan(
-        found.group(BRIDGE).unwrap(),
+        topology.group(BRIDGE).unwrap(),
         Gates::new(true, true).unwrap(),
         Install::Overlay,
     );

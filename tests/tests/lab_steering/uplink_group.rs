@@ -13,7 +13,7 @@ use crate::{
     seen::bare_rig,
 };
 
-fn source(rig: &Rig) -> String {
+fn wait_for_source_name(rig: &Rig) -> String {
     rig.wait_for_status("a group on the uplink's bridge", |status| {
         let groups = status["groups"].as_array()?;
         let group = groups
@@ -29,7 +29,7 @@ fn source(rig: &Rig) -> String {
     })
 }
 
-fn steered_to(rig: &Rig, network: Network) -> Result<(), String> {
+fn check_steered_to(rig: &Rig, network: Network) -> Result<(), String> {
     let number = rig
         .lab
         .ofport(&network.patch_port())
@@ -56,12 +56,14 @@ fn source_is_stable_until_its_router_is_removed() {
     let mut rig = bare_rig(4);
     rig.lab.move_to_uplink(&[2, 3, 4]).unwrap();
     let mut agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
-    assert_eq!(source(&rig), Network(2).gateway_router());
-    steered_to(&rig, Network(2)).unwrap();
+    assert_eq!(wait_for_source_name(&rig), Network(2).gateway_router());
+    check_steered_to(&rig, Network(2)).unwrap();
 
     let gaps = Gaps::watch(&rig.lab, UPLINK_BRIDGE).unwrap();
     rig.lab.remove_udn(2).unwrap();
-    eventually("flows to the next source", || steered_to(&rig, Network(3)));
+    eventually("flows to the next source", || {
+        check_steered_to(&rig, Network(3))
+    });
     let report = gaps.finish().unwrap();
     assert_eq!(report.gaps, 0, "flows should be replaced without a gap");
     rig.wait_until_status(
@@ -70,19 +72,19 @@ fn source_is_stable_until_its_router_is_removed() {
             bridge(status, UPLINK_BRIDGE).is_some_and(|bridge| bridge["flows_added"] == FLOWS + 7)
         },
     );
-    assert_eq!(source(&rig), Network(3).gateway_router());
+    assert_eq!(wait_for_source_name(&rig), Network(3).gateway_router());
 
     // Neither adding a router whose name sorts first nor restarting the agent changes the source.
     rig.lab.move_more_to_uplink(&[1]).unwrap();
     rig.wait_until_status("three routers on the uplink's bridge", |status| {
         bridge(status, UPLINK_BRIDGE).is_some_and(|bridge| bridge["no_flood_ports"] == 2)
     });
-    assert_eq!(source(&rig), Network(3).gateway_router());
+    assert_eq!(wait_for_source_name(&rig), Network(3).gateway_router());
 
     agent.terminate(Duration::from_secs(20)).unwrap();
     let _agent = rig.agent(&STEER);
-    assert_eq!(source(&rig), Network(3).gateway_router());
-    steered_to(&rig, Network(3)).unwrap();
+    assert_eq!(wait_for_source_name(&rig), Network(3).gateway_router());
+    check_steered_to(&rig, Network(3)).unwrap();
     let status = rig.status();
     let steering = bridge(&status, UPLINK_BRIDGE).unwrap();
     assert_eq!(steering["flows_added"], FLOWS, "{steering}");
@@ -99,7 +101,9 @@ fn source_is_stable_until_its_router_is_removed() {
             &Network(3).patch_port(),
         ])
         .unwrap();
-    eventually("flows to the next source", || steered_to(&rig, Network(1)));
+    eventually("flows to the next source", || {
+        check_steered_to(&rig, Network(1))
+    });
     assert!(gaps.finish().unwrap().replaced > 0);
-    assert_eq!(source(&rig), Network(1).gateway_router());
+    assert_eq!(wait_for_source_name(&rig), Network(1).gateway_router());
 }

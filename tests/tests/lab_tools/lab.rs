@@ -17,10 +17,11 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 const TOOL: &str = env!("CARGO_BIN_EXE_neighsteer-lab");
+const ARP_REPLY: [u8; 2] = [0, 2];
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Lists the processes, namespaces and directory that a lab has left on the machine.
-fn leftovers(lab_id: &str, directory: &Path, processes: &[u32]) -> Vec<String> {
+fn leftovers(lab_id: &str, directory: &Path, daemon_pids: &[u32]) -> Vec<String> {
     let namespaces = Command::new("ip").args(["netns", "list"]).output().unwrap();
     let namespaces = String::from_utf8(namespaces.stdout).unwrap();
     let mut leftovers: Vec<String> = namespaces
@@ -33,7 +34,7 @@ fn leftovers(lab_id: &str, directory: &Path, processes: &[u32]) -> Vec<String> {
         fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
     };
     leftovers.extend(
-        processes
+        daemon_pids
             .iter()
             .filter(is_running)
             .map(|pid| format!("process {pid}")),
@@ -44,7 +45,7 @@ fn leftovers(lab_id: &str, directory: &Path, processes: &[u32]) -> Vec<String> {
     leftovers
 }
 
-fn processes(lab: &Lab) -> Vec<u32> {
+fn daemon_pids(lab: &Lab) -> Vec<u32> {
     Daemon::ALL
         .iter()
         .map(|daemon| lab.pid(*daemon).unwrap())
@@ -69,9 +70,13 @@ fn pods_reach_gateway_over_ipv4_and_ipv6() {
 fn masquerade_entries_and_meter_exist_unless_disabled() {
     // Returns the masquerade rows, the permanent neighbour entries, and whether the meter exists.
     let counts = |lab: &Lab| {
-        let mut neighbours = lab.node_netns().command("ip");
-        let neighbours = neighbours.args(["neigh", "show", "nud", "permanent"]);
-        let entries = neighbours.output().unwrap().stdout;
+        let entries = lab
+            .node_netns()
+            .command("ip")
+            .args(["neigh", "show", "nud", "permanent"])
+            .output()
+            .unwrap()
+            .stdout;
         let meters = lab.ofctl_on("br-int", &["-OOpenFlow15", "dump-meters"], &[]);
         (
             lab.masquerade_bindings().unwrap().len(),
@@ -152,9 +157,12 @@ fn concurrent_labs_are_isolated_and_cleaned_up() {
     for lab in [first, second] {
         let id = lab.state().id.clone();
         let directory = lab.directory().to_owned();
-        let processes = processes(&lab);
+        let daemon_pids = daemon_pids(&lab);
         drop(lab);
-        assert_eq!(leftovers(&id, &directory, &processes), Vec::<String>::new());
+        assert_eq!(
+            leftovers(&id, &directory, &daemon_pids),
+            Vec::<String>::new()
+        );
     }
 }
 
@@ -218,14 +226,17 @@ fn assert_cleanup_on_panic(version: OvnVersion) {
         let found = (
             lab.state().id.clone(),
             lab.directory().to_owned(),
-            processes(&lab),
+            daemon_pids(&lab),
         );
         sender.send(found).unwrap();
         panic!("simulated test failure");
     });
     assert!(owner.join().is_err());
-    let (id, directory, processes) = receiver.recv().unwrap();
-    assert_eq!(leftovers(&id, &directory, &processes), Vec::<String>::new());
+    let (id, directory, daemon_pids) = receiver.recv().unwrap();
+    assert_eq!(
+        leftovers(&id, &directory, &daemon_pids),
+        Vec::<String>::new()
+    );
 }
 
 #[test]
@@ -283,8 +294,10 @@ fn switch_restart_clears_flows_flags_and_fdb() {
 #[test]
 fn only_default_router_and_host_answer_for_node_address() {
     let lab = Lab::builder().udns(3).start().unwrap();
-    let is_reply =
-        |frame: &[u8]| frame.starts_with(&GATEWAY_MAC.0) && frame.get(20..22) == Some(&[0, 2]);
+    let is_reply = |frame: &[u8]| {
+        let arp_operation = frame.get(20..22);
+        frame.starts_with(&GATEWAY_MAC.0) && arp_operation == Some(&ARP_REPLY)
+    };
     // The legacy flows send the request to the default router twice: by explicit output and by
     // flooding.
     for (flows, expected) in [(FlowSet::Legacy, 3), (FlowSet::Base, 2)] {

@@ -21,17 +21,18 @@ fn neighbours_are_reachable_on_every_release_and_vlan_setup() {
             lab.set_release(release).unwrap();
             lab.sync_datapath().unwrap();
             for family in Family::ALL {
-                let first = lab
+                let connections = lab
                     .first_connections(&[Network(0), Network(1)], family, 2)
                     .unwrap();
                 assert_eq!(
-                    (first.retried, first.times.len()),
+                    (connections.retried, connections.times.len()),
                     (vec![], 2),
                     "{release}, {vlan:?}"
                 );
             }
-            let mut ping = lab.node_netns().command("ping");
-            let output = ping
+            let output = lab
+                .node_netns()
+                .command("ping")
                 .args(["-c1", "-w30", &GATEWAY_IPV4.to_string()])
                 .output()
                 .unwrap();
@@ -46,10 +47,13 @@ fn leftover_no_flood_flag_breaks_ipv6_on_released_ovnkube() {
     lab.set_release(Release::V1_3).unwrap();
     lab.set_no_flood(Network(1), false).unwrap();
     lab.sync_datapath().unwrap();
-    let first = lab
+    let connections = lab
         .first_connections(&[Network(1), Network(2)], Family::Ipv6, 2)
         .unwrap();
-    assert!(matches!(first.retried[..], [(Network(2), _)]), "{first:?}");
+    assert!(
+        matches!(connections.retried[..], [(Network(2), _)]),
+        "{connections:?}"
+    );
     assert_eq!(lab.no_flood_ports().unwrap(), [Network(2).patch_port()]);
 }
 
@@ -73,11 +77,12 @@ fn master_restores_cleared_no_flood_flag() {
 fn churn_changes_one_flow_at_a_time_and_restores_bridge() {
     let lab = Lab::builder().manager(false).start().unwrap();
     let before = lab.bridge_state().unwrap();
+    let (original_flows, ..) = &before;
     let churn = lab.churn(10).unwrap();
     let mut added = Vec::new();
     wait_until(TIMEOUT, "three different flows", || {
         let mut flows = lab.flows(BRIDGE).unwrap();
-        flows.retain(|flow| !before.0.contains(flow));
+        flows.retain(|flow| !original_flows.contains(flow));
         assert!(flows.len() <= 1, "{flows:?}");
         added.extend(flows);
         added.dedup();

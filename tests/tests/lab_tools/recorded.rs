@@ -24,7 +24,7 @@ fn forwarding_matches_recorded_v1_1() {
         .unwrap();
     lab.add_secondary_localnet("machines").unwrap();
     add_service(&lab, Network(1));
-    compare(&lab, &release("v1.1"));
+    assert_same_forwarding(&lab, &recorded_release("v1.1"));
 }
 
 #[test]
@@ -38,13 +38,13 @@ fn forwarding_matches_recorded_v1_3() {
     // omit the localnet port, so add the service first.
     add_service(&lab, Network(1));
     lab.add_secondary_localnet("machines").unwrap();
-    compare(&lab, &release("v1.3"));
+    assert_same_forwarding(&lab, &recorded_release("v1.3"));
 }
 
 #[test]
 fn forwarding_matches_recorded_master() {
     let lab = Lab::builder().udns(5).start().unwrap();
-    compare(&lab, &Bridge::recorded("without-agent", None));
+    assert_same_forwarding(&lab, &Bridge::recorded("without-agent", None));
 }
 
 #[test]
@@ -53,10 +53,10 @@ fn forwarding_matches_recorded_master_with_vlan() {
     // Add the service first, because the recorded service flows omit the localnet port.
     add_service(&lab, Network::DEFAULT);
     lab.add_secondary_localnet("machines").unwrap();
-    compare(&lab, &Bridge::recorded("vlan", Some(100)));
+    assert_same_forwarding(&lab, &Bridge::recorded("vlan", Some(100)));
 }
 
-fn release(directory: &str) -> Bridge {
+fn recorded_release(directory: &str) -> Bridge {
     let mut bridge = Bridge::recorded(directory, None);
     bridge.flows = bridge
         .flows
@@ -75,7 +75,7 @@ fn add_service(lab: &Lab, network: Network) {
     }
 }
 
-fn compare(lab: &Lab, real: &Bridge) {
+fn assert_same_forwarding(lab: &Lab, real: &Bridge) {
     let ours = Bridge::from_lab(lab).deliveries();
     let real = real.deliveries();
     assert_eq!(ours.len(), real.len());
@@ -265,6 +265,7 @@ fn frames() -> Vec<String> {
         (other, "fd00:18::99"),
     ] {
         let start = format!("dl_dst={mac},icmp6,ipv6_src=fe80::1,ipv6_dst={ip},nw_ttl=255");
+        // Router solicitation, router advertisement, neighbour advertisement and redirect.
         frames.extend([133, 134, 136, 137].map(|kind| format!("{start},icmpv6_type={kind}")));
         let targets = [&node_ipv6, SERVICE_IPV6, "fd00:18::99"];
         frames.extend(targets.map(|target| format!("{start},icmpv6_type=135,nd_target={target}")));
@@ -295,9 +296,11 @@ fn delivery(trace: &str, roles: &BTreeMap<String, Role>, mut is_tagged: bool) ->
 }
 
 fn appctl(switch: &DummySwitch, arguments: &[&str]) -> String {
-    let mut command = Command::new("ovs-appctl");
-    command.env("OVS_RUNDIR", switch.run_directory());
-    let output = command.args(arguments).output().unwrap();
+    let output = Command::new("ovs-appctl")
+        .env("OVS_RUNDIR", switch.run_directory())
+        .args(arguments)
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }

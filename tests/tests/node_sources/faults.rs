@@ -99,9 +99,10 @@ async fn fragmented_responses_are_reassembled() {
     wait_for_nodes(&mut feed, &["a", "b", "c"]).await;
     server.put(NODES, node("d", "10.0.0.4", MAC));
     // The small chunks split these two-byte UTF-8 characters.
-    let mut last = node("e", "10.0.0.5", MAC);
-    last["metadata"]["labels"] = serde_json::json!({"letter": "é", "letters": "éééééééé"});
-    server.put(NODES, last);
+    let mut non_ascii_node = node("e", "10.0.0.5", MAC);
+    non_ascii_node["metadata"]["labels"] =
+        serde_json::json!({"letter": "é", "letters": "éééééééé"});
+    server.put(NODES, non_ascii_node);
     wait_for_nodes(&mut feed, &["a", "b", "c", "d", "e"]).await;
     let status = feed.status();
     assert_eq!(
@@ -309,11 +310,11 @@ async fn untrusted_server_certificate_is_rejected() {
     let server = server_with_nodes(&["a"]).await;
     let other = server_with_nodes(&["b"]).await;
     let mixed = std::fs::read_to_string(server.kubeconfig()).unwrap();
-    let authority = |server: &neighsteer_tests::apiserver::ApiServer| {
+    let ca_path = |server: &neighsteer_tests::apiserver::ApiServer| {
         let path = server.kubeconfig();
         path.with_file_name("ca.pem").display().to_string()
     };
-    let mixed = mixed.replace(&authority(&server), &authority(&other));
+    let mixed = mixed.replace(&ca_path(&server), &ca_path(&other));
     std::fs::write(server.kubeconfig(), mixed).unwrap();
     let feed = follow(&server);
     wait_for_status(&feed, "failures", |status| status.nodes.failures > 2).await;

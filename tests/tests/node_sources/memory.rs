@@ -26,8 +26,8 @@ const TEST: &str = "memory::five_hundred_nodes_cost_less_than_eight_megabytes";
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Reads a memory field from `/proc/self/status`, in bytes.
-fn memory(line: &str) -> u64 {
-    memory_bytes(std::process::id(), line).unwrap()
+fn own_memory(field: &str) -> u64 {
+    memory_bytes(std::process::id(), field).unwrap()
 }
 
 /// Builds a Node of about 25 KiB, the usual size in a long-running cluster.
@@ -79,11 +79,11 @@ async fn serve() {
     println!("\nkubeconfig {}", server.kubeconfig().display());
     std::io::stdout().flush().unwrap();
     loop {
-        let line = tokio::task::spawn_blocking(|| {
+        let bytes_read = tokio::task::spawn_blocking(|| {
             let mut byte = [0];
             std::io::stdin().read(&mut byte).unwrap()
         });
-        if line.await.unwrap() == 0 {
+        if bytes_read.await.unwrap() == 0 {
             return;
         }
         mac += 1;
@@ -92,7 +92,7 @@ async fn serve() {
 }
 
 /// Starts the test binary as the API server. Returns the process and the path of its kubeconfig.
-fn server() -> (Child, PathBuf) {
+fn spawn_server() -> (Child, PathBuf) {
     let mut child = own_process::command(TEST)
         .env(IS_SERVER, "1")
         .stdin(Stdio::piped())
@@ -140,8 +140,8 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
         "{} bytes per node on the wire",
         node(1, 0).to_string().len()
     );
-    let (mut child, kubeconfig) = server();
-    let before = memory("RssAnon");
+    let (mut child, kubeconfig) = spawn_server();
+    let before = own_memory("RssAnon");
     let config = SourceConfig::Kubernetes {
         kubeconfig: Some(kubeconfig),
         context: None,
@@ -149,13 +149,13 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
     let mut feed = sources::start_with(config, Timeouts::default()).unwrap();
     wait_for_mac(&mut feed, 0).await;
 
-    let after_list = memory("RssAnon").saturating_sub(before);
-    let peak = memory("VmHWM").saturating_sub(memory("VmRSS"));
+    let after_list = own_memory("RssAnon").saturating_sub(before);
+    let peak = own_memory("VmHWM").saturating_sub(own_memory("VmRSS"));
     println!("{after_list} bytes after listing, {peak} more at peak");
     child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
     wait_for_mac(&mut feed, 1).await;
 
-    let after_update = memory("RssAnon").saturating_sub(before);
+    let after_update = own_memory("RssAnon").saturating_sub(before);
     let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();
     println!(
         "{} of processor time",

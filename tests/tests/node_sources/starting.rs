@@ -31,7 +31,7 @@ struct Warnings {
 impl Warnings {
     fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let file = File::create(path(directory.path())).unwrap();
+        let file = File::create(log_path(directory.path())).unwrap();
         let subscriber = tracing_subscriber::fmt()
             .with_writer(Arc::new(file))
             .with_max_level(tracing::Level::WARN)
@@ -45,7 +45,7 @@ impl Warnings {
 
     /// Returns the warnings about nodes.
     fn logged(&self) -> Vec<String> {
-        let text = fs::read_to_string(path(self.directory.path())).unwrap();
+        let text = fs::read_to_string(log_path(self.directory.path())).unwrap();
         text.lines()
             .filter(|line| line.contains("Node"))
             .map(str::to_owned)
@@ -53,7 +53,7 @@ impl Warnings {
     }
 }
 
-fn path(directory: &Path) -> PathBuf {
+fn log_path(directory: &Path) -> PathBuf {
     directory.join("log")
 }
 

@@ -71,8 +71,9 @@ fn every_command_reads_format_1() {
 
 #[test]
 fn bundle_can_be_read_from_stdin() {
-    let mut topology = command("topology", Path::new("-"));
-    let output = topology.stdin(File::open(fixture()).unwrap()).output();
+    let output = command("topology", Path::new("-"))
+        .stdin(File::open(fixture()).unwrap())
+        .output();
     assert!(String::from_utf8_lossy(&output.unwrap().stdout).contains("bridge br-ex"));
 }
 
@@ -81,9 +82,14 @@ fn repackaged_bundle_produces_same_output() {
     let directory = tempfile::tempdir().unwrap();
     let script = "mkdir unpacked case-1234 && cp \"$0\" case-1234/node.tar.gz && tar xzf \"$0\" --no-same-owner -C unpacked \
                   && gzip <\"$0\" >twice.tar.gz.gz && tar czf case-1234.tgz case-1234";
-    let mut wrap = Command::new("sh");
-    let wrap = wrap.args(["-c", script]).arg(fixture());
-    assert!(wrap.current_dir(&directory).status().unwrap().success());
+    let status = Command::new("sh")
+        .args(["-c", script])
+        .arg(fixture())
+        .current_dir(&directory)
+        .status()
+        .unwrap();
+    assert!(status.success());
+
     let path = |name: &str| directory.path().join(name);
     let unpacked = fs::read_dir(path("unpacked")).unwrap().next().unwrap();
     let incidents = |path: &Path| command("incidents", path).output().unwrap();
@@ -105,9 +111,12 @@ fn repackaged_bundle_produces_same_output() {
 fn listed_bundle_paths_are_shell_quoted() {
     let directory = tempfile::tempdir().unwrap();
     let shell = |script: &str, argument: &Path| {
-        let mut shell = Command::new("sh");
-        shell.args(["-c", script]).arg(argument);
-        let output = shell.current_dir(&directory).output().unwrap();
+        let output = Command::new("sh")
+            .args(["-c", script])
+            .arg(argument)
+            .current_dir(&directory)
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{script}: {output:?}");
     };
     let two_nodes = r#"mkdir "it's (1)" && cd "it's (1)" && cp "$0" '$node.tgz' && tar xzf "$0" --no-same-owner &&

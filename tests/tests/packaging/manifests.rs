@@ -101,14 +101,15 @@ fn agent_accepts_settings_from_every_profile() {
 
 /// Runs `kubectl` on `file` and returns its output, one line per object.
 async fn kubectl(server: &ApiServer, verb: &[&str], file: &Path) -> Vec<String> {
-    let mut kubectl = tokio::process::Command::new("kubectl");
-    kubectl
+    let output = tokio::process::Command::new("kubectl")
         .args(["--kubeconfig", &server.kubeconfig().display().to_string()])
         .args(["--cache-dir", "/dev/null"])
         .args(verb)
         .arg("--filename")
-        .arg(file);
-    let output = kubectl.output().await.unwrap();
+        .arg(file)
+        .output()
+        .await
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     let printed = String::from_utf8(output.stdout).unwrap();
     printed.lines().map(ToOwned::to_owned).collect()
@@ -134,7 +135,7 @@ async fn every_profile_applies_idempotently_and_deletes_cleanly() {
             "{again:?}"
         );
         kubectl(&server, &["delete", "--wait=false"], &file).await;
-        assert_eq!(server.created(), [""; 0]);
+        assert_eq!(server.created(), Vec::<String>::new());
         applied += created.len();
     }
     assert_eq!(applied, objects().len());

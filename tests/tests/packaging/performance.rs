@@ -7,7 +7,7 @@ use neighsteer_tests::performance::{DATA, FOLDER, Figure, Run, SCENARIOS, X, sel
 
 /// A small benchmark run that exercises every report feature. It uses labels written by an older
 /// version.
-const SMALL: &str = r#"{
+const SMALL_RUN: &str = r#"{
   "machine": {
     "date": "2026-12-31", "commit": "abc1234", "processor": "Some <processor>", "processors": 2, "memory_gb": 24,
     "system": "Debian 12", "kernel": "6.1.0", "open_vswitch": "3.5.0", "ovn": "25.03.0", "busy": 3
@@ -31,13 +31,15 @@ const SMALL: &str = r#"{
 }"#;
 
 fn bench(arguments: &[&str]) -> std::process::Output {
-    let mut bench = Command::new(env!("CARGO_BIN_EXE_neighsteer-bench"));
-    bench.args(arguments).output().unwrap()
+    Command::new(env!("CARGO_BIN_EXE_neighsteer-bench"))
+        .args(arguments)
+        .output()
+        .unwrap()
 }
 
 #[test]
 fn a_run_always_gives_the_same_tables() {
-    let run = Run::parse(SMALL).unwrap();
+    let run = Run::parse(SMALL_RUN).unwrap();
     insta::assert_snapshot!("text", run.text());
     let documents = run.documents().unwrap();
     insta::assert_snapshot!("performance.md", documents["docs/reference/performance.md"]);
@@ -45,7 +47,7 @@ fn a_run_always_gives_the_same_tables() {
 
 #[test]
 fn html_report_inlines_charts_and_escapes_text() {
-    let hostile = SMALL.replace(r#""empty""#, r#""a\n\n<script>""#);
+    let hostile = SMALL_RUN.replace(r#""empty""#, r#""a\n\n<script>""#);
     let page = Run::parse(&hostile).unwrap().html().unwrap();
     assert_eq!(page.matches("<div><svg").count(), 3);
     assert_eq!(page.matches("</svg></div>").count(), 3);
@@ -55,7 +57,7 @@ fn html_report_inlines_charts_and_escapes_text() {
 
 #[test]
 fn manual_omits_some_tables_but_lists_failures() {
-    let run = Run::parse(SMALL).unwrap();
+    let run = Run::parse(SMALL_RUN).unwrap();
     let manual = &run.documents().unwrap()["docs/reference/performance.md"];
     let table = "tc program, time per frame";
     assert!(run.html().unwrap().contains(table) && !manual.contains(table));
@@ -64,7 +66,7 @@ fn manual_omits_some_tables_but_lists_failures() {
 
 #[test]
 fn every_chart_colour_has_dark_theme_override() {
-    let documents = Run::parse(SMALL).unwrap().documents().unwrap();
+    let documents = Run::parse(SMALL_RUN).unwrap().documents().unwrap();
     for (file, svg) in documents.iter().filter(|(file, _)| file.ends_with(".svg")) {
         for property in ["fill", "stroke"] {
             for rest in svg.split(&format!(" {property}=\"#")).skip(1) {
@@ -79,11 +81,11 @@ fn every_chart_colour_has_dark_theme_override() {
 fn json_output_includes_ratios_and_round_trips() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join(DATA);
-    fs::write(&file, SMALL).unwrap();
+    fs::write(&file, SMALL_RUN).unwrap();
     let output = bench(&["--output", "json", "--from", file.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(1), "the run has a failure");
     let run: Run = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(run, Run::parse(SMALL).unwrap());
+    assert_eq!(run, Run::parse(SMALL_RUN).unwrap());
     let ratios: Vec<_> = run
         .figures
         .iter()
@@ -94,7 +96,7 @@ fn json_output_includes_ratios_and_round_trips() {
 
 #[test]
 fn failover_uses_reference_baseline_and_appears_in_readme_chart() {
-    let mut run = Run::parse(SMALL).unwrap();
+    let mut run = Run::parse(SMALL_RUN).unwrap();
     run.figures = [
         (variant::LEGACY, 900.0),
         (variant::ASKED, 10.0),
@@ -111,7 +113,7 @@ fn failover_uses_reference_baseline_and_appears_in_readme_chart() {
 
 #[test]
 fn carried_over_scenario_shows_original_commit() {
-    let mut run = Run::parse(SMALL).unwrap();
+    let mut run = Run::parse(SMALL_RUN).unwrap();
     for commit in ["second", "third"] {
         let earlier = run.clone();
         run.machine.commit = commit.to_owned();

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, io::ErrorKind, process::Command};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::fixtures::{self, lost};
+use crate::fixtures::{self, missing_paths};
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/neighsteer");
 
@@ -96,7 +96,10 @@ fn released_values_still_exist() {
     let read = |text: &str| serde_saphyr::from_str::<Value>(text).unwrap();
     let current = read(include_str!("../../../deploy/helm/neighsteer/values.yaml"));
     for old in fixtures::read("values.yaml") {
-        assert_eq!(lost(&read(&old), &current, |_| false), [""; 0]);
+        assert_eq!(
+            missing_paths(&read(&old), &current, |_| false),
+            Vec::<String>::new()
+        );
     }
 }
 
@@ -111,10 +114,10 @@ fn schema_keeps_released_keys_types_and_choices() {
             .any(|suffix| path.ends_with(suffix))
     };
     for old in fixtures::read("values.schema.json") {
-        let unknown = lost(&read(&old), &known, is_choice);
-        let mut missing = lost(&read(&old), &enforced, is_choice);
+        let unknown = missing_paths(&read(&old), &known, is_choice);
+        let mut missing = missing_paths(&read(&old), &enforced, is_choice);
         // Dropping a `const` only allows more values, so it is not a breaking change.
         missing.retain(|key| unknown.contains(key) && !key.contains("Override.const"));
-        assert_eq!(missing, [""; 0]);
+        assert_eq!(missing, Vec::<String>::new());
     }
 }

@@ -25,17 +25,27 @@ fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Returns every released flag as `(flag and value, environment variable, commands)`.
-fn released() -> Vec<(String, Option<String>, Vec<String>)> {
-    let read = |line: String| {
+/// One line of `flags.txt`.
+struct ReleasedFlag {
+    /// The flag with its example value, such as `--mode=dpu`.
+    flag: String,
+    variable: Option<String>,
+    commands: Vec<String>,
+}
+
+fn released_flags() -> Vec<ReleasedFlag> {
+    let parse_line = |line: String| {
         let mut words = line.split(' ').map(str::to_owned);
-        (
-            words.next().unwrap(),
-            words.next().filter(|variable| variable != "-"),
-            words.collect(),
-        )
+        ReleasedFlag {
+            flag: words.next().unwrap(),
+            variable: words.next().filter(|variable| variable != "-"),
+            commands: words.collect(),
+        }
     };
-    fixtures::lines("flags.txt").into_iter().map(read).collect()
+    fixtures::lines("flags.txt")
+        .into_iter()
+        .map(parse_line)
+        .collect()
 }
 
 #[test]
@@ -43,7 +53,7 @@ fn commands_accept_released_flags_and_values() {
     if let Some(fixture_dir) = fixtures::recording() {
         return fixtures::write_lines(&fixture_dir.join("flags.txt"), flags_from_help());
     }
-    for (flag, _, commands) in released() {
+    for ReleasedFlag { flag, commands, .. } in released_flags() {
         for command in commands {
             // With a trailing `--help`, clap validates the other arguments but the command does not
             // run.
@@ -65,13 +75,20 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
     }
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("config.toml");
-    for (flag, variable, commands) in released() {
+    for ReleasedFlag {
+        flag,
+        variable,
+        commands,
+    } in released_flags()
+    {
         let (name, value) = flag[2..].split_once('=').unwrap_or((&flag[2..], "true"));
         if !commands.contains(&"agent".to_owned())
             || ["config", "dry-run", "log", "output"].contains(&name)
         {
             continue;
         }
+
+        // Returns the value that `config show` prints, and the number of warning lines.
         let show = |flag: Option<&str>, variable: Option<&str>, text: &str| {
             fs::write(&file, text).unwrap();
             let mut command = neighsteer(["config", "show", "--output=json"]);
@@ -102,6 +119,7 @@ fn released_settings_work_as_flag_env_var_and_config_key() {
                 stderr(&output).lines().count(),
             )
         };
+
         let expected = match (name, value) {
             ("match" | "steering-mark" | "mirror-first-rows", _) => (None, 1),
             ("node-bindings", "auto") => (Some("static".into()), 1),

@@ -69,7 +69,11 @@ pub fn values(document: &Value) -> Vec<(String, &Value)> {
 
 /// Returns the paths in `old` that are missing from `current`. Where `should_compare` returns true,
 /// a path whose value has changed is reported too.
-pub fn lost(old: &Value, current: &Value, should_compare: impl Fn(&str) -> bool) -> Vec<String> {
+pub fn missing_paths(
+    old: &Value,
+    current: &Value,
+    should_compare: impl Fn(&str) -> bool,
+) -> Vec<String> {
     let current = values(current);
     let is_kept = |path: &str, value: &Value| {
         let is_compared = should_compare(path) && !value.is_object() && !value.is_array();

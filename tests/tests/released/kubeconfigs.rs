@@ -18,8 +18,9 @@ fn network() -> (Network, u16) {
     network.write("ca.key", &own.signing_key.serialize_pem());
     network.write("other.crt", &other.cert.pem());
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-    let tls = ServerConfig::builder().with_no_client_auth();
-    let tls = tls.with_single_cert(vec![own.cert.der().clone()], key.into());
+    let tls = ServerConfig::builder()
+        .with_no_client_auth()
+        .with_single_cert(vec![own.cert.der().clone()], key.into());
     let port = network.server(Some(tls.unwrap()));
     (network, port)
 }
@@ -27,7 +28,7 @@ fn network() -> (Network, u16) {
 /// Asserts that both the plugin and the agent send the expected requests, print `text` exactly once
 /// and do not leak secrets.
 #[track_caller]
-fn expect(network: &Network, expected: &[&str], text: &str) {
+fn assert_requests_and_warning(network: &Network, expected: &[&str], text: &str) {
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
         let errors = network.run(client, &[], expected);
         assert_eq!(errors.matches(text).count(), 1, "{text}: {errors}");
@@ -53,7 +54,7 @@ fn kubeconfigs_from_0_1_0_connect_with_warning() {
         let text = fs::read_to_string(format!("{folder}/{name}.yaml")).unwrap();
         let text = text.replace("16443", &port.to_string());
         network.write("config", &text.replace("invented", "invented-token"));
-        expect(&network, &[SERVED], warning);
+        assert_requests_and_warning(&network, &[SERVED], warning);
     }
 }
 
@@ -107,13 +108,13 @@ fn conflicting_settings_keep_0_1_0_precedence() {
             &format!("{server}, {cluster}"),
             &format!("{identity}, {user}"),
         );
-        expect(&network, &[SERVED], warning);
+        assert_requests_and_warning(&network, &[SERVED], warning);
     }
 
     network.write_config(&format!("{server}, {trusted}"), "username: a, password: b");
-    expect(&network, &["login a:b"], "token is ignored");
+    assert_requests_and_warning(&network, &["login a:b"], "token is ignored");
     network.write_config(&format!("{server}, insecure-skip-tls-verify: 'false'"), "");
-    expect(&network, &[], "in quotes");
+    assert_requests_and_warning(&network, &[], "in quotes");
 }
 
 #[test]
@@ -162,7 +163,7 @@ fn credentials_match_0_1_0_or_warning_explains_fix() {
              users: [{{name: u, user: {{{user}}}}}]\n"
         );
         network.write("config", &text);
-        expect(&network, expected, warning);
+        assert_requests_and_warning(&network, expected, warning);
     }
     network.expect_of_plugin_alone("--user gone --token invented-token", &[SERVED]);
 }
@@ -173,7 +174,7 @@ fn in_cluster_client_connects_directly_when_proxy_fails() {
     network.write("token", "invented-token");
     network.write("namespace", "default");
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let account = "mount -t tmpfs none /var/run && mkdir -p /var/run/secrets/kubernetes.io && \
+    let mount_service_account = "mount -t tmpfs none /var/run && mkdir -p /var/run/secrets/kubernetes.io && \
                    ln -s \"$PWD\" /var/run/secrets/kubernetes.io/serviceaccount && exec \"$@\"";
     for (scheme, proxy, expected) in [
         (
@@ -187,7 +188,7 @@ fn in_cluster_client_connects_directly_when_proxy_fails() {
     ] {
         let agent = network.agent(&[]);
         let mut pod = Command::new("unshare");
-        pod.args(["--mount", "sh", "-c", account, "sh"]);
+        pod.args(["--mount", "sh", "-c", mount_service_account, "sh"]);
         pod.arg(agent.get_program()).args(agent.get_args());
         let variables = [
             // 0.0.0.0 connects to 127.0.0.1 but is not treated as a loopback address.

@@ -39,7 +39,7 @@ struct Steps<'a> {
     /// Expected facts, keyed by step. When recording, this collects the observed facts instead.
     facts: BTreeMap<String, Facts>,
     /// One error per step that was missing an expected fact.
-    lost: Vec<String>,
+    failures: Vec<String>,
 }
 
 impl<'a> Steps<'a> {
@@ -53,10 +53,12 @@ impl<'a> Steps<'a> {
             {
                 match line.strip_prefix("  ") {
                     Some(comment) if comment.starts_with('#') => {}
-                    Some(fact) => facts
-                        .entry(step.clone())
-                        .or_default()
-                        .extend([fact.to_owned()]),
+                    Some(fact) => {
+                        facts
+                            .entry(step.clone())
+                            .or_default()
+                            .insert(fact.to_owned());
+                    }
                     None => line.clone_into(&mut step),
                 }
             }
@@ -64,7 +66,7 @@ impl<'a> Steps<'a> {
         Self {
             rig,
             facts,
-            lost: Vec::new(),
+            failures: Vec::new(),
         }
     }
 
@@ -90,7 +92,7 @@ impl<'a> Steps<'a> {
             return;
         }
         let released = self.facts.remove(step).unwrap_or_default();
-        let timeout = if self.lost.is_empty() {
+        let timeout = if self.failures.is_empty() {
             // Allow extra time, because an incident only opens once the problem has persisted for a
             // while.
             TIMEOUT * 3
@@ -111,7 +113,7 @@ impl<'a> Steps<'a> {
             if lost.is_empty() { Ok(()) } else { Err(lost) }
         });
         if let Err(error) = result {
-            self.lost.push(error.to_string());
+            self.failures.push(error.to_string());
         }
     }
 
@@ -129,7 +131,7 @@ impl<'a> Steps<'a> {
                 .envs(lab.shell_environment())
                 .env("NEIGHSTEER_BPFFS", bpffs);
             let output = command.args(expanded.split(' ')).output().unwrap();
-            let mut facts = fields(&String::from_utf8_lossy(&output.stdout));
+            let mut facts = json_facts(&String::from_utf8_lossy(&output.stdout));
             // Ignore the exit code from `doctor`, which depends on the machine.
             if !facts.is_empty() && line != "doctor" {
                 facts.insert(format!("exit code {}", output.status.code().unwrap()));
@@ -149,9 +151,9 @@ impl<'a> Steps<'a> {
                 .lines()
                 .filter(|line| line.starts_with("HTTP/") || line.starts_with("content-type"));
             let body = if path == "/metrics" {
-                metrics(body)
+                metric_facts(body)
             } else {
-                fields(body)
+                json_facts(body)
             };
             head.map(str::to_owned).chain(body).collect()
         });
@@ -170,13 +172,13 @@ impl<'a> Steps<'a> {
                 });
             return fixtures::write_lines(&fixture_dir.join("output.txt"), lines);
         }
-        assert!(self.lost.is_empty(), "{}", self.lost.join("\n"));
+        assert!(self.failures.is_empty(), "{}", self.failures.join("\n"));
         assert!(self.facts.is_empty(), "not run: {:?}", self.facts.keys());
     }
 }
 
 /// Returns the path and the type of each value in one or more JSON documents.
-fn fields(text: &str) -> Facts {
+fn json_facts(text: &str) -> Facts {
     let documents = serde_json::Deserializer::from_str(text).into_iter::<Value>();
     let documents: Vec<Value> = documents.map_while(Result::ok).collect();
     let fact = |(path, value): (String, &Value)| {
@@ -198,7 +200,7 @@ fn fields(text: &str) -> Facts {
 }
 
 /// Returns each metric's name, type and label names.
-fn metrics(text: &str) -> Facts {
+fn metric_facts(text: &str) -> Facts {
     let mut facts = Facts::new();
     for line in text.lines() {
         if let Some(name_and_type) = line.strip_prefix("# TYPE ") {
@@ -352,7 +354,9 @@ fn commands_and_routes_keep_released_output() {
             steps.route(path);
         }
     });
-    steps.expect("with an agent: bindings --watch", || fields(&watch.log()));
+    steps.expect("with an agent: bindings --watch", || {
+        json_facts(&watch.log())
+    });
 
     for line in ["pause", "resume"] {
         steps.command("with an agent", line);

@@ -37,23 +37,26 @@ fn released_state_file_round_trips() {
         let file = StateFile::open(directory.path()).unwrap();
         assert_eq!(file.damage(), None);
         let read = serde_json::to_value(file.state()).unwrap();
-        assert_eq!(fixtures::lost(&released, &read, |_| true), [""; 0]);
+        assert_eq!(
+            fixtures::missing_paths(&released, &read, |_| true),
+            Vec::<String>::new()
+        );
 
         file.set_paused(true).unwrap();
         let written: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         assert_eq!(
-            fixtures::lost(&released, &written, |_| true),
+            fixtures::missing_paths(&released, &written, |_| true),
             [".paused = false"]
         );
         // We must not write new fields, because an older release would reject them after a
         // rollback.
-        let all_releases = fixtures::read("state.json");
-        let all_releases: Vec<Value> = all_releases
+        let all_releases: Vec<Value> = fixtures::read("state.json")
             .iter()
             .map(|text| serde_json::from_str(text).unwrap())
             .collect();
-        let unknown = fixtures::lost(&vec![written].into(), &all_releases.into(), |_| false);
-        assert_eq!(unknown, [""; 0]);
+        let unknown =
+            fixtures::missing_paths(&vec![written].into(), &all_releases.into(), |_| false);
+        assert_eq!(unknown, Vec::<String>::new());
     }
 }
 
@@ -156,7 +159,10 @@ fn released_maps_keep_their_layout_and_counters() {
                 fs::remove_file(pin).unwrap();
             }
         }
-        assert_eq!(released, [""; 0], "map layouts have changed");
+        assert!(
+            released.is_empty(),
+            "map layouts have changed: {released:?}"
+        );
         fs::rename(&version, version.with_file_name(version_dirs[0])).unwrap();
 
         let (attached, version, _) = attach(&rig);

@@ -80,16 +80,16 @@ fn assert_no_incident(steers: bool, duration: Duration) {
             Err(neighbours)
         }
     });
-    let bond = || ip(lab.node_netns(), &format!("-d link show {}", lab.uplink()));
+    let bond_details = || ip(lab.node_netns(), &format!("-d link show {}", lab.uplink()));
 
     for (failed, other) in [(MEMBERS[0], MEMBERS[1]), (MEMBERS[1], MEMBERS[0])] {
         lab.plug_member(failed, false).unwrap();
         eventually("a failover", || {
-            let bond = bond();
-            if bond.contains(&format!("active_slave {other}")) {
+            let bond_details = bond_details();
+            if bond_details.contains(&format!("active_slave {other}")) {
                 Ok(())
             } else {
-                Err(bond)
+                Err(bond_details)
             }
         });
         lab.plug_member(failed, true).unwrap();
@@ -109,8 +109,8 @@ fn assert_no_incident(steers: bool, duration: Duration) {
     }
 
     let incidents = query(&rig, &["incidents", "--all"]);
-    let none = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
-    assert_eq!(incidents, none, "steers: {steers}");
+    let no_incidents = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(incidents, no_incidents, "steers: {steers}");
     let neighbours = query(&rig, &["neighbors"]);
     assert!(
         neighbours

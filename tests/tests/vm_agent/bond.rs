@@ -41,9 +41,12 @@ const MODES: [(Ipv4Addr, &str, [&[&str]; 2]); 3] = [
 /// Runs each line as an `ip` command in `namespace`.
 fn ip(namespace: &str, lines: &str) {
     for line in lines.lines() {
-        let mut ip = Command::new("ip");
-        let ip = ip.args(["-n", namespace]).args(line.split_whitespace());
-        assert!(ip.status().unwrap().success(), "{line}");
+        let status = Command::new("ip")
+            .args(["-n", namespace])
+            .args(line.split_whitespace())
+            .status()
+            .unwrap();
+        assert!(status.success(), "{line}");
     }
 }
 

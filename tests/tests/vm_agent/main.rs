@@ -40,7 +40,8 @@ fn agent(rig: &Rig, extra_flags: &[&str]) -> AgentProcess {
     eventually("steering flows and a program", || {
         let status = rig.status();
         let bridge = &status["steering"][0];
-        let converged = bridge["converged"] == true && bridge["flows"].as_u64() > Some(0);
+        let converged =
+            bridge["converged"] == true && bridge["flows"].as_u64().is_some_and(|count| count > 0);
         let attached = status["datapath"][0]["mode"].is_string();
         if converged && attached {
             Ok(())
@@ -109,13 +110,13 @@ fn steering_is_uninterrupted_by_crash_restart_and_detach() {
     disable_accept_ra(lab);
     // Lasting flows would expire with the lease, and we would lose their counters.
     let flags = ["--no-lasting-flows"];
-    let mut first = agent(&rig, &flags);
-    let (mut sent, ()) = during_stream(lab, &advertisement(), || first.kill().unwrap());
+    let mut first_agent = agent(&rig, &flags);
+    let (mut sent, ()) = during_stream(lab, &advertisement(), || first_agent.kill().unwrap());
     wait_until_steered(lab, sent);
     assert_eq!(steered_ra_count(&rig), sent);
 
     // The next agent takes over the existing flows and program.
-    let (more, mut second) = during_stream(lab, &advertisement(), || agent(&rig, &flags));
+    let (more, mut second_agent) = during_stream(lab, &advertisement(), || agent(&rig, &flags));
     sent += more;
     wait_until_steered(lab, sent);
     assert_eq!(steered_ra_count(&rig), sent);
@@ -123,7 +124,7 @@ fn steering_is_uninterrupted_by_crash_restart_and_detach() {
     assert_eq!(status["steering"][0]["flows_added"], 0, "{status}");
 
     // Without the program, frames are still steered but no longer counted.
-    second.kill().unwrap();
+    second_agent.kill().unwrap();
     let detach = || rig.datapath(&["detach", &lab.uplink()]);
     let (more, output) = during_stream(lab, &advertisement(), detach);
     assert!(output.status.success(), "{output:?}");
@@ -199,13 +200,13 @@ fn full_kernel_neighbour_table_raises_incident() {
     assert!(fill_status.success());
 
     fs::write("/proc/sys/net/ipv4/neigh/default/gc_thresh3", "50").unwrap();
-    let agent = Command::new(binary().unwrap())
+    let mut agent = Command::new(binary().unwrap())
         .args(["agent", "--datapath=none"])
         .args(STEER)
         .args(lab.agent_flags())
-        .spawn();
+        .spawn()
+        .unwrap();
 
-    let mut agent = agent.unwrap();
     let state = ["--state-dir", &lab.state_directory().display().to_string()].map(str::to_owned);
     let wait_for = |command: &[&str], flags: &[String], expected: &str| {
         wait_until(TIMEOUT, expected, || {

@@ -22,8 +22,7 @@ fn steering_survives_failure_of_either_bond_member() {
     let _agent = agent(&rig, &["--mirror=all"]);
     eventually("a program on each member", || {
         let datapath = status(lab)["datapath"].clone();
-        let is_attached = [0, 1].map(|nth| datapath[nth]["mode"].is_string());
-        if is_attached == [true; 2] {
+        if (0..MEMBERS.len()).all(|member| datapath[member]["mode"].is_string()) {
             Ok(())
         } else {
             Err(datapath)
@@ -57,7 +56,9 @@ fn steering_survives_failure_of_either_bond_member() {
         eventually("the neighbour's reply to be counted", || {
             let neighbours = query(&rig, &["neighbors", &neighbour.to_string()]);
             let claim = &neighbours[0]["claims"][0];
-            if claim["port"] == UPLINK_PATCH && claim["answered"].as_u64() > Some(0) {
+            if claim["port"] == UPLINK_PATCH
+                && claim["answered"].as_u64().is_some_and(|count| count > 0)
+            {
                 Ok(())
             } else {
                 Err(neighbours.to_string())

@@ -40,6 +40,7 @@ pub const SOURCE: &str = "default";
 
 /// The destination of the marker frame, which is sent after the frames under test.
 const MARKER_MAC: Mac = Mac([0x02, 0, 0, 0, 0, 0xfe]);
+const EXPERIMENTAL_ETHERTYPE: [u8; 2] = [0x88, 0xb5];
 const MARKER_PRIORITY: u16 = 60;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -84,6 +85,7 @@ impl KernelBridge {
         switch
             .add_bridge(INTEGRATION, "02:00:00:00:00:01", &[])
             .unwrap();
+
         let daemons = switch.daemons();
         let sink = ["set", "interface", SINK, "type=internal"];
         let add = ["add-port", INTEGRATION, SINK, "--"];
@@ -97,6 +99,7 @@ impl KernelBridge {
         for interface in [BRIDGE, SINK] {
             ip(&["link", "set", interface, "up"]);
         }
+
         let client = Switch::new(daemons.run_directory()).with_timeout(vm::scaled(TIMEOUT));
         let mut ports = BTreeMap::new();
         let columns = ["--bare", "--columns=name,ofport", "list", "interface"];
@@ -107,8 +110,10 @@ impl KernelBridge {
                 ports.insert(name.to_owned(), ofport);
             }
         }
-        let control = UnixCtl::of_vswitchd(daemons.run_directory()).unwrap();
-        let control = control.with_timeout(vm::scaled(TIMEOUT));
+
+        let control = UnixCtl::of_vswitchd(daemons.run_directory())
+            .unwrap()
+            .with_timeout(vm::scaled(TIMEOUT));
         let mut bridge = Self {
             control: control.connect().await.unwrap(),
             outside: PacketSocket::open(OUTSIDE).unwrap(),
@@ -252,7 +257,7 @@ impl KernelBridge {
         self.markers_sent += 1;
         let [high, low] = self.markers_sent.to_be_bytes();
         let source = Mac([0x02, 0, 0, 1, high, low]);
-        let mut marker = [&MARKER_MAC.0[..], &source.0, &[0x88, 0xb5]].concat();
+        let mut marker = [&MARKER_MAC.0[..], &source.0, &EXPERIMENTAL_ETHERTYPE].concat();
         marker.resize(60, 0);
         for frame in frames.iter().chain([&marker]) {
             self.outside.send(frame).unwrap();
@@ -270,7 +275,7 @@ impl KernelBridge {
     ///
     /// One frame may not be enough. While a revalidator still holds the record for the previous
     /// flow, ovs-vswitchd forwards frames without installing a new one.
-    pub async fn fill_the_cache(&mut self, frame: Vec<u8>, kind: &str) {
+    pub async fn fill_cache(&mut self, frame: Vec<u8>, kind: &str) {
         let deadline = Instant::now() + vm::scaled(TIMEOUT);
         while !self.kernel_flows().await.contains(kind) {
             assert!(Instant::now() < deadline, "no flow matching {kind}");
@@ -377,7 +382,7 @@ impl KernelBridge {
     }
 
     /// Reads the program's attachment state.
-    pub fn attached(&self) -> Option<datapath::State> {
+    pub fn attachment_state(&self) -> Option<datapath::State> {
         let attachments = datapath::attachments(&self.bpffs()).unwrap();
         attachments.first().map(|attachment| attachment.state)
     }
@@ -394,15 +399,16 @@ impl KernelBridge {
             ..
         } in counters
         {
-            let sum = sums.entry((kind, decision)).or_default();
-            *sum = (sum.0 + packets, sum.1 + bytes);
+            let (total_packets, total_bytes) = sums.entry((kind, decision)).or_default();
+            *total_packets += packets;
+            *total_bytes += bytes;
         }
         sums
     }
 }
 
 /// Returns a substring that identifies the kernel flow for `decision` in a flow dump.
-pub fn kind(decision: Decision) -> &'static str {
+pub fn flow_pattern(decision: Decision) -> &'static str {
     match decision {
         Decision::SteerArp => "eth_type(0x0806)",
         Decision::SteerNs => "icmpv6(type=135",

@@ -65,7 +65,8 @@ fn packet_counts(bridge: &KernelBridge) -> BTreeMap<(Kind, Decision), u64> {
 #[ignore = "needs `cargo xtask vm run`"]
 async fn cache_miss_is_steered_by_vswitchd_parser() {
     let groups = by_policy();
-    let Some(mut bridge) = KernelBridge::start(groups[0].0, &[]).await else {
+    let (first_config, _) = groups[0];
+    let Some(mut bridge) = KernelBridge::start(first_config, &[]).await else {
         return;
     };
     let mut mismatches = Vec::new();
@@ -73,7 +74,8 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
     for (config, entries) in groups {
         bridge.steer(config).await;
         bridge.attach(Hook::Tc);
-        let mut before = (bridge.steered().await, packet_counts(&bridge));
+        let mut flows_before = bridge.steered().await;
+        let mut counters_before = packet_counts(&bridge);
         for entry in entries {
             let frame = entry.case.on_the_wire();
             let verdict = entry.verdict;
@@ -91,17 +93,21 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
                     expected_counters.push((verdict.kind, verdict.decision));
                 }
             }
+
             bridge.receive(&[frame]).await;
-            let now = (bridge.steered().await, packet_counts(&bridge));
-            let seen = (
-                growth(&before.0, &now.0).into_keys().collect::<Vec<_>>(),
-                growth(&before.1, &now.1).into_keys().collect::<Vec<_>>(),
-            );
-            before = now;
-            steered += seen.0.len();
-            if seen != (expected_flows.clone(), expected_counters.clone()) {
+            let flows_after = bridge.steered().await;
+            let counters_after = packet_counts(&bridge);
+            let flows: Vec<_> = growth(&flows_before, &flows_after).into_keys().collect();
+            let counters: Vec<_> = growth(&counters_before, &counters_after)
+                .into_keys()
+                .collect();
+            flows_before = flows_after;
+            counters_before = counters_after;
+
+            steered += flows.len();
+            if flows != expected_flows || counters != expected_counters {
                 mismatches.push(format!(
-                    "{}: {seen:?}, not {expected_flows:?} {expected_counters:?}",
+                    "{}: {flows:?} {counters:?}, not {expected_flows:?} {expected_counters:?}",
                     entry.name
                 ));
             }
@@ -121,7 +127,8 @@ async fn cache_hit_is_steered_by_kernel_parser() {
     }
 
     groups.retain(|(_, entries)| !entries.is_empty());
-    let Some(mut bridge) = KernelBridge::start(groups[0].0, &[]).await else {
+    let (first_config, _) = groups[0];
+    let Some(mut bridge) = KernelBridge::start(first_config, &[]).await else {
         return;
     };
     for (config, entries) in groups {
@@ -135,14 +142,15 @@ async fn cache_hit_is_steered_by_kernel_parser() {
                 }
                 other => panic!("{}: no well-formed frame for {other}", entry.name),
             };
-            bridge.fill_the_cache(well_formed, kind(decision)).await;
-            let before = (bridge.steered().await, KernelBridge::delivered(SINK));
+            bridge.fill_cache(well_formed, flow_pattern(decision)).await;
+            let steered_before = bridge.steered().await;
+            let delivered_before = KernelBridge::delivered(SINK);
             let frames = vec![entry.case.on_the_wire(); 3];
             bridge.receive(&frames).await;
-            let steered = growth(&before.0, &bridge.steered().await);
+            let steered = growth(&steered_before, &bridge.steered().await);
             assert_eq!(steered, [(decision, 3)].into(), "{}", entry.name);
             assert_eq!(
-                KernelBridge::delivered(SINK) - before.1,
+                KernelBridge::delivered(SINK) - delivered_before,
                 3,
                 "{}",
                 entry.name

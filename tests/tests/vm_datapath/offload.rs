@@ -27,7 +27,7 @@ fn reply() -> Vec<u8> {
 fn reply_count(bridge: &KernelBridge) -> u64 {
     let counters = bridge.counters();
     let key = (Kind::ArpReply, Decision::SteerArp);
-    counters.get(&key).map_or(0, |counter| counter.0)
+    counters.get(&key).map_or(0, |&(packets, _bytes)| packets)
 }
 
 fn qdisc() -> String {
@@ -61,7 +61,7 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     } else {
         State::Stale
     };
-    assert_eq!(bridge.attached(), Some(state));
+    assert_eq!(bridge.attachment_state(), Some(state));
 
     // The reattached program keeps its counters.
     let reattached = bridge.attach(Hook::Tc);

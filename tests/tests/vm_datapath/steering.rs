@@ -88,9 +88,9 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
             [(SOURCE.to_owned(), frame_count)].into(),
             "routers, {decision}"
         );
-        let now = [BRIDGE, SINK].map(KernelBridge::delivered);
+        let delivered_after = [BRIDGE, SINK].map(KernelBridge::delivered);
         assert_eq!(
-            now,
+            delivered_after,
             delivered.map(|before| before + frame_count),
             "one copy each for the host and a router, {decision}"
         );
@@ -104,14 +104,14 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
 
 /// Returns the output ports of the kernel's flow for `decision`.
 async fn outputs(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
-    let kind = kind(decision);
+    let pattern = flow_pattern(decision);
     let flows = bridge.kernel_flows().await;
     let matching_flows: Vec<_> = flows
         .lines()
-        .filter(|line| line.contains(kind) && line.contains(UPLINK))
+        .filter(|line| line.contains(pattern) && line.contains(UPLINK))
         .collect();
     let [flow] = matching_flows[..] else {
-        panic!("expected exactly one flow matching {kind}: {flows}");
+        panic!("expected exactly one flow matching {pattern}: {flows}");
     };
     let (_, actions) = flow.split_once("actions:").unwrap();
     // Skip the leading packet-in action and its parenthesised arguments.

@@ -58,10 +58,11 @@ async fn offloaded_vlan_tag_is_treated_like_inline_tag() {
         assert_eq!(bridge.steered().await, steered, "{gateway_vlan:?}");
         let mut packets = BTreeMap::new();
         let mut bytes = 0;
-        for (key, (frames, length)) in bridge.counters() {
-            let before = before.get(&key).copied().unwrap_or_default();
-            packets.insert(key.1, frames - before.0);
-            bytes += length - before.1;
+        for ((kind, decision), (frames, length)) in bridge.counters() {
+            let (frames_before, length_before) =
+                before.get(&(kind, decision)).copied().unwrap_or_default();
+            packets.insert(decision, frames - frames_before);
+            bytes += length - length_before;
         }
         packets.retain(|_, frames| *frames > 0);
         let mut expected_packets = BTreeMap::from([(Decision::SteerArp, expected)]);

@@ -28,14 +28,14 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
         let mut rig = start(builder, 3, 3);
         request_tunnel_keys(&rig, [1001, 1002]);
         rig.lab.move_to_uplink(&[2, 3]).unwrap();
-        let second = format!("{}p", rig.lab.second_uplink());
-        stdout(
-            rig.lab
-                .external_netns()
-                .command("ip")
-                .args(["link", "set", &second, "up"]),
-        );
-        let interfaces = [EXTERNAL_INTERFACE, &second];
+        let second_interface = format!("{}p", rig.lab.second_uplink());
+        stdout(rig.lab.external_netns().command("ip").args([
+            "link",
+            "set",
+            &second_interface,
+            "up",
+        ]));
+        let interfaces = [EXTERNAL_INTERFACE, &second_interface];
         let _agent = agent(&rig, &[]);
         rig.wait_for_lookup(UPLINK_BRIDGE, "active");
 
@@ -43,16 +43,19 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
         learn(&rig, SOURCES[0], &only_on_br_ex, MACS[0]);
         for host in only_on_br_ex {
             for network in [SOURCES[1], FOLLOWERS[1]] {
-                assert_eq!(sent_on(&rig, &second, network, host), Sent::Request);
+                assert_eq!(
+                    sent_on(&rig, &second_interface, network, host),
+                    Sent::Request
+                );
             }
         }
 
         // A router may resolve on demand while the lookup is starting, but it must never use the
         // MAC learnt on the other bridge.
-        let mut numbers = 2..;
+        let mut host_numbers = 2..;
         let mut wait_for_own_macs = |rig: &Rig| {
             eventually("each follower to use its source's binding", || {
-                let hosts = absent_hosts(numbers.next().unwrap());
+                let hosts = absent_hosts(host_numbers.next().unwrap());
                 for (source, mac) in SOURCES.into_iter().zip(MACS) {
                     learn(rig, source, &hosts, mac);
                 }

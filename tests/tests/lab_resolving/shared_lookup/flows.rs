@@ -43,7 +43,7 @@ fn lookup_flows_require_steering_in_default_mode() {
     rig.wait_until_status("the observer to settle", |status| status["settled"] == true);
     rig.run(&["agent", "--dry-run", "--steer"]);
     rig.run(&["doctor", "--steer"]);
-    assert_eq!(lookup_flows(&rig), [""; 0]);
+    assert_eq!(lookup_flows(&rig), Vec::<String>::new());
     observer.terminate(TIMEOUT).unwrap();
 
     for (number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
@@ -57,15 +57,19 @@ fn lookup_flows_require_steering_in_default_mode() {
         assert_eq!(lookup_meters(&rig), 0);
         let _agent = rig.steering_agent_with(&[&STEER[..], &[flag]].concat());
         rig.wait_for_lookup(BRIDGE, "off");
-        eventually(format_args!("no flow with {flag}"), || {
-            lookup_flows(&rig).pop().map_or(Ok(()), Err)
-        });
+        eventually(
+            format_args!("no flow with {flag}"),
+            || match lookup_flows(&rig).pop() {
+                Some(flow) => Err(flow),
+                None => Ok(()),
+            },
+        );
         assert_resolves_on_demand(&rig, number);
     }
 
     let _agent = agent(&rig, &[]);
     stdout(&mut rig.query(&["pause"]));
-    assert_eq!(lookup_flows(&rig), [""; 0]);
+    assert_eq!(lookup_flows(&rig), Vec::<String>::new());
     assert_eq!(lookup_meters(&rig), 0);
     stdout(&mut rig.query(&["resume"]));
     assert_lookup_works(&rig, 3);
@@ -130,7 +134,7 @@ fn deleted_flows_are_restored_only_after_ovn_flows() {
         let next_hop = format!("172.18.7.{number}");
         rig.source_learns_next_hop(&next_hop);
         rig.wait_for_bindings(next_hop.parse().unwrap(), &[0, 1, 2]);
-        assert_eq!(rig.lab.flows("br-int").unwrap(), [""; 0]);
+        assert_eq!(rig.lab.flows("br-int").unwrap(), Vec::<String>::new());
     };
     assert_empty(1);
 

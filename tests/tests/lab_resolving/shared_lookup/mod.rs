@@ -145,8 +145,9 @@ fn first_frame(
             if frame.ends_with(PAYLOAD) {
                 return Ok(Sent::DatagramTo(Mac(*frame.first_chunk().unwrap())));
             }
+            let is_multicast = frame[0] & 1 == 1;
             // A unicast request is a probe of an existing row.
-            if accepts_request && frame[0] & 1 == 1 && is_request_of_any_mac(&frame, to) {
+            if accepts_request && is_multicast && is_request_of_any_mac(&frame, to) {
                 return Ok(Sent::Request);
             }
         }

@@ -22,11 +22,25 @@ use crate::rig::{PING, Rig, eventually};
 const PAYLOAD: &[u8] = b"a tenant's secret";
 const PORT: u16 = 9;
 
+struct Rate {
+    burst: usize,
+    interval: Duration,
+}
+
+const FAST: Rate = Rate {
+    burst: 2,
+    interval: Duration::from_millis(1),
+};
+const SLOW: Rate = Rate {
+    burst: 1,
+    interval: Duration::from_millis(500),
+};
+
 /// Sends `burst` datagrams every `interval`, round-robin across `hosts`, and counts them in `sent`.
 fn stream(
     socket: &UdpSocket,
     hosts: &[IpAddr],
-    (burst, interval): (usize, Duration),
+    Rate { burst, interval }: Rate,
     sent: &AtomicU64,
     stop: &AtomicBool,
 ) {
@@ -40,9 +54,6 @@ fn stream(
         thread::sleep(interval);
     }
 }
-
-const FAST: (usize, Duration) = (2, Duration::from_millis(1));
-const SLOW: (usize, Duration) = (1, Duration::from_millis(500));
 
 /// Binds the destination port so that the external host does not respond with ICMP errors.
 fn sink(rig: &Rig) -> UdpSocket {
@@ -59,14 +70,14 @@ fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
     let agent = agent(&rig, &["--log=trace"]);
     let hosts = known_hosts(&rig, 1..=1);
     let _sink = sink(&rig);
-    let first = pod_socket(&rig, Network(1));
-    let second = pod_socket(&rig, Network(2));
+    let first_pod = pod_socket(&rig, Network(1));
+    let second_pod = pod_socket(&rig, Network(2));
     let sent = AtomicU64::new(0);
     let streams = |stop: &AtomicBool| {
         thread::scope(|scope| {
-            scope.spawn(|| stream(&first, &hosts[..1], FAST, &sent, stop));
-            scope.spawn(|| stream(&first, &hosts[1..], SLOW, &sent, stop));
-            scope.spawn(|| stream(&second, &hosts[..1], SLOW, &sent, stop));
+            scope.spawn(|| stream(&first_pod, &hosts[..1], FAST, &sent, stop));
+            scope.spawn(|| stream(&first_pod, &hosts[1..], SLOW, &sent, stop));
+            scope.spawn(|| stream(&second_pod, &hosts[..1], SLOW, &sent, stop));
         });
     };
     with_background_task(streams, || {
@@ -77,6 +88,7 @@ fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
             }
         });
     });
+
     let bundle = rig.lab.directory().join("bundle.tar.gz");
     stdout(rig.command(&["bundle"]).arg(&bundle));
     let unpacked = rig.lab.directory().join("unpacked");

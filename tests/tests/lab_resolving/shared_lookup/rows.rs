@@ -110,9 +110,10 @@ fn expired_rows_are_not_refreshed_or_copied_after_boot() {
     rig.lab.start_daemon(Daemon::Northd).unwrap();
     eventually("the expired rows to be deleted", || {
         let rows = rig.lab.mac_bindings(gateway).unwrap();
-        rows.iter()
-            .find(|row| row.mac == MACS[0].to_string())
-            .map_or(Ok(()), |row| Err(format!("{row:?}")))
+        match rows.iter().find(|row| row.mac == MACS[0].to_string()) {
+            Some(row) => Err(format!("{row:?}")),
+            None => Ok(()),
+        }
     });
     rig.lab.sync_datapath().unwrap();
     rig.ping(Network(1), gateway);

@@ -50,7 +50,7 @@ fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) ->
     for socket in servers.iter().chain([&client]) {
         socket.set_nonblocking(true).unwrap();
     }
-    let echoes = || {
+    let echo_and_count_replies = || {
         for server in &servers {
             while let Ok((_, from)) = server.recv_from(&mut [0]) {
                 server.send_to(&[0], from).unwrap();
@@ -66,7 +66,7 @@ fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) ->
                 missing += 1;
             }
             thread::sleep(PACE);
-            missing -= echoes();
+            missing -= echo_and_count_replies();
         }
         missing
     };
@@ -87,8 +87,10 @@ fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) ->
             rig.ping(Network(1), *host);
         }
     });
-    let _some_are_lost = wait_until(Duration::from_secs(2), "the last echoes", || {
-        missing -= echoes();
+
+    // A timeout means that datagrams were lost, which the return value reports.
+    let _ = wait_until(Duration::from_secs(2), "the last echoes", || {
+        missing -= echo_and_count_replies();
         if missing == 0 { Ok(()) } else { Err(missing) }
     });
     missing
@@ -136,9 +138,14 @@ fn assert_lossless_shutdown(rig: &mut Rig, method: Shutdown) {
             }
             Shutdown::Stop | Shutdown::Kill => 2 * TIMEOUT,
         };
-        wait_until(deadline, format_args!("no flow after {method:?}"), || {
-            lookup_flows(rig).pop().map_or(Ok(()), Err)
-        })
+        wait_until(
+            deadline,
+            format_args!("no flow after {method:?}"),
+            || match lookup_flows(rig).pop() {
+                Some(flow) => Err(flow),
+                None => Ok(()),
+            },
+        )
         .unwrap();
     });
     assert_eq!(lost, 0, "{method:?}");

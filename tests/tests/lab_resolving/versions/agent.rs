@@ -17,7 +17,7 @@ pub fn agent_steers_and_cleanup_restores_bridge(version: OvnVersion) {
         rig.lab.set_no_flood(network, false).unwrap();
     }
 
-    let flows = rig.lab.flows("br-ex").unwrap().len();
+    let original_flow_count = rig.lab.flows("br-ex").unwrap().len();
     let mut agent = rig.steering_agent();
 
     assert_eq!(rig.our_flows().len(), FLOWS);
@@ -47,10 +47,11 @@ pub fn agent_steers_and_cleanup_restores_bridge(version: OvnVersion) {
     assert!(agent.terminate(TIMEOUT).unwrap().success());
     let cleanup = rig.run(&["cleanup"]);
     assert!(cleanup.status.success(), "{cleanup:?}");
-    assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flows);
+    assert_eq!(rig.lab.flows("br-ex").unwrap().len(), original_flow_count);
     let still_flagged = rig.lab.no_flood_ports().unwrap();
     assert_eq!(
-        still_flagged, [""; 0],
+        still_flagged,
+        Vec::<String>::new(),
         "this manager does not need the no-flood flags"
     );
     assert!(

@@ -15,11 +15,10 @@ use neighsteer_tests::{
 use super::rig;
 use crate::rig::{Rig, eventually};
 
-/// Unassigned addresses on the external network.
-const UNUSED: (Ipv4Addr, Ipv6Addr) = (
-    Ipv4Addr::new(172, 18, 0, 77),
-    Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77),
-);
+/// An unassigned IPv4 address on the external network.
+const UNUSED_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
+/// An unassigned IPv6 address on the external network.
+const UNUSED_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77);
 
 #[derive(Debug, Clone, Copy)]
 struct Neighbour {
@@ -43,18 +42,18 @@ impl Neighbour {
 }
 
 /// Sends `frames` and waits until OVN has processed them. OVN handles frames in order, so this
-/// follows them with an ARP reply and an NA from `last` and waits for those bindings to appear.
-fn send(rig: &Rig, frames: &[Vec<u8>], last: Neighbour) {
+/// follows them with an ARP reply and an NA from `marker` and waits for those bindings to appear.
+fn send(rig: &Rig, frames: &[Vec<u8>], marker: Neighbour) {
     let markers = [
-        arp_reply(last.mac, last.ipv4, BRIDGE_MAC, NODE_IPV4),
-        neighbor_advertisement(last.mac, last.ipv6, BRIDGE_MAC, NODE_IPV6),
+        arp_reply(marker.mac, marker.ipv4, BRIDGE_MAC, NODE_IPV4),
+        neighbor_advertisement(marker.mac, marker.ipv6, BRIDGE_MAC, NODE_IPV6),
     ];
     for frame in frames.iter().chain(&markers) {
         let frame = std::slice::from_ref(frame);
         rig.lab.send_from_outside(frame, Duration::ZERO).unwrap();
     }
-    rig.wait_for_bindings(last.ipv4.into(), &[0]);
-    rig.wait_for_bindings(last.ipv6.into(), &[0]);
+    rig.wait_for_bindings(marker.ipv4.into(), &[0]);
+    rig.wait_for_bindings(marker.ipv6.into(), &[0]);
 }
 
 /// Returns the source's MACs for a neighbour's IPv4 and IPv6 addresses.
@@ -91,18 +90,18 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
     let bystander = Neighbour::new(3);
     let first_replier = Neighbour::new(4);
     let second_replier = Neighbour::new(5);
-    let last = Neighbour::new(6);
-    let first = [
+    let marker = Neighbour::new(6);
+    let requests = [
         who_has(broadcaster.mac, broadcaster.ipv4, NODE_IPV4),
         neighbor_solicitation(broadcaster.mac, broadcaster.ipv6, NODE_IPV6),
         Arp::request(unicaster.mac, unicaster.ipv4, NODE_IPV4)
             .frame(BRIDGE_MAC)
             .to_bytes(),
         unicast_solicitation(unicaster.mac, unicaster.ipv6, BRIDGE_MAC, NODE_IPV6),
-        who_has(bystander.mac, bystander.ipv4, UNUSED.0),
-        neighbor_solicitation(bystander.mac, bystander.ipv6, UNUSED.1),
+        who_has(bystander.mac, bystander.ipv4, UNUSED_IPV4),
+        neighbor_solicitation(bystander.mac, bystander.ipv6, UNUSED_IPV6),
     ];
-    send(&rig, &first, first_replier);
+    send(&rig, &requests, first_replier);
     let ipv4_only = |neighbour: Neighbour| [Some(neighbour.mac.to_string()), None];
     wait_until_known(&rig, broadcaster, &ipv4_only(broadcaster));
     send(&rig, &[], second_replier);
@@ -117,12 +116,12 @@ pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
     let first_moved = first_replier.with_mac(Mac([0x02, 0xcc, 0, 0, 0, 1]));
     let second_moved = second_replier.with_mac(Mac([0x02, 0xcc, 0, 0, 0, 2]));
     let updates = [
-        who_has(first_moved.mac, first_moved.ipv4, UNUSED.0),
-        neighbor_solicitation(first_moved.mac, first_moved.ipv6, UNUSED.1),
+        who_has(first_moved.mac, first_moved.ipv4, UNUSED_IPV4),
+        neighbor_solicitation(first_moved.mac, first_moved.ipv6, UNUSED_IPV6),
         who_has(second_moved.mac, second_moved.ipv4, NODE_IPV4),
         unicast_solicitation(second_moved.mac, second_moved.ipv6, BRIDGE_MAC, NODE_IPV6),
     ];
-    send(&rig, &updates, last);
+    send(&rig, &updates, marker);
     let mac_text = |neighbour: Neighbour| Some(neighbour.mac.to_string());
     wait_until_known(
         &rig,

@@ -6,6 +6,7 @@ mod counters;
 use std::{
     fs,
     net::{Ipv4Addr, UdpSocket},
+    ops::Range,
     sync::LazyLock,
     thread,
     time::Duration,
@@ -25,7 +26,11 @@ const ADDRESSES: u8 = 200;
 /// Number of broadcast requests to send, spread across `SENDERS` hosts.
 const REQUESTS: u64 = 1000;
 const SENDERS: u8 = 5;
-const GENEVE: u16 = 6081;
+const GENEVE_PORT: u16 = 6081;
+
+// Field offsets in an untagged Ethernet frame.
+const ARP_TARGET_IP: Range<usize> = 38..42;
+const UDP_DESTINATION_PORT: Range<usize> = 36..38;
 
 /// Measurements from one run.
 #[derive(Debug)]
@@ -93,11 +98,11 @@ fn measure(rig: &Rig, has_agent: bool) -> Costs {
     let failovers = wait_until(TIMEOUT, "the gateway's row on every router", || {
         lab.clear_mac_bindings()?;
         Failovers::start(lab, None, &[(GATEWAY_IPV4.into(), GATEWAY_MAC)])
-    });
-    let failovers = failovers.unwrap();
+    })
+    .unwrap();
     let _agent = has_agent.then(|| start_agent(rig));
     Costs {
-        scan_revalidations: scan(lab, 50 + u8::from(has_agent)),
+        scan_revalidations: scan(lab, if has_agent { 51 } else { 50 }),
         broadcast_upcalls: broadcast_requests(lab),
         tunnel_flows: tunnels_in_failover(lab, &failovers, has_agent),
     }
@@ -115,7 +120,7 @@ fn scan(lab: &Lab, subnet: u8) -> u64 {
     let before = counters::revalidations(lab);
     for host in 1..=ADDRESSES {
         let address = Ipv4Addr::new(172, 18, subnet, host);
-        let is_request = |frame: &[u8]| frame.get(38..42) == Some(&address.octets());
+        let is_request = |frame: &[u8]| frame.get(ARP_TARGET_IP) == Some(&address.octets());
         eventually(format_args!("a request for {address}"), || {
             socket.send_to(&[0], (address, 9))?;
             // Keep the scan below OVN's rate limit.
@@ -155,16 +160,18 @@ fn broadcast_requests(lab: &Lab) -> u64 {
     send(REQUESTS / 10);
     let arp_packets = || counters::packets(&counters::datapath_flows(lab, "eth_type(0x0806)"));
     eventually("datapath flows that last for all requests", || {
-        let before = (arp_packets(), counters::upcalls(lab));
+        let hits_before = arp_packets();
+        let upcalls_before = counters::upcalls(lab);
         send(REQUESTS);
-        let after = (arp_packets(), counters::upcalls(lab));
+        let hits_after = arp_packets();
+        let upcalls_after = counters::upcalls(lab);
         // Deleting a flow loses its counters, so retry unless ARP flow hits plus upcalls account
         // for every request.
         ensure!(
-            after.0 + after.1 >= before.0 + before.1 + REQUESTS,
-            "{before:?}, {after:?}"
+            hits_after + upcalls_after >= hits_before + upcalls_before + REQUESTS,
+            "hits {hits_before} -> {hits_after}, upcalls {upcalls_before} -> {upcalls_after}"
         );
-        Ok(after.1 - before.1)
+        Ok(upcalls_after - upcalls_before)
     })
 }
 
@@ -172,7 +179,7 @@ fn broadcast_requests(lab: &Lab) -> u64 {
 /// Returns the number of datapath flows for them.
 fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) -> usize {
     // Use a different MAC for each run. No redirect is installed if the rows already have the MAC.
-    let mac = Mac([2, 0xaa, 0, 0, 0, 1 + u8::from(has_agent)]);
+    let mac = Mac([2, 0xaa, 0, 0, 0, if has_agent { 2 } else { 1 }]);
     let moved = [(GATEWAY_IPV4.into(), mac)];
     let socket = lab
         .node_netns()
@@ -180,7 +187,8 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
         .unwrap()
         .unwrap();
     let is_redirected = || !has_agent || !redirects::flows(lab).unwrap().is_empty();
-    let is_geneve = |frame: &[u8]| frame.get(36..38) == Some(&GENEVE.to_be_bytes());
+    let is_geneve =
+        |frame: &[u8]| frame.get(UDP_DESTINATION_PORT) == Some(&GENEVE_PORT.to_be_bytes());
     failovers.stop_controller().unwrap();
     eventually("Geneve packets during a failover", || {
         failovers.announce(&moved)?;
@@ -188,7 +196,7 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
         counters::purge(lab);
         let wire = lab.capture_outside()?;
         for peer in tunnel_peers() {
-            socket.send_to(&[0; 8], (peer, GENEVE))?;
+            socket.send_to(&[0; 8], (peer, GENEVE_PORT))?;
             // A burst would overflow the upcall and capture sockets.
             thread::sleep(Duration::from_millis(5));
         }
@@ -197,7 +205,7 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
             packet_count == tunnel_peers().count(),
             "{packet_count} have left the node"
         );
-        let flows = counters::datapath_flows(lab, &format!("dst={GENEVE}"));
+        let flows = counters::datapath_flows(lab, &format!("dst={GENEVE_PORT}"));
         ensure!(
             !flows.is_empty() && is_redirected(),
             "the flows changed during the measurement"

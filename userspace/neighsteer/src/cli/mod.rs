@@ -188,8 +188,8 @@ pub fn main() -> ExitCode {
 #[doc(hidden)]
 #[must_use]
 pub fn main_of(commit: Option<&str>) -> ExitCode {
-    let parsed = args::parse::parse(Cli::command().version(commands::version::short(commit)));
-    let parsed = parsed.and_then(|parsed| Ok((Cli::from_arg_matches(&parsed.matches)?, parsed)));
+    let parsed = args::parse::parse(Cli::command().version(commands::version::short(commit)))
+        .and_then(|parsed| Ok((Cli::from_arg_matches(&parsed.matches)?, parsed)));
     let (cli, parsed) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => match error.downcast_ref::<clap::Error>() {
@@ -202,6 +202,7 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
     {
         crate::agent::messages::SETTINGS.get_or_init(|| settings);
     }
+
     let mut stdout = Terminal::new(std::io::stdout());
     let is_agent = matches!(cli.command, Command::Agent(_));
     let result = output::log::start(cli.log.as_deref(), cli.output, is_agent).and_then(|()| {
@@ -209,7 +210,7 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
             output::log::warn(cli.output, warning);
         }
         let mut output = Output::new(cli.output, &mut stdout);
-        output.node = Some(output::node::NodeName::of(&parsed));
+        output.node = Some(output::node::NodeName::from_args(&parsed));
         let finding = run(&cli, &parsed, commit, &mut output)?;
         output.writer.flush()?;
         Ok(finding)
@@ -271,11 +272,12 @@ fn run(
 }
 
 fn block_on(command: impl Future<Output = anyhow::Result<Finding>>) -> anyhow::Result<Finding> {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    // Poll for events on every tick, so that busy tasks can't starve timers and sockets.
-    runtime.event_interval(1);
-    let runtime = runtime.enable_all().build();
-    let runtime = runtime.context("cannot start the async runtime")?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        // Poll for events on every tick, so that busy tasks can't starve timers and sockets.
+        .event_interval(1)
+        .enable_all()
+        .build()
+        .context("cannot start the async runtime")?;
     let result = runtime.block_on(command);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result

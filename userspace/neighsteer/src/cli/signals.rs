@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Installs handlers for SIGTERM and SIGINT, and returns a future that completes when either
 /// arrives.
-pub(super) fn ended() -> anyhow::Result<impl Future<Output = ()>> {
+pub(super) fn termination() -> anyhow::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot catch SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot catch SIGINT")?;
     Ok(async move {
@@ -26,12 +26,12 @@ pub(super) fn ended() -> anyhow::Result<impl Future<Output = ()>> {
     })
 }
 
-/// Like [`ended`], but the future also completes when the reader closes standard output.
-pub(super) fn ended_or_stdout_closed() -> anyhow::Result<impl Future<Output = ()>> {
-    let ended = ended()?;
+/// Like [`termination`], but the future also completes when the reader closes standard output.
+pub(super) fn termination_or_stdout_closed() -> anyhow::Result<impl Future<Output = ()>> {
+    let termination = termination()?;
     Ok(async {
         tokio::select! {
-            () = ended => {}
+            () = termination => {}
             () = stdout_closed() => {}
         }
     })

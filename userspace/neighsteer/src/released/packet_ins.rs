@@ -26,7 +26,7 @@ use crate::{
 const MAX_OFFERS: usize = 256;
 /// How long a bridge must be unreachable before it is reported as down. This is longer than an
 /// ovs-vswitchd restart.
-const OUTAGE: Duration = Duration::from_secs(15);
+const OUTAGE_THRESHOLD: Duration = Duration::from_secs(15);
 /// How long a bridge may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Backoff = Backoff {
@@ -39,7 +39,7 @@ const RETRY: Backoff = Backoff {
 pub(crate) enum PacketInEvent {
     /// Followers have sent ARP requests or NS.
     Requests(Arc<str>, RequestsByPort),
-    /// The connections are up again (`true`), or have been down for [`OUTAGE`] (`false`).
+    /// The connections are up again (`true`), or have been down for [`OUTAGE_THRESHOLD`] (`false`).
     Connected(Arc<str>, bool),
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct PacketIns {
     tasks: JoinSet<()>,
     sender: mpsc::Sender<PacketInEvent>,
     events: mpsc::Receiver<PacketInEvent>,
-    /// The bridges whose connections have been down for at least `OUTAGE`.
+    /// The bridges whose connections have been down for at least `OUTAGE_THRESHOLD`.
     down: BTreeSet<Arc<str>>,
 }
 
@@ -102,8 +102,8 @@ impl PacketIns {
         }
     }
 
-    /// Returns `false` if `next` has reported the bridge as down for [`OUTAGE`], and `true`
-    /// otherwise, including for unknown bridges.
+    /// Returns `false` if `next` has reported the bridge as down for [`OUTAGE_THRESHOLD`], and
+    /// `true` otherwise, including for unknown bridges.
     pub(crate) fn is_connected(&self, bridge: &str) -> bool {
         !self.down.contains(bridge)
     }
@@ -114,8 +114,12 @@ impl PacketIns {
             tokio::select! {
                 Some(event) = self.events.recv() => {
                     match &event {
-                        PacketInEvent::Connected(bridge, true) => drop(self.down.remove(bridge)),
-                        PacketInEvent::Connected(bridge, false) => drop(self.down.insert(Arc::clone(bridge))),
+                        PacketInEvent::Connected(bridge, true) => {
+                            self.down.remove(bridge);
+                        }
+                        PacketInEvent::Connected(bridge, false) => {
+                            self.down.insert(Arc::clone(bridge));
+                        }
                         PacketInEvent::Requests(..) => {}
                     }
                     return event;
@@ -145,7 +149,8 @@ impl Listener {
         while !self.events.is_closed() {
             match self.connect().await {
                 Ok((requests, ingress)) => {
-                    if std::mem::take(&mut is_down) {
+                    if is_down {
+                        is_down = false;
                         tracing::info!(%bridge, "the OpenFlow connection for packet-ins is up again");
                         self.report(true).await;
                     }
@@ -154,7 +159,7 @@ impl Listener {
                     tracing::debug!(%bridge, error = %chain(&error), "the OpenFlow connection for packet-ins has ended");
                     last_connected = Instant::now();
                 }
-                Err(error) if last_connected.elapsed() >= OUTAGE && !is_down => {
+                Err(error) if last_connected.elapsed() >= OUTAGE_THRESHOLD && !is_down => {
                     is_down = true;
                     tracing::warn!(%bridge, error = %chain(&error), "no OpenFlow connection for packet-ins: replies are not relayed to followers");
                     self.report(false).await;
@@ -233,7 +238,7 @@ mod tests {
             matches!(event, PacketInEvent::Connected(_, false)),
             "{event:?}"
         );
-        assert!(start.elapsed() >= OUTAGE);
+        assert!(start.elapsed() >= OUTAGE_THRESHOLD);
         assert!(!packet_ins.is_connected("br-ex"));
         // Removing and re-adding the bridge resets it to connected.
         packet_ins.listen(&BTreeSet::new());

@@ -33,20 +33,22 @@ const ADDRESS_FLAGS: &str = "cannot read this node's databases (--ovs-db, --ovn-
 
 /// Reads all three databases, and groups this chassis' gateway routers by bridge.
 pub(crate) async fn model(connection: &Connection) -> anyhow::Result<Model> {
-    let model = model_up_to(Database::Southbound, connection).await;
-    model.context(ADDRESS_FLAGS)
+    model_up_to(Database::Southbound, connection)
+        .await
+        .context(ADDRESS_FLAGS)
 }
 
 /// Like [`model`], but stops after reading `last` in [`DATABASES`]. Groups require the northbound
 /// database, and router datapaths require the southbound database.
 pub(crate) async fn model_up_to(last: Database, connection: &Connection) -> anyhow::Result<Model> {
-    read(last, connection, |_| {}).await
+    read_model(last, connection, |_| {}).await
 }
 
 /// Like [`model`], but includes routers on other chassis, which the topology lists as skipped.
 pub(crate) async fn model_of_every_chassis(connection: &Connection) -> anyhow::Result<Model> {
-    let model = read(Database::Southbound, connection, include_all_routers).await;
-    model.context(ADDRESS_FLAGS)
+    read_model(Database::Southbound, connection, include_all_routers)
+        .await
+        .context(ADDRESS_FLAGS)
 }
 
 /// Fetches the rows that [`model_of_every_chassis`] needs from one database. `model` must already
@@ -77,7 +79,7 @@ fn chassis_request(model: &Model, database: Database) -> anyhow::Result<MonitorR
     Ok(request(database, &chassis))
 }
 
-async fn read(
+async fn read_model(
     last: Database,
     connection: &Connection,
     adjust: impl Fn(&mut MonitorRequest),
@@ -241,11 +243,17 @@ pub(crate) async fn binding_rows_for(
     Ok(rows.collect())
 }
 
-/// Reads the `options` of `NB_Global`, and northd's copy of them in `SB_Global`, in that order.
+/// The `options` of `NB_Global`, and northd's copy of them in `SB_Global`.
+pub(crate) struct ZoneOptions {
+    pub(crate) northbound: StringMap,
+    pub(crate) southbound: StringMap,
+}
+
+/// Reads the global options from both OVN databases.
 pub(crate) async fn zone_options(
     connection: &Connection,
     model: &Model,
-) -> anyhow::Result<[StringMap; 2]> {
+) -> anyhow::Result<ZoneOptions> {
     let read = async |database, table| {
         let request = MonitorRequest::new().table(TableRequest::new(table, ["options"]));
         let rows = fetch(connection, model, database, request).await?;
@@ -253,8 +261,8 @@ pub(crate) async fn zone_options(
         let options = row.map(|row| row.string_map("options")).transpose()?;
         anyhow::Ok(options.unwrap_or_default())
     };
-    Ok([
-        read(Database::Northbound, "NB_Global").await?,
-        read(Database::Southbound, "SB_Global").await?,
-    ])
+    Ok(ZoneOptions {
+        northbound: read(Database::Northbound, "NB_Global").await?,
+        southbound: read(Database::Southbound, "SB_Global").await?,
+    })
 }

@@ -66,7 +66,7 @@ impl FromArgs {
         let name = &bundle.manifest.node;
         let time = bundle.time();
         if let Some(node) = &mut output.node {
-            node.given = Some(name.clone());
+            node.explicit = Some(name.clone());
         }
         let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
         say(&format!(

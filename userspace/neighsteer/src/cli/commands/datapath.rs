@@ -197,18 +197,18 @@ pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Re
     }
 
     let mut readable = Vec::new();
-    let mut failed = None;
+    let mut first_error = None;
     for attachment in attachments {
         match read_stats(attachment, bpffs) {
             Ok(stats) => readable.push(stats),
-            Err(error) if failed.is_none() => failed = Some(error),
+            Err(error) if first_error.is_none() => first_error = Some(error),
             Err(error) => {
                 tracing::warn!(error = %crate::agent::chain(&error), "cannot read the counters of another interface")
             }
         }
     }
     output.report(&readable, |output| {
-        if readable.is_empty() && failed.is_none() {
+        if readable.is_empty() && first_error.is_none() {
             writeln!(
                 output,
                 "nothing is attached to any interface; `neighsteer attach INTERFACE` attaches \
@@ -221,7 +221,10 @@ pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Re
         Ok(())
     })?;
     output.writer.flush()?;
-    failed.map_or(Ok(Finding::Clean), |error| Err(error.into()))
+    match first_error {
+        Some(error) => Err(error.into()),
+        None => Ok(Finding::Clean),
+    }
 }
 
 fn read_stats(attachment: Attachment, bpffs: &Path) -> Result<Stats, datapath::DatapathError> {

@@ -49,13 +49,13 @@ pub(crate) struct EventsArgs {
 /// Prints the agent's buffered events. Unless `--recent` is set, then follows new events until
 /// SIGTERM or SIGINT arrives or the output is closed.
 pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let create = |path: &PathBuf| {
+    let create_pcapng = |path: &PathBuf| {
         File::create(path)
             .and_then(|file| Pcapng::new(BufWriter::new(file)))
             .with_context(|| format!("cannot write {}", path.display()))
     };
-    let mut file = args.write.as_ref().map(create).transpose()?;
-    let mut stop = pin!(signals::ended_or_stdout_closed()?);
+    let mut file = args.write.as_ref().map(create_pcapng).transpose()?;
+    let mut stop = pin!(signals::termination_or_stdout_closed()?);
     let mut last_number = 0;
     loop {
         let events: Vec<Answer<LoggedEvent>> =
@@ -99,20 +99,24 @@ pub(super) fn write_frame(
 /// Returns the decoded frame and a one-line description of the event.
 fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
     let digits = event.frame.as_bytes().chunks_exact(2);
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    let bytes: Vec<u8> = digits.map_while(byte).collect();
-    let at = Timestamp::from_millisecond(event.at_ms)
+    let parse_hex_byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+    let bytes: Vec<u8> = digits.map_while(parse_hex_byte).collect();
+    let time = Timestamp::from_millisecond(event.at_ms)
         .map(|at| at.strftime("%H:%M:%S%.3f").to_string())
         .unwrap_or_default();
     if let Some(redirect) = &event.redirect {
         return (
             bytes,
-            format!("{at} on {} {}: {redirect}", event.bridge, event.kind),
+            format!("{time} on {} {}: {redirect}", event.bridge, event.kind),
         );
     }
     if let Some(repair) = &event.repair {
-        return (bytes, format!("{at} on {} repair: {repair}", event.bridge));
+        return (
+            bytes,
+            format!("{time} on {} repair: {repair}", event.bridge),
+        );
     }
+
     let interface = &event.interface;
     let kind = event.kind;
     let decision = event.decision;
@@ -120,8 +124,8 @@ fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
         "egress" => "out by",
         _ => "in by",
     };
-    let mut line = format!("{at} {direction_label} {interface} {kind}");
-    let addresses = Addresses::of(&bytes);
+    let mut line = format!("{time} {direction_label} {interface} {kind}");
+    let addresses = Addresses::from_frame(&bytes);
     if !addresses.is_empty() {
         line += &format!(": {addresses}");
     }

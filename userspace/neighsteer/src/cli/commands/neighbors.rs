@@ -56,8 +56,8 @@ pub(crate) struct NeighborsArgs {
 }
 
 fn parse_wanted(text: String) -> Result<Wanted, &'static str> {
-    let address = text.parse().map(Wanted::Address);
-    address
+    text.parse()
+        .map(Wanted::Address)
         .or_else(|_| text.parse().map(Wanted::Mac))
         .map_err(|_| "neither an IP address nor a MAC address")
 }
@@ -81,7 +81,8 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
         }
         let header =
             "bridge|vlan|address|mac|port|requests|replies|announcements|last seen|routers|other|";
-        output.table(header, rows, [1, 5, 6, 7, 9, 10])?;
+        let numeric_columns = [1, 5, 6, 7, 9, 10];
+        output.table(header, rows, numeric_columns)?;
         match neighbours
             .iter()
             .map(|neighbour| neighbour.routers_not_read)
@@ -111,15 +112,17 @@ async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Neighbor>>> {
 /// Polls the agent and prints a line whenever an address appears, changes MAC, or starts or stops
 /// being claimed by several hosts. The first poll only sets the baseline.
 async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let mut stop = pin!(crate::cli::signals::ended_or_stdout_closed()?);
-    let mut previous: Option<BTreeMap<[String; 3], Snapshot>> = None;
+    let mut stop = pin!(crate::cli::signals::termination_or_stdout_closed()?);
+    let mut previous: Option<BTreeMap<NeighbourKey, Snapshot>> = None;
     loop {
         let neighbours = fetch(args).await?;
         if let Some(previous) = &previous {
             for neighbour in &neighbours {
-                let (key, snapshot) = Snapshot::of(neighbour);
-                if let Some(text) = snapshot.change(previous.get(&key)) {
-                    let [bridge, _, address] = key;
+                let (key, snapshot) = Snapshot::with_key(neighbour);
+                if let Some(text) = snapshot.describe_change(previous.get(&key)) {
+                    let NeighbourKey {
+                        bridge, address, ..
+                    } = key;
                     output.record(neighbour, |output| {
                         writeln!(output, "{bridge} {address} {text}")
                     })?;
@@ -130,13 +133,21 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
         previous = Some(
             neighbours
                 .iter()
-                .map(|neighbour| Snapshot::of(neighbour))
+                .map(|neighbour| Snapshot::with_key(neighbour))
                 .collect(),
         );
         if timeout(POLL_INTERVAL, &mut stop).await.is_ok() {
             return Ok(Finding::Clean);
         }
     }
+}
+
+/// Identifies a neighbour across polls.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NeighbourKey {
+    bridge: String,
+    vlan: String,
+    address: String,
 }
 
 /// The neighbour state that `--watch` compares between polls: its MAC (or load-sharing MACs) and
@@ -148,9 +159,9 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    /// Returns the neighbour's `[bridge, VLAN, address]` key and its current state.
-    fn of(neighbour: &Neighbor) -> ([String; 3], Self) {
-        let last = neighbour.claims.first().map(|claim| claim.mac);
+    /// Returns the neighbour's key and its current state.
+    fn with_key(neighbour: &Neighbor) -> (NeighbourKey, Self) {
+        let latest_mac = neighbour.claims.first().map(|claim| claim.mac);
         // Load-sharing routers take turns replying, which should not be reported as a move.
         let shared: Vec<_> = neighbour
             .record
@@ -158,26 +169,26 @@ impl Snapshot {
             .iter()
             .map(Mac::to_string)
             .collect();
-        let is_shared = last.is_some_and(|mac| neighbour.record.shared_by.contains(&mac));
+        let is_shared = latest_mac.is_some_and(|mac| neighbour.record.shared_by.contains(&mac));
         let snapshot = Self {
             mac: if is_shared {
                 Some(shared.join(" and "))
             } else {
-                last.map(|mac| mac.to_string())
+                latest_mac.map(|mac| mac.to_string())
             },
             is_disputed: neighbour.is_disputed,
         };
-        let key = [
-            neighbour.bridge.to_string(),
-            neighbour.vlan.to_string(),
-            neighbour.address.to_string(),
-        ];
+        let key = NeighbourKey {
+            bridge: neighbour.bridge.to_string(),
+            vlan: neighbour.vlan.to_string(),
+            address: neighbour.address.to_string(),
+        };
         (key, snapshot)
     }
 
     /// Describes the change since `before`. Returns `None` if nothing changed, if no MAC claims the
     /// address, or if only the MAC changed during a dispute.
-    fn change(&self, before: Option<&Self>) -> Option<String> {
+    fn describe_change(&self, before: Option<&Self>) -> Option<String> {
         let mac = self.mac.as_deref()?;
         let old_mac = before.and_then(|before| before.mac.as_deref());
         match (old_mac, before.is_some_and(|before| before.is_disputed)) {
@@ -250,8 +261,10 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
 /// Formats the age of the latest ARP or NDP claim, such as `5 s ago`, or returns `not seen` if
 /// there is none.
 pub(crate) fn last_seen(claim: Option<&Claim<Arc<str>>>, now_ms: i64) -> String {
-    let last = claim.map(|claim| claim.last_ms);
-    last.map_or_else(|| "not seen".to_owned(), |last| age_ms(now_ms, last))
+    match claim {
+        Some(claim) => age_ms(now_ms, claim.last_ms),
+        None => "not seen".to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -312,7 +325,7 @@ mod tests {
                 Some("is at b, and in dispute no more"),
             ),
         ] {
-            assert_eq!(now.change(before).as_deref(), expected);
+            assert_eq!(now.describe_change(before).as_deref(), expected);
         }
     }
 }

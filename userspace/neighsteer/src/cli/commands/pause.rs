@@ -75,8 +75,8 @@ pub(crate) async fn run(
     }
     let deadline = Instant::now() + TIMEOUT;
     let report = loop {
-        let report = report(&answer, &request_as(directory, Command::Status).await?);
-        if report.is_final() || Instant::now() > deadline {
+        let report = build_report(&answer, &request_as(directory, Command::Status).await?);
+        if report.should_stop_waiting() || Instant::now() > deadline {
             break report;
         }
         sleep(POLL_INTERVAL).await;
@@ -87,7 +87,7 @@ pub(crate) async fn run(
     Ok(Finding::if_any(!report.is_done()))
 }
 
-fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
+fn build_report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
     let nodes = status
         .nodes
         .as_ref()
@@ -100,10 +100,10 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
         static_bindings_left: nodes.map_or(0, |nodes| nodes.static_rows.ours),
         scan_limits_left: if answer.paused {
             // Pending limits don't appear in `limited_routers` yet.
-            status
-                .limited_routers
-                .len()
-                .max(status.scan_limits_pending.into())
+            match status.limited_routers.len() {
+                0 if status.scan_limits_pending => 1,
+                limited => limited,
+            }
         } else {
             0
         },
@@ -132,7 +132,7 @@ impl Report {
 
     /// Whether to stop waiting, either because the change is complete or because it is blocked on
     /// an unavailable database.
-    const fn is_final(&self) -> bool {
+    const fn should_stop_waiting(&self) -> bool {
         self.is_done()
             || self.is_suspended
             || (self.pause.settled && self.pause.northbound_error.is_some())
@@ -144,30 +144,29 @@ impl Report {
         } else {
             "resumed"
         };
-        let left = [
+        let remaining = [
             (self.pause.static_bindings_left, "static binding"),
             (self.pause.scan_limits_left, "scan limit"),
-        ];
-        let left = left
-            .into_iter()
-            .filter(|(number, _)| *number > 0)
-            .map(|(number, noun)| count(number, noun))
-            .collect::<Vec<_>>()
-            .join(" and ");
+        ]
+        .into_iter()
+        .filter(|(number, _)| *number > 0)
+        .map(|(number, noun)| count(number, noun))
+        .collect::<Vec<_>>()
+        .join(" and ");
         if self.is_suspended {
             return format!("{state}, but the agent is {}", self.activity);
         }
         if !self.pause.settled {
             return format!("{state}, but a bridge has not converged yet; see `neighsteer status`");
         }
-        if !left.is_empty() {
+        if !remaining.is_empty() {
             return match &self.pause.northbound_error {
                 Some(error) => format!(
-                    "{state}, but the agent cannot delete {left} until the northbound database \
+                    "{state}, but the agent cannot delete {remaining} until the northbound database \
                      is back: {error}"
                 ),
                 None => format!(
-                    "{state}, but the agent has not deleted {left} yet; see `neighsteer status`"
+                    "{state}, but the agent has not deleted {remaining} yet; see `neighsteer status`"
                 ),
             };
         }
@@ -197,10 +196,10 @@ mod tests {
         };
         let report_with = |limited: &[&str], pending: bool| {
             let status = json!({"settled": true, "limited_routers": limited, "scan_limits_pending": pending});
-            report(&paused, &serde_json::from_value(status).unwrap())
+            build_report(&paused, &serde_json::from_value(status).unwrap())
         };
         for waiting in [report_with(&["GR_blue"], false), report_with(&[], true)] {
-            assert!(!waiting.is_final() && !waiting.is_done());
+            assert!(!waiting.should_stop_waiting() && !waiting.is_done());
             assert!(waiting.describe().contains("not deleted 1 scan limit yet"));
         }
         assert!(report_with(&[], false).is_done());
@@ -217,18 +216,18 @@ mod tests {
             changed: true,
             warning: None,
         };
-        let left = report(&paused, &status(false, 7));
-        assert!(left.is_final() && !left.is_done());
-        let text = left.describe();
+        let remaining = build_report(&paused, &status(false, 7));
+        assert!(remaining.should_stop_waiting() && !remaining.is_done());
+        let text = remaining.describe();
         assert!(text.contains("cannot delete 7 static bindings"), "{text}");
         assert!(text.contains("refused"), "{text}");
-        assert!(!report(&paused, &status(true, 7)).is_final());
-        assert!(report(&paused, &status(false, 0)).is_done());
+        assert!(!build_report(&paused, &status(true, 7)).should_stop_waiting());
+        assert!(build_report(&paused, &status(false, 0)).is_done());
         let resumed = PauseAnswer {
             paused: false,
             changed: true,
             warning: None,
         };
-        assert!(report(&resumed, &status(true, 7)).is_done());
+        assert!(build_report(&resumed, &status(true, 7)).is_done());
     }
 }

@@ -15,7 +15,7 @@ use neighsteer_common::{Check, Decision, Kind};
 use crate::{agent::api::metrics, diagnosis::incidents::Cause};
 
 /// Marks the start of a page's generated section.
-const MARK: &str = "<!-- `cargo run -p neighsteer -- reference docs/reference` generates the rest of this page. -->\n";
+const GENERATED_MARKER: &str = "<!-- `cargo run -p neighsteer -- reference docs/reference` generates the rest of this page. -->\n";
 const FLAG_TABLE: &str =
     "\n| Flag or argument | Default | Variable | Meaning |\n| --- | --- | --- | --- |\n";
 /// Pseudo-command name for flags that are documented on the settings page.
@@ -46,21 +46,22 @@ pub(crate) fn run(
     Ok(())
 }
 
-/// Reads `page` and returns its text with everything after [`MARK`] replaced by `generated`.
+/// Reads `page` and returns its text with everything after [`GENERATED_MARKER`] replaced by
+/// `generated`.
 fn render_page(page: &Path, generated: &str) -> anyhow::Result<String> {
     let name = page.display();
     let text = fs::read_to_string(page).with_context(|| format!("cannot read {name}"))?;
     let (preamble, _) = text
-        .split_once(MARK)
-        .with_context(|| format!("{name} lacks the line {MARK}"))?;
-    Ok(format!("{preamble}{MARK}{generated}"))
+        .split_once(GENERATED_MARKER)
+        .with_context(|| format!("{name} lacks the line {GENERATED_MARKER}"))?;
+    Ok(format!("{preamble}{GENERATED_MARKER}{generated}"))
 }
 
 /// Returns the file name and generated section for each page.
 fn pages(mut cli: clap::Command) -> Result<[(&'static str, String); 4], fmt::Error> {
     cli.build();
     Ok([
-        ("commands.md", commands(&cli)? + &output_words()),
+        ("commands.md", command_sections(&cli)? + &output_words()),
         ("settings.md", settings_tables(&cli)?),
         ("metrics.md", metrics_table()?),
         ("incidents.md", causes_table()?),
@@ -85,7 +86,7 @@ fn visible_arguments(command: &clap::Command) -> impl Iterator<Item = &Arg> {
 
 /// Renders a section for each command. Shared flags are documented once, and linked to from the
 /// other commands.
-fn commands(cli: &clap::Command) -> Result<String, fmt::Error> {
+fn command_sections(cli: &clap::Command) -> Result<String, fmt::Error> {
     let mut text = String::new();
     let mut owners: BTreeMap<_, _> = settings(cli).map(|flag| (row(flag), SETTINGS)).collect();
     let visible = cli
@@ -97,6 +98,7 @@ fn commands(cli: &clap::Command) -> Result<String, fmt::Error> {
         let usage = command.clone().render_usage();
         let about = about.cloned().unwrap_or_default();
         writeln!(text, "\n## {name}\n\n{about}\n\n```text\n{usage}\n```")?;
+
         let mut rows = String::new();
         let mut shared = BTreeMap::<&str, Vec<String>>::new();
         for arg in visible_arguments(command) {
@@ -162,7 +164,7 @@ fn metrics_table() -> Result<String, fmt::Error> {
     for metric in metrics::METRICS {
         let suffix = if metric.is_counter { "_total" } else { "" };
         let name = metric.name;
-        let labels = code(&metric.labels.join("`, `"));
+        let labels = inline_code(&metric.labels.join("`, `"));
         let help = metric.help;
         writeln!(text, "| `{name}{suffix}` | {labels} | {help} |")?;
     }
@@ -198,14 +200,14 @@ fn row(arg: &Arg) -> String {
         .map(|value| value.to_string_lossy())
         .filter(|value| value != "false")
         .collect();
-    let flag = code(&arg.to_string()).replace('|', "\\|");
-    let default = code(&defaults.join(" "));
-    let env = code(&arg.get_env().unwrap_or_default().to_string_lossy());
+    let flag = inline_code(&arg.to_string()).replace('|', "\\|");
+    let default = inline_code(&defaults.join(" "));
+    let env = inline_code(&arg.get_env().unwrap_or_default().to_string_lossy());
     format!("| {flag} | {default} | {env} | {help} |\n")
 }
 
 /// Wraps a table cell in backticks, unless it is empty.
-fn code(cell: &str) -> String {
+fn inline_code(cell: &str) -> String {
     match cell {
         "" => String::new(),
         cell => format!("`{cell}`"),

@@ -58,6 +58,13 @@ pub(crate) struct TopArgs {
     state: StateArgs,
 }
 
+/// The total number of frames that this node had sent at a point in time.
+#[derive(Debug)]
+struct SentSample {
+    time_ms: i64,
+    total: u64,
+}
+
 /// The dashboard state, built from the agent's latest responses.
 #[derive(Debug, Default)]
 struct View {
@@ -66,8 +73,8 @@ struct View {
     /// For each bridge, samples of (time in ms, ARP and NDP frames per second), oldest first.
     rates: BTreeMap<String, Vec<(i64, u64)>>,
     now_ms: i64,
-    /// For each bridge, samples of (time in ms, total frames sent by this node), oldest first.
-    sent: BTreeMap<String, VecDeque<(i64, u64)>>,
+    /// For each bridge, recent samples of the sent frame counter, oldest first.
+    sent: BTreeMap<String, VecDeque<SentSample>>,
     table: TableState,
 }
 
@@ -82,13 +89,13 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
     view.update(&args.state.state_dir).await?;
     let mut terminal = ratatui::init();
     let result = async {
-        let mut due = Instant::now() + POLL_INTERVAL;
+        let mut next_poll = Instant::now() + POLL_INTERVAL;
         loop {
             terminal.draw(|frame| view.draw(frame))?;
             // Blocking is fine here, since nothing else runs in this process.
-            if !event::poll(due.saturating_duration_since(Instant::now()))? {
+            if !event::poll(next_poll.saturating_duration_since(Instant::now()))? {
                 view.update(&args.state.state_dir).await?;
-                due = Instant::now() + POLL_INTERVAL;
+                next_poll = Instant::now() + POLL_INTERVAL;
             } else if let Event::Key(key) = event::read()? {
                 match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
                     (KeyCode::Char('q'), _) | (KeyCode::Char('c'), true) => {
@@ -100,13 +107,13 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
                 }
             }
         }
-    };
-    let result = result.await;
+    }
+    .await;
     ratatui::restore();
     result
 }
 
-fn frames(neighbour: &Neighbor) -> u64 {
+fn frame_count(neighbour: &Neighbor) -> u64 {
     neighbour
         .claims
         .iter()
@@ -119,12 +126,18 @@ fn frames(neighbour: &Neighbor) -> u64 {
 /// only in the last few digits.
 fn widths(longest_address: u16, max_width: u16) -> [Option<u16>; 6] {
     let address = longest_address.max(15);
-    let mut left = max_width.saturating_sub(address);
-    let by_importance = [17, 9, 9, 11, 7].map(|width| {
-        left = left.checked_sub(width + 1)?;
+    let mut remaining = max_width.saturating_sub(address);
+    let mut reserve = |width: u16| {
+        remaining = remaining.checked_sub(width + 1)?;
         Some(width)
-    });
-    let [mac, note, frames, last_seen, routers] = by_importance;
+    };
+
+    // Reserve space in order of importance.
+    let mac = reserve(17);
+    let note = reserve(9);
+    let frames = reserve(9);
+    let last_seen = reserve(11);
+    let routers = reserve(7);
     [Some(address), mac, frames, last_seen, routers, note]
 }
 
@@ -177,7 +190,7 @@ impl View {
         let order = |neighbour: &Neighbor| {
             Reverse((
                 has_incident(neighbour, &self.status.incidents),
-                frames(neighbour),
+                frame_count(neighbour),
             ))
         };
         self.neighbours.sort_by_cached_key(order);
@@ -197,7 +210,10 @@ impl View {
                 .map(|claim| claim.asked + claim.answered + claim.announced)
                 .sum();
             let samples = self.sent.entry(bridge.clone()).or_default();
-            samples.push_back((self.now_ms, total));
+            samples.push_back(SentSample {
+                time_ms: self.now_ms,
+                total,
+            });
             if samples.len() > SAMPLES {
                 samples.pop_front();
             }
@@ -208,13 +224,14 @@ impl View {
     /// than two samples or no frames were counted.
     fn sent_rate(&self, bridge: &str) -> Option<u64> {
         let samples = self.sent.get(bridge)?;
-        let (from, before) = samples.front()?;
-        let (to, total) = samples.back()?;
-        if *total == 0 {
+        let oldest = samples.front()?;
+        let newest = samples.back()?;
+        if newest.total == 0 {
             return None;
         }
-        let ms = to.abs_diff(*from);
-        (total.saturating_sub(*before) * 1_000 + ms / 2).checked_div(ms)
+        let elapsed_ms = newest.time_ms.abs_diff(oldest.time_ms);
+        let sent = newest.total.saturating_sub(oldest.total);
+        (sent * 1_000 + elapsed_ms / 2).checked_div(elapsed_ms)
     }
 
     fn incident_lines(&self, width: usize) -> Vec<String> {
@@ -236,16 +253,16 @@ impl View {
 
     fn draw(&mut self, frame: &mut Frame<'_>) {
         let width = usize::from(frame.area().width);
-        let heading = wrap_text(&self.head(), width);
+        let heading = wrap_text(&self.heading(), width);
         let incidents = self.incident_lines(width.saturating_sub(2));
-        let [head, rates, incidents_area, table_area] = Layout::vertical([
+        let [heading_area, rates, incidents_area, table_area] = Layout::vertical([
             Constraint::Length(height(&heading)),
             Constraint::Length(4),
             Constraint::Length(height(&incidents) + 2),
             Constraint::Min(4),
         ])
         .areas(frame.area());
-        frame.render_widget(paragraph(heading), head);
+        frame.render_widget(paragraph(heading), heading_area);
 
         let bridges = &self.rates;
         let areas = Layout::horizontal(bridges.iter().map(|_| Constraint::Fill(1))).split(rates);
@@ -253,10 +270,10 @@ impl View {
             let points: Vec<u64> = points.iter().map(|(_, frames)| *frames).collect();
             let width = usize::from(area.width.saturating_sub(2));
             let (_, last) = points.split_at(points.len().saturating_sub(width));
-            let now = points.last().copied().unwrap_or_default();
+            let received = points.last().copied().unwrap_or_default();
             let sent = self.sent_rate(bridge).map(|sent| format!(", {sent} sent"));
             let title = format!(
-                "{}: {now} received{}",
+                "{}: {received} received{}",
                 on_one_line(bridge),
                 sent.unwrap_or_default()
             );
@@ -297,7 +314,7 @@ impl View {
         frame.render_stateful_widget(table, table_area, &mut self.table);
     }
 
-    fn head(&self) -> String {
+    fn heading(&self) -> String {
         let status = &self.status;
         let current_activity = super::status::activity(status);
         let lag = status
@@ -328,7 +345,7 @@ impl View {
         [
             format!("{mark}{}", neighbour.address),
             or_dash(claim.map(|claim| claim.mac).or(neighbour.source)),
-            frames(neighbour).to_string(),
+            frame_count(neighbour).to_string(),
             last_seen(claim, self.now_ms),
             neighbour.routers.to_string(),
             note.to_owned(),
@@ -413,7 +430,7 @@ mod tests {
         let mut view = View::default();
         view.status.steering_gate = true;
         assert_eq!(
-            view.head(),
+            view.heading(),
             "neighsteer: idle: there is nothing to steer; q ends"
         );
     }

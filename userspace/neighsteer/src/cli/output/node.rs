@@ -17,7 +17,7 @@ use crate::{
 /// The node's name for JSON output.
 pub(crate) struct NodeName {
     /// The name from a bundle or from `--node-name`.
-    pub(crate) given: Option<String>,
+    pub(crate) explicit: Option<String>,
     state_dir: Option<PathBuf>,
     cached: OnceCell<String>,
 }
@@ -25,7 +25,7 @@ pub(crate) struct NodeName {
 impl NodeName {
     /// Reads `--node-name` and `--state-dir`. Commands that don't accept these flags fall back to
     /// the environment and the configuration file.
-    pub(in crate::cli) fn of(parsed: &Parsed) -> Self {
+    pub(in crate::cli) fn from_args(parsed: &Parsed) -> Self {
         fn value<T: Clone + Send + Sync + 'static>(
             sources: [&ArgMatches; 2],
             id: &str,
@@ -34,9 +34,10 @@ impl NodeName {
                 .iter()
                 .find_map(|matches| matches.try_get_one(id).ok()?.cloned())
         }
-        let mut given = &parsed.matches;
-        while let Some((_, subcommand_matches)) = given.subcommand() {
-            given = subcommand_matches;
+
+        let mut innermost = &parsed.matches;
+        while let Some((_, subcommand_matches)) = innermost.subcommand() {
+            innermost = subcommand_matches;
         }
         let flags = parsed
             .command
@@ -47,9 +48,9 @@ impl NodeName {
         let defaults = clap::Command::new("")
             .args(flags)
             .try_get_matches_from([""]);
-        let all = [given, &defaults.unwrap_or_default()];
+        let all = [innermost, &defaults.unwrap_or_default()];
         Self {
-            given: value(all, "node_name"),
+            explicit: value(all, "node_name"),
             state_dir: value(all, "state_dir"),
             cached: OnceCell::new(),
         }
@@ -59,7 +60,7 @@ impl NodeName {
     /// agent, and falls back to the host name.
     pub(super) fn get(&self) -> &str {
         let query = || self.state_dir.clone().and_then(query_agent);
-        match &self.given {
+        match &self.explicit {
             Some(name) => name,
             None => self
                 .cached
@@ -76,8 +77,10 @@ fn query_agent(state_dir: PathBuf) -> Option<String> {
     // Use a separate thread, since the caller may already be inside a runtime where `block_on` is
     // not allowed.
     let request = thread::Builder::new().spawn(move || {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().build().ok()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .ok()?;
         let status = runtime.block_on(request_as::<Status>(&state_dir, Command::Status));
         Some(status.ok()?.node)
     });
@@ -130,7 +133,7 @@ mod tests {
     #[test]
     fn name_is_added_to_top_level_objects_unless_present() {
         let name = "a \"b\"";
-        for (given, expected) in [
+        for (input, expected) in [
             (json!({}), json!({ "node": name })),
             (json!([]), json!([])),
             (json!({ "node": null }), json!({ "node": null })),
@@ -143,7 +146,7 @@ mod tests {
                 json!([{ "node": name, "x": 1 }, { "node": name, "x": 1 }, "{}", { "node": name }, { "node": "c" }]),
             ),
         ] {
-            for text in [format!("{given}"), format!("{given:#}")] {
+            for text in [format!("{input}"), format!("{input:#}")] {
                 let result = add(text, "node", || Some(name)).unwrap();
                 assert_eq!(serde_json::from_str::<Value>(&result).unwrap(), expected);
             }

@@ -19,16 +19,16 @@ fn needs_escaping(c: char) -> bool {
 fn escape_except_colours(text: &str) -> String {
     let is_parameter = |c: char| c.is_ascii_digit() || c == ';';
     let is_colour = |rest: &str| {
-        let rest = rest.strip_prefix('[');
-        rest.is_some_and(|rest| rest.trim_start_matches(is_parameter).starts_with('m'))
+        rest.strip_prefix('[')
+            .is_some_and(|rest| rest.trim_start_matches(is_parameter).starts_with('m'))
     };
     let mut parts = text.split('\x1b');
-    let mut kept = escape(parts.next().unwrap_or_default(), needs_escaping).into_owned();
+    let mut escaped = escape(parts.next().unwrap_or_default(), needs_escaping).into_owned();
     for part in parts {
-        kept += if is_colour(part) { "\x1b" } else { "\\u001b" };
-        kept += &escape(part, needs_escaping);
+        escaped += if is_colour(part) { "\x1b" } else { "\\u001b" };
+        escaped += &escape(part, needs_escaping);
     }
-    kept
+    escaped
 }
 
 /// A writer that escapes terminal controls other than newlines and tabs as `\uXXXX`. Escaped JSON

@@ -199,12 +199,12 @@ async fn wait_while(condition: impl Fn() -> bool) {
 /// any other error, since startup will report the error or wait for it to clear.
 fn is_locked(config: &Config) -> bool {
     let has_switch = config.connection.host.mode != NodeMode::DpuHost;
-    let switch = if has_switch {
+    let ovs_run_dir = if has_switch {
         Some(&*config.connection.ovs_run_directory)
     } else {
         None
     };
-    let lock = NodeLock::acquire(&config.state_directory, switch);
+    let lock = NodeLock::acquire(&config.state_directory, ovs_run_dir);
     matches!(lock, Err(LockError::Held { .. }))
 }
 
@@ -217,8 +217,11 @@ async fn check(config: &Config) -> anyhow::Result<()> {
     // rejected the running agent's program.
     let running = request_as::<AgentStatus>(&config.state_directory, Command::Status).await;
     let lacks_program = |status: AgentStatus| {
-        let mut interfaces = status.datapath.iter();
-        !status.datapath.is_empty() && interfaces.all(|interface| interface.mode.is_none())
+        !status.datapath.is_empty()
+            && status
+                .datapath
+                .iter()
+                .all(|interface| interface.mode.is_none())
     };
     if running.is_ok_and(lacks_program) {
         return Ok(());

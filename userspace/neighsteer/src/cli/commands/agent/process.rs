@@ -43,7 +43,7 @@ pub(super) async fn run(
     waits_for_lock: bool,
     command: &clap::Command,
 ) -> anyhow::Result<()> {
-    let ended = signals::ended()?;
+    let terminated = signals::termination()?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
     // SIGTERM or SIGINT may arrive after the agent has stopped for a reload.
     let shutting_down = Arc::new(AtomicBool::new(false));
@@ -62,7 +62,8 @@ pub(super) async fn run(
             hangup.recv().await;
             let Err(error) = check_settings(&old_config, command).await else {
                 tracing::info!("restarting with the current settings");
-                return should_restart.set(true);
+                should_restart.set(true);
+                return;
             };
             let error = agent::chain(&*error);
             tracing::error!(%error, "not reloaded; keeping the former settings");
@@ -70,7 +71,7 @@ pub(super) async fn run(
     };
     let stop = async {
         tokio::select! {
-            () = ended => {}
+            () = terminated => {}
             () = reload => {}
             never = log::report_losses() => match never {},
         }
@@ -78,7 +79,7 @@ pub(super) async fn run(
 
     watchdog::start().context("cannot start the watchdog's thread")?;
     let enter_standby = Cell::new(false);
-    let request = Cell::new(None);
+    let lock_request = Cell::new(None);
     let has_successor =
         || enter_standby.get() || (should_restart.get() && !shutting_down.load(Ordering::SeqCst));
     let running = async {
@@ -106,7 +107,7 @@ pub(super) async fn run(
                 if should_restart.get() {
                     match handover.request_for_reload().await {
                         None => enter_standby.set(handover.is_requested()),
-                        file => request.set(file),
+                        file => lock_request.set(file),
                     }
                 }
             };
@@ -117,7 +118,7 @@ pub(super) async fn run(
                 // Another agent grabbed the lock after we saw that it was free, so go back to
                 // waiting.
                 Err(error) if is_held(&error) && !has_stopped.get() => {}
-                ended => return ended,
+                result => return result,
             }
         }
     };
@@ -125,9 +126,9 @@ pub(super) async fn run(
 
     if should_restart.get() || enter_standby.get() {
         // Entering standby also requires an `exec`, so that none of our threads can keep writing.
-        let mut command = this_command();
-        if let Some(request) = request.take() {
-            command.stdin(request);
+        let mut command = current_command_line();
+        if let Some(lock_request) = lock_request.take() {
+            command.stdin(lock_request);
         }
         if enter_standby.get() {
             command.env(STANDBY_VARIABLE, "true");
@@ -146,7 +147,7 @@ fn handled_signals() -> SigSet {
         .collect()
 }
 
-fn this_command() -> Command {
+fn current_command_line() -> Command {
     let mut arguments = std::env::args_os();
     let mut command = Command::new(arguments.next().unwrap_or_default());
     command.args(arguments);

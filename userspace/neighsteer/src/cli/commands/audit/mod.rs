@@ -141,7 +141,7 @@ impl Report {
                 _ => lines.push(finding.to_string()),
             }
         }
-        let first = match fan_out_sizes.iter().max() {
+        let summary = match fan_out_sizes.iter().max() {
             Some(routers) => Some(format!(
                 "not steered: the usual fan-out of OVN-Kubernetes copies ARP and NDP to up to \
                  {routers} gateway routers; `--output json` lists its {}",
@@ -150,7 +150,7 @@ impl Report {
             None if findings.contains(&not_steered) => Some(not_steered.to_string()),
             None => None,
         };
-        first.into_iter().chain(lines).collect()
+        summary.into_iter().chain(lines).collect()
     }
 
     fn json(&self) -> Audit<String, AnyFinding<'_>> {
@@ -168,7 +168,7 @@ impl Report {
 
     /// Returns the findings and whether the resolver's lease is missing. Consecutive audits are
     /// compared on this value to decide when to stop retrying.
-    fn faults(&self) -> (Vec<AnyFinding<'_>>, bool) {
+    fn comparison_key(&self) -> (Vec<AnyFinding<'_>>, bool) {
         (self.findings(), self.lacks_lease())
     }
 }
@@ -190,8 +190,8 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         let previous = std::mem::replace(&mut audits, audit_once(&source, bridge_filter).await?);
         if previous
             .iter()
-            .map(Report::faults)
-            .eq(audits.iter().map(Report::faults))
+            .map(Report::comparison_key)
+            .eq(audits.iter().map(Report::comparison_key))
         {
             break;
         }
@@ -204,10 +204,11 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         }
     }
 
-    let is_expected = has_faults(&audits) && audits.iter().all(has_only_expected_findings) && {
-        let status = source.agent::<AgentStatus>(Command::Status).await;
-        status.is_ok_and(|status| !status.steering_gate)
-    };
+    let is_fan_out_expected =
+        has_faults(&audits) && audits.iter().all(has_only_expected_findings) && {
+            let status = source.agent::<AgentStatus>(Command::Status).await;
+            status.is_ok_and(|status| !status.steering_gate)
+        };
     let is_first_release = has_faults(&audits) && audits.iter().all(lacks_only_inner_steering) && {
         let status = source.agent::<serde_json::Value>(Command::Status).await;
         status.is_ok_and(|status| {
@@ -225,14 +226,14 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
             writeln!(output)?;
             writeln!(output, "{FIRST_RELEASE_NOTE}")?;
         }
-        if is_expected {
+        if is_fan_out_expected {
             writeln!(output)?;
             writeln!(output, "{OBSERVING_NOTE}")?;
         }
         Ok(())
     })?;
     Ok(Finding::if_any(
-        has_faults(&audits) && !is_expected && !is_first_release,
+        has_faults(&audits) && !is_fan_out_expected && !is_first_release,
     ))
 }
 
@@ -336,6 +337,7 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
             }
         }
 
+        // Check the port flags, and trace probe frames through the bridge.
         let no_flood = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
         let mut subject = subject_of(source, group, model.rows()).await;
         subject.setup = meters.of(group);

@@ -177,7 +177,7 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
             // Delete the service flows (priority 110), leaving our matching flows orphaned.
             observed
                 .flows
-                .retain(|installed| installed.flow.priority != 110);
+                .retain(|installed| installed.flow.priority != BYPASS_PRIORITY);
             let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
             let stray = findings
                 .iter()

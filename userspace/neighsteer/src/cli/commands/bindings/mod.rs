@@ -41,6 +41,24 @@ use crate::{
 pub(super) const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Identifies a follower's row that differs from the source, so it can be tracked across polls.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct DifferingRow {
+    port: String,
+    ip: IpAddr,
+    state: RowState,
+}
+
+impl DifferingRow {
+    fn new(follower: &FollowerBindings, difference: &Difference) -> Self {
+        Self {
+            port: follower.port.clone(),
+            ip: difference.ip,
+            state: difference.state,
+        }
+    }
+}
+
 /// Compares follower rows against the source, and returns [`Finding::Found`] if a row stays
 /// missing, stale or wrong for 4 s. When mirroring is off, only a wrong MAC is a fault.
 pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
@@ -52,7 +70,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     let bridge = args.bridge.as_deref();
     let node_addresses = &*args.node_address;
 
-    let mut reports = read(&source, bridge, node_addresses).await?;
+    let mut reports = read_reports(&source, bridge, node_addresses).await?;
     let is_unmirrored = is_unmirrored(&source, &reports).await;
     let mut persistent_faults = faults(&reports, is_unmirrored);
     let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
@@ -62,7 +80,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         } else if !source.advance() {
             break;
         }
-        reports = read(&source, bridge, node_addresses).await?;
+        reports = read_reports(&source, bridge, node_addresses).await?;
         persistent_faults = &persistent_faults & &differences(&reports);
     }
 
@@ -74,7 +92,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         if let Some(fault) = &controller {
             writeln!(output, "the routers may not use these rows: {fault}")?;
         }
-        for ip in shared.iter().map(|(_, ip, _)| ip).collect::<BTreeSet<_>>() {
+        for ip in shared.iter().map(|row| row.ip).collect::<BTreeSet<_>>() {
             writeln!(
                 output,
                 "several MACs answer for {ip}: a row with any of them is no fault"
@@ -102,15 +120,15 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
 /// rows. When mirroring is off, only wrong MACs are considered. Returns `false` if the rows cannot
 /// be read.
 pub(super) async fn has_differences(source: &Source) -> bool {
-    let reports = read(source, None, &[]).await.unwrap_or_default();
+    let reports = read_reports(source, None, &[]).await.unwrap_or_default();
     !faults(&reports, is_unmirrored(source, &reports).await).is_empty()
 }
 
-fn faults(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<(String, IpAddr, RowState)> {
+fn faults(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<DifferingRow> {
     let mut faults = differences(reports);
     // Without a mirror each router resolves only what it needs, so missing and stale rows are
     // normal.
-    faults.retain(|(.., state)| !is_unmirrored || *state == RowState::Wrong);
+    faults.retain(|row| !is_unmirrored || row.state == RowState::Wrong);
     faults
 }
 
@@ -121,7 +139,7 @@ async fn shared_rows(
     source: &Source,
     reports: &[BindingsReport],
     is_unmirrored: bool,
-) -> BTreeSet<(String, IpAddr, RowState)> {
+) -> BTreeSet<DifferingRow> {
     let mut shared = BTreeSet::new();
     if reports.iter().all(|report| report.total.wrong == 0) {
         return shared;
@@ -147,14 +165,14 @@ async fn shared_rows(
         };
         for follower in &report.followers {
             let rows = follower.differences.iter().filter(is_shared);
-            shared.extend(rows.map(|row| (follower.port.clone(), row.ip, row.state)));
+            shared.extend(rows.map(|row| DifferingRow::new(follower, row)));
         }
     }
     shared
 }
 
-/// Returns `(port, neighbour address, state)` for every follower row that differs from the source.
-fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState)> {
+/// Returns every follower row that differs from the source.
+fn differences(reports: &[BindingsReport]) -> BTreeSet<DifferingRow> {
     reports
         .iter()
         .flat_map(|report| &report.followers)
@@ -162,7 +180,7 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState
             follower
                 .differences
                 .iter()
-                .map(|row| (follower.port.clone(), row.ip, row.state))
+                .map(|row| DifferingRow::new(follower, row))
         })
         .collect()
 }
@@ -183,14 +201,14 @@ async fn is_unmirrored(source: &Source, reports: &[BindingsReport]) -> bool {
     true
 }
 
-async fn read(
+async fn read_reports(
     source: &Source,
     bridge: Option<&str>,
     node_addresses: &[IpAddr],
 ) -> anyhow::Result<Vec<BindingsReport>> {
     let model = source.model().await?;
     let groups = chosen(model.topology(), bridge)?;
-    let agent = NotMirrored::of(
+    let exclusions = NotMirrored::new(
         source.agent(Command::Nodes).await.unwrap_or_default(),
         source.agent(Command::Status).await.unwrap_or_default(),
     );
@@ -200,7 +218,7 @@ async fn read(
         .topology()
         .groups
         .iter()
-        .map(|group| (&*group.bridge, agent.members(group, node_addresses)))
+        .map(|group| (&*group.bridge, exclusions.members(group, node_addresses)))
         .collect();
     let rows = source.binding_rows(&model, members.values()).await?;
     let rows: Vec<&BindingRow> = rows.iter().collect();
@@ -220,11 +238,11 @@ async fn read(
             members,
             &rows,
             &others,
-            &agent.settings(bridge),
+            &exclusions.settings(bridge),
             now,
         );
-        report.left_out = agent.waiting(bridge);
-        if agent.shared.contains(bridge) {
+        report.left_out = exclusions.neighbours_over_limit(bridge);
+        if exclusions.shared.contains(bridge) {
             let by_neighbour = report.bindings.iter_mut().map(|row| &mut row.followers);
             let by_follower = report.followers.iter_mut().map(|router| &mut router.rows);
             for tally in by_neighbour.chain(by_follower).chain([&mut report.total]) {

@@ -40,14 +40,14 @@ impl NotMirrored {
         let log = |error: &ControlError| tracing::debug!(%error, "cannot query the agent for what it mirrors");
         let nodes = request_as(&state.state_dir, Command::Nodes).await;
         let status = request_as::<AgentStatus>(&state.state_dir, Command::Status).await;
-        Self::of(
+        Self::new(
             nodes.inspect_err(log).unwrap_or_default(),
             status.inspect_err(log).unwrap_or_default(),
         )
     }
 
     /// Builds the value from the agent's answers to `Nodes` and `Status`.
-    pub(super) fn of(nodes: BTreeMap<Arc<str>, NodeIps>, status: AgentStatus) -> Self {
+    pub(super) fn new(nodes: BTreeMap<Arc<str>, NodeIps>, status: AgentStatus) -> Self {
         let active = status
             .shared_lookup
             .into_iter()
@@ -87,7 +87,7 @@ impl NotMirrored {
     }
 
     /// Returns how many neighbours on `bridge` exceed the mirror's limit and are not mirrored.
-    pub(super) fn waiting(&self, bridge: &str) -> u64 {
+    pub(super) fn neighbours_over_limit(&self, bridge: &str) -> u64 {
         self.mirrors
             .get(bridge)
             .map_or(0, |mirror| mirror.left_out as u64)

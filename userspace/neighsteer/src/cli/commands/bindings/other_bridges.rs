@@ -12,11 +12,19 @@ use crate::{
 /// when the mirror writes them.
 const WRITTEN_WITHIN_MS: i64 = 5_000;
 
+/// A binding held by the source router on `bridge`.
+#[derive(Clone, Debug)]
+struct SourceRow<'a> {
+    bridge: &'a str,
+    mac: Mac,
+    timestamp: i64,
+}
+
 /// Source router bindings from every bridge except the one being examined.
 #[derive(Clone, Debug, Default)]
 pub struct OtherSources<'a> {
-    /// Maps each neighbour to a `(bridge, MAC, timestamp)` entry per source row.
-    bindings: BTreeMap<IpAddr, Vec<(&'a str, Mac, i64)>>,
+    /// The sources' rows, keyed by neighbour address.
+    bindings: BTreeMap<IpAddr, Vec<SourceRow<'a>>>,
     /// Whether the source on the examined bridge is the default network's router, which is never a
     /// follower.
     is_default_router: bool,
@@ -32,7 +40,11 @@ impl<'a> OtherSources<'a> {
             let source = sources.iter().find(|(_, source)| row.belongs_to(source));
             if let Some(((bridge, _), mac)) = source.zip(row.mac) {
                 let bindings = result.bindings.entry(row.ip).or_default();
-                bindings.push((bridge, mac, row.timestamp));
+                bindings.push(SourceRow {
+                    bridge,
+                    mac,
+                    timestamp: row.timestamp,
+                });
             }
         }
         result
@@ -49,8 +61,8 @@ impl<'a> OtherSources<'a> {
     /// Returns the other bridge that a follower's `row` was learned on, if any. The source on that
     /// bridge must have a row with the same address and MAC that is no more than 5 s older than
     /// `row`.
-    pub(super) fn learned(&self, row: &BindingRow) -> Option<&'a str> {
-        self.newest(row, |delay_ms| delay_ms <= WRITTEN_WITHIN_MS)
+    pub(super) fn learned_on(&self, row: &BindingRow) -> Option<&'a str> {
+        self.newest_matching_bridge(row, |delay_ms| delay_ms <= WRITTEN_WITHIN_MS)
     }
 
     /// Returns the other bridge that a source's `row` was copied from, if any. `row` is considered
@@ -58,25 +70,30 @@ impl<'a> OtherSources<'a> {
     /// s older (the original has since been refreshed).
     ///
     /// Always `None` for the default network's router.
-    pub(super) fn copied(&self, row: &BindingRow) -> Option<&'a str> {
+    pub(super) fn copied_from(&self, row: &BindingRow) -> Option<&'a str> {
         if self.is_default_router {
             return None;
         }
         let is_copy =
             |delay_ms| delay_ms < -WRITTEN_WITHIN_MS || (0..=WRITTEN_WITHIN_MS).contains(&delay_ms);
-        self.newest(row, is_copy)
+        self.newest_matching_bridge(row, is_copy)
     }
 
     /// Returns the bridge with the newest source row that has the same address and MAC as `row`.
     /// Candidates are filtered by `accepts_delay`, which is passed how much newer `row` is, in ms.
-    fn newest(&self, row: &BindingRow, accepts_delay: impl Fn(i64) -> bool) -> Option<&'a str> {
+    fn newest_matching_bridge(
+        &self,
+        row: &BindingRow,
+        accepts_delay: impl Fn(i64) -> bool,
+    ) -> Option<&'a str> {
         self.bindings
             .get(&row.ip)?
             .iter()
-            .filter(|(_, mac, timestamp)| {
-                row.mac == Some(*mac) && accepts_delay(row.timestamp.saturating_sub(*timestamp))
+            .filter(|source| {
+                row.mac == Some(source.mac)
+                    && accepts_delay(row.timestamp.saturating_sub(source.timestamp))
             })
-            .max_by_key(|(_, _, timestamp)| timestamp)
-            .map(|(bridge, ..)| *bridge)
+            .max_by_key(|source| source.timestamp)
+            .map(|source| source.bridge)
     }
 }

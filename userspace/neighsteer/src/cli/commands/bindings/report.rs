@@ -36,7 +36,7 @@ pub(super) struct Tally {
 
 impl Tally {
     pub(super) fn count(&mut self, state: RowState) {
-        *match state {
+        let counter = match state {
             RowState::Right => &mut self.right,
             RowState::Stale => &mut self.stale,
             RowState::Missing => &mut self.missing,
@@ -44,7 +44,8 @@ impl Tally {
             RowState::Unasked => &mut self.unasked,
             RowState::Wrong => &mut self.wrong,
             RowState::OtherDatapath => &mut self.other_datapath,
-        } += 1;
+        };
+        *counter += 1;
     }
 
     /// Reclassifies intentionally absent rows as served by the shared lookup.
@@ -176,11 +177,13 @@ pub fn report(
 
     for row in rows {
         if let Some(follower) = followers.get_mut(&*row.port) {
-            let own = bindings.get(&row.ip);
-            follower.own += usize::from(own.is_none());
-            if own.is_none_or(|binding| binding.learned_on.is_some())
+            let source_binding = bindings.get(&row.ip);
+            if source_binding.is_none() {
+                follower.own += 1;
+            }
+            if source_binding.is_none_or(|binding| binding.learned_on.is_some())
                 && !members.node_ips.contains(&row.ip)
-                && let Some(bridge) = others.learned(row)
+                && let Some(bridge) = others.learned_on(row)
             {
                 follower.learned_elsewhere.push(Elsewhere {
                     ip: row.ip,
@@ -247,7 +250,7 @@ fn source_bindings(
         learned_on: if members.node_ips.contains(&row.ip) {
             None
         } else {
-            others.copied(row).map(str::to_owned)
+            others.copied_from(row).map(str::to_owned)
         },
         followers: Tally::default(),
     });

@@ -13,19 +13,19 @@ const MAX_LISTED: usize = 3;
 
 pub(super) fn print(
     reports: &[BindingsReport],
-    all: bool,
+    list_all: bool,
     output: &mut Output<'_>,
 ) -> io::Result<()> {
     for (position, report) in reports.iter().enumerate() {
         if position > 0 {
             writeln!(output)?;
         }
-        print_one(report, all, output)?;
+        print_one(report, list_all, output)?;
     }
     Ok(())
 }
 
-fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io::Result<()> {
+fn print_one(report: &BindingsReport, list_all: bool, output: &mut Output<'_>) -> io::Result<()> {
     let bridge = &report.bridge;
     let Some(source) = &report.source else {
         return writeln!(
@@ -43,7 +43,7 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
         "bridge {bridge}: bindings of {source}: {}, followers: {}, their rows: {}{elsewhere}",
         report.bindings.len(),
         report.followers.len(),
-        sum(report.total),
+        format_tally(report.total),
     )?;
     if report.left_out > 0 {
         let left_out = report.left_out;
@@ -56,13 +56,13 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
     if !report.bindings.is_empty() {
         writeln!(output)?;
         let rows = report.bindings.iter().map(|binding| {
-            let [right, shared, stale, missing, wrong] = counts(binding.followers);
+            let [right, shared, stale, missing, wrong] = count_cells(binding.followers);
             let mac = binding
                 .mac
                 .map(|mac| mac.to_string())
                 .unwrap_or_else(|| "unreadable".to_owned());
             let ip = binding.ip.to_string();
-            let age = age(binding.age_ms);
+            let age = format_age(binding.age_ms);
             let note = note(binding);
             [ip, mac, age, right, shared, stale, missing, wrong, note]
         });
@@ -70,13 +70,13 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
         output.table(header, rows, 2..8)?;
     }
     let should_list = |follower: &&FollowerBindings| {
-        all || !follower.rows.is_settled() || !follower.learned_elsewhere.is_empty()
+        list_all || !follower.rows.is_settled() || !follower.learned_elsewhere.is_empty()
     };
     let mut followers = report.followers.iter().filter(should_list).peekable();
     if followers.peek().is_some() {
         writeln!(output)?;
         let rows = followers.map(|follower| {
-            let [right, shared, stale, missing, wrong] = counts(follower.rows);
+            let [right, shared, stale, missing, wrong] = count_cells(follower.rows);
             let port = follower.port.clone();
             let own = follower.own.to_string();
             let details = describe_differences(follower);
@@ -88,13 +88,13 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
     Ok(())
 }
 
-fn counts(tally: Tally) -> [String; 5] {
+fn count_cells(tally: Tally) -> [String; 5] {
     let wrong = tally.wrong + tally.other_datapath;
     [tally.right, tally.shared, tally.stale, tally.missing, wrong].map(|count| count.to_string())
 }
 
 /// Formats the counts as `3 right, 1 missing`. Zero counts other than `right` are omitted.
-pub(super) fn sum(tally: Tally) -> String {
+pub(super) fn format_tally(tally: Tally) -> String {
     let mut text = format!("{} right", tally.right);
     for (count, kind) in [
         (tally.shared, "by the shared lookup"),
@@ -166,13 +166,13 @@ fn describe_row(difference: &Difference) -> String {
     match (difference.state, difference.mac) {
         (RowState::Wrong, Some(mac)) => format!("{ip} is {mac}"),
         (RowState::Wrong, None) => format!("{ip} is unreadable"),
-        (RowState::Stale, _) => format!("{ip} ({})", age(difference.age_ms)),
+        (RowState::Stale, _) => format!("{ip} ({})", format_age(difference.age_ms)),
         _ => ip.to_string(),
     }
 }
 
 /// Formats a row's age in seconds: `-` without a timestamp, `future` if the age is negative.
-fn age(age_ms: Option<i64>) -> String {
+fn format_age(age_ms: Option<i64>) -> String {
     match age_ms {
         None => "-".to_owned(),
         Some(ms) if ms < 0 => "future".to_owned(),

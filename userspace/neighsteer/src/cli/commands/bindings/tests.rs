@@ -261,12 +261,15 @@ fn default_router_rows_are_never_copies() {
     let rows: Vec<&BindingRow> = rows.iter().collect();
     let other = member(OTHER, 8);
     let others = || OtherSources::of(&[("breth1", &other)], &rows);
-    assert_eq!(others().copied(rows[0]), Some("breth1"));
+    assert_eq!(others().copied_from(rows[0]), Some("breth1"));
     assert_eq!(
-        others().for_the_default_router(false).copied(rows[0]),
+        others().for_the_default_router(false).copied_from(rows[0]),
         Some("breth1")
     );
-    assert_eq!(others().for_the_default_router(true).copied(rows[0]), None);
+    assert_eq!(
+        others().for_the_default_router(true).copied_from(rows[0]),
+        None
+    );
 }
 
 #[test]

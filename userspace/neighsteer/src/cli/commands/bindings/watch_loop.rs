@@ -39,7 +39,7 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Prints changes until SIGTERM or SIGINT, or until standard output is closed.
 pub(super) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     tokio::select! {
-        () = signals::ended_or_stdout_closed()? => Ok(Finding::Clean),
+        () = signals::termination_or_stdout_closed()? => Ok(Finding::Clean),
         error = watch(args, output) => error,
     }
 }
@@ -58,13 +58,13 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
         host: HostSide::of(&connection.host),
         watch: Watch::new(Settings::default()),
         clock: Clock::start(),
-        agent: NotMirrored::query(&args.state).await,
+        exclusions: NotMirrored::query(&args.state).await,
         groups: BTreeMap::new(),
         covered: CoveredPorts::of(MAC_BINDING),
         print_at: None,
         disconnected: BTreeSet::new(),
     };
-    watcher.watch.shared.clone_from(&watcher.agent.shared);
+    watcher.watch.shared.clone_from(&watcher.exclusions.shared);
     for batch in &batches {
         watcher.model.apply(&batch.changes);
     }
@@ -89,7 +89,7 @@ struct Watcher<'a> {
     clock: Clock,
     /// The node IPs and followers that the running agent left out of mirroring when this command
     /// started.
-    agent: NotMirrored,
+    exclusions: NotMirrored,
     /// The routers of each selected bridge. Copied to `self.watch` once their `MAC_Binding` rows
     /// have arrived.
     groups: BTreeMap<Arc<str>, GroupMembers>,
@@ -109,7 +109,7 @@ impl Watcher<'_> {
             () = sleep_until(self.print_at.unwrap_or_else(Instant::now)), if self.print_at.is_some() => self.print(output)?,
             event = self.databases.next() => {
                 let (database, event) = event?;
-                self.event(database, event).await?;
+                self.handle_event(database, event).await?;
             }
         }
         // Wait for all rows, which may be spread over several updates after the monitor conditions
@@ -120,7 +120,7 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    async fn event(&mut self, database: Database, event: Event) -> anyhow::Result<()> {
+    async fn handle_event(&mut self, database: Database, event: Event) -> anyhow::Result<()> {
         let name = database.name();
         let is_live = matches!(event, Event::Changes(_));
         let batch = match event {
@@ -170,17 +170,23 @@ impl Watcher<'_> {
     /// Rebuilds `groups` from the topology, and sets the OVSDB monitor's condition to those
     /// routers' `MAC_Binding` rows.
     fn regroup(&mut self) -> anyhow::Result<()> {
-        let groups = self.model.topology().groups.iter();
-        let wanted = |bridge: &str| self.args.bridge.as_ref().is_none_or(|name| name == bridge);
-        self.groups = groups
-            .filter(|group| wanted(&group.bridge))
+        let is_selected =
+            |bridge: &str| self.args.bridge.as_ref().is_none_or(|name| name == bridge);
+        self.groups = self
+            .model
+            .topology()
+            .groups
+            .iter()
+            .filter(|group| is_selected(&group.bridge))
             .map(|group| {
-                let members = self.agent.members(group, &self.args.node_address);
+                let members = self.exclusions.members(group, &self.args.node_address);
                 (Arc::clone(&group.bridge), members)
             })
             .collect();
-        let members = self.groups.values();
-        let ports = members
+
+        let ports = self
+            .groups
+            .values()
             .flat_map(|members| members.source.iter().chain(&members.followers))
             .map(|member| Arc::clone(&member.port));
         let southbound = &self.databases.southbound.client;

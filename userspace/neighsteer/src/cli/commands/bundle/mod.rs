@@ -94,8 +94,8 @@ pub(crate) async fn run(
         return Ok(Finding::Clean);
     }
 
-    let default = || format!("{}.tar.gz", bundle.folder()).into();
-    let path = args.file.clone().unwrap_or_else(default);
+    let default_path = || format!("{}.tar.gz", bundle.folder()).into();
+    let path = args.file.clone().unwrap_or_else(default_path);
     write_new(&path, &archive)?;
     let report = serde_json::json!({
         "node": manifest.node,
@@ -104,7 +104,7 @@ pub(crate) async fn run(
         "missing": manifest.missing,
     });
     output.report(&report, |output| {
-        let kib = archive.len().div_ceil(1 << 10);
+        let kib = archive.len().div_ceil(1024);
         writeln!(output, "wrote {} ({kib} KiB)", path.display())
     })?;
     Ok(Finding::Clean)
@@ -117,8 +117,7 @@ fn write_new(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
         let path = path.display();
         anyhow!("cannot write {path}: {error}; name a new file, or `-` for standard output")
     };
-    let mut options = OpenOptions::new();
-    options
+    OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(0o600)

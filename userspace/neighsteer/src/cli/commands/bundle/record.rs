@@ -49,10 +49,10 @@ pub(super) async fn node(
     parsed: &Parsed,
 ) -> anyhow::Result<Bundle> {
     let mut bundle = Bundle::new(String::new(), Clock::start().now().wall_ms);
-    agent(&mut bundle, state_dir).await;
+    record_agent(&mut bundle, state_dir).await;
     let status = bundle.answer::<Value>(Command::Status);
     let status_field = |field| Some(status.as_ref().ok()?.get(field)?.as_str()?.to_owned());
-    let name = status_field("node").or_else(|| NodeName::of(parsed).given);
+    let name = status_field("node").or_else(|| NodeName::from_args(parsed).explicit);
     bundle.manifest.node = name.unwrap_or_else(host_name);
 
     let settings = config::settings(parsed).and_then(|settings| Ok(parts::json(&settings)?));
@@ -69,7 +69,7 @@ pub(super) async fn node(
     if let (Some(ovs), Some(agent)) = (ovs, missing.get(parts::STATUS)) {
         bail!("there is nothing to record: {agent}; {ovs}");
     }
-    let host = parts::json(&host(connection, &model));
+    let host = parts::json(&describe_host(connection, &model));
     add(&mut bundle, parts::HOST, host.map_err(reason));
 
     let northd = northd_version(model.rows());
@@ -90,7 +90,7 @@ pub(super) async fn node(
     Ok(rows::record_later(bundle, connection, &model).await)
 }
 
-async fn agent(bundle: &mut Bundle, state_dir: &Path) {
+async fn record_agent(bundle: &mut Bundle, state_dir: &Path) {
     let mut fatal_error = None;
     for (command, name) in parts::ANSWERS {
         let answer = match fatal_error.clone() {
@@ -107,7 +107,7 @@ async fn agent(bundle: &mut Bundle, state_dir: &Path) {
         if matches!(command, Command::Events(_)) {
             let frames = answer
                 .clone()
-                .and_then(|events| pcapng(events).map_err(reason));
+                .and_then(|events| encode_pcapng(events).map_err(reason));
             add(bundle, parts::FRAMES, frames);
         }
         let content = answer.and_then(|answer| match answer {
@@ -118,7 +118,7 @@ async fn agent(bundle: &mut Bundle, state_dir: &Path) {
     }
 }
 
-fn pcapng(events: Value) -> io::Result<Vec<u8>> {
+fn encode_pcapng(events: Value) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut file = Pcapng::new(&mut bytes)?;
     for event in serde_json::from_value::<Vec<LoggedEvent>>(events)? {
@@ -127,7 +127,7 @@ fn pcapng(events: Value) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn host(connection: &Connection, model: &Model) -> Host {
+fn describe_host(connection: &Connection, model: &Model) -> Host {
     let configured = &connection.host.representors;
     let per_bridge = configured
         .bridges()

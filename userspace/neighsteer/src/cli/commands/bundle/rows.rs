@@ -32,13 +32,22 @@ const MAX_BINDINGS_BYTES: usize = 24 << 20;
 const ROWS_PER_REQUEST: usize = 20_000;
 
 /// A table of MAC bindings: its database, its name and its recorded columns.
-type BindingTable = (Database, &'static str, &'static [&'static str]);
-const LEARNT: BindingTable = (Database::Southbound, MAC_BINDING, &MAC_BINDING_COLUMNS);
-const STATIC: BindingTable = (
-    Database::Northbound,
-    STATIC_MAC_BINDING,
-    &STATIC_MAC_BINDING_COLUMNS,
-);
+struct BindingTable {
+    database: Database,
+    name: &'static str,
+    columns: &'static [&'static str],
+}
+
+const LEARNT: BindingTable = BindingTable {
+    database: Database::Southbound,
+    name: MAC_BINDING,
+    columns: &MAC_BINDING_COLUMNS,
+};
+const STATIC: BindingTable = BindingTable {
+    database: Database::Northbound,
+    name: STATIC_MAC_BINDING,
+    columns: &STATIC_MAC_BINDING_COLUMNS,
+};
 
 /// Adds rows from all three databases to the bundle, and returns a model built from the ones that
 /// responded.
@@ -87,16 +96,16 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
         northbound.clone()?;
         let left_out = &mut bundle.manifest.static_bindings_left_out;
         read_router_rows(connection, &model, STATIC, left_out).await
-    };
-    let statics = statics.await;
+    }
+    .await;
     add(bundle, parts::STATIC_BINDINGS, statics);
 
     let learnt = async {
         northbound.and(read_result(bundle, Database::Southbound))?;
         let left_out = &mut bundle.manifest.bindings_left_out;
         read_router_rows(connection, &model, LEARNT, left_out).await
-    };
-    let learnt = learnt.await;
+    }
+    .await;
     add(bundle, parts::BINDINGS, learnt);
     model
 }
@@ -121,23 +130,28 @@ pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model:
 async fn read_router_rows(
     connection: &Connection,
     model: &Model,
-    (database, table, columns): BindingTable,
+    table: BindingTable,
     left_out: &mut BTreeSet<Arc<str>>,
 ) -> Content {
     let groups = model.topology().groups.iter();
     let followers = groups.clone().flat_map(|group| &group.followers);
     let routers = groups.map(|group| &group.source).chain(followers);
     let ports: Vec<_> = routers.map(|router| &router.external_port).collect();
+
     let mut bytes = Vec::new();
     let mut rest = &*ports;
     let mut batch_size = 2;
     while let Some((batch, later)) = rest.split_at_checked(batch_size.min(rest.len()))
         && !batch.is_empty()
     {
-        let request =
-            live::request_for_ports(table, columns.iter().copied(), batch.iter().copied());
-        let changes = live::fetch(connection, model, database, request).await;
-        let changes = changes.map_err(reason)?;
+        let request = live::request_for_ports(
+            table.name,
+            table.columns.iter().copied(),
+            batch.iter().copied(),
+        );
+        let changes = live::fetch(connection, model, table.database, request)
+            .await
+            .map_err(reason)?;
         let rows = parts::encode_rows(&changes).map_err(reason)?;
         if bytes.len() + rows.len() > MAX_BINDINGS_BYTES {
             left_out.extend(rest.iter().copied().cloned());

@@ -40,16 +40,18 @@ const MAX_TRACING_TIME: Duration = Duration::from_secs(10);
 const MAX_TRACES_BYTES: usize = 24 << 20;
 
 /// The ovs-vswitchd control connection, or the error that made it unusable.
-struct Control(Result<UnixCtlSession, String>);
+struct Control {
+    session: Result<UnixCtlSession, String>,
+}
 
 impl Control {
     async fn call(&mut self, command: &str, arguments: &[&str]) -> Result<String, String> {
-        let session = self.0.as_mut().map_err(|reason| reason.clone())?;
+        let session = self.session.as_mut().map_err(|reason| reason.clone())?;
         session.call(command, arguments).await.map_err(|error| {
             let is_usable = matches!(error, UnixCtlError::Command { .. });
             let reason = reason(error);
             if !is_usable {
-                self.0 = Err(reason.clone());
+                self.session = Err(reason.clone());
             }
             reason
         })
@@ -62,7 +64,9 @@ pub(super) async fn record(
     model: &Model,
     addresses: &[IpAddr],
 ) {
-    let mut control = Control(live::control(connection).await.map_err(reason));
+    let mut control = Control {
+        session: live::control(connection).await.map_err(reason),
+    };
     let version = control.call("version", &[]).await.unwrap_or_default();
     if let Some(version) = version
         .lines()
@@ -84,7 +88,7 @@ pub(super) async fn record(
     for bridge in bridges.filter(|name| **name != integration) {
         let fdb = control.call("fdb/show", &[bridge]).await;
         add(bundle, &parts::fdb(bridge), fdb.map(String::into_bytes));
-        let flows = match &control.0 {
+        let flows = match &control.session {
             Ok(_) => switch.dump_flows(bridge, None).await.map_err(reason),
             Err(reason) => Err(reason.clone()),
         };
@@ -98,14 +102,14 @@ pub(super) async fn record(
         add(bundle, &parts::ports(bridge), ports);
     }
 
-    let lookup = match &control.0 {
+    let lookup = match &control.session {
         Ok(_) => installed::dump(&switch, &integration).await.map_err(reason),
         Err(reason) => Err(reason.clone()),
     };
     let lookup = lookup.map(|flows| parts::encode_flows(&flows));
     add(bundle, parts::SHARED_LOOKUP, lookup);
 
-    if let Err(reason) = &control.0 {
+    if let Err(reason) = &control.session {
         return add(bundle, parts::TRACES, Err(reason.clone()));
     }
     let mut recorder = Recorder {

@@ -26,7 +26,7 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    pub(crate) fn of(frame: &[u8]) -> Self {
+    pub(crate) fn from_frame(frame: &[u8]) -> Self {
         let frame = Bytes::from(frame);
         let message = Recognised::in_frame(&frame);
         let sender = message.sender(&frame);

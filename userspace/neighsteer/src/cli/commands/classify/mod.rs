@@ -102,7 +102,7 @@ fn print_all(
 ) -> anyhow::Result<(u64, Option<String>)> {
     let mut index = 0;
     let mut unreadable = 0;
-    let mut first = None;
+    let mut first_failure = None;
     let mut capture = Capture::new(input)?;
     loop {
         let frame = match capture.next_frame() {
@@ -111,7 +111,9 @@ fn print_all(
             Err(CaptureError::Frame(problem)) => {
                 index += 1;
                 unreadable += 1;
-                first.get_or_insert((index, problem));
+                if first_failure.is_none() {
+                    first_failure = Some((index, problem));
+                }
                 continue;
             }
             Err(error) if index == 0 => return Err(error.into()),
@@ -129,7 +131,7 @@ fn print_all(
             time: frame.time.map(|time| format!("{time:.6}")),
             source: frame.source,
             destination: frame.destination,
-            addresses: Addresses::of(&frame.bytes),
+            addresses: Addresses::from_frame(&frame.bytes),
         };
         // Omit the node name, since the capture could have been taken anywhere.
         output
@@ -138,12 +140,13 @@ fn print_all(
             })
             .context("cannot write the verdicts")?;
     }
-    let unreadable = first.map(|(first, problem)| {
+
+    let error_message = first_failure.map(|(first, problem)| {
         format!(
             "{unreadable} of {index} frames cannot be read, the first of them frame {first}: {problem}"
         )
     });
-    Ok((index, unreadable))
+    Ok((index, error_message))
 }
 
 /// Classifies a frame, suppressing notes that are only artefacts of truncation or a cooked header.

@@ -32,6 +32,9 @@ ffffffffffff 0242ac120063 0806 0001080006040001 0242ac120063 ac120063 0000000000
 0242ac120003 0242ac120063 0800 4500
 ";
 
+const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
+const PCAP_MAGIC: u32 = 0xa1b2_c3d4;
+
 type PrintResult = anyhow::Result<(u64, Option<String>)>;
 
 /// Classifies without a policy.
@@ -103,8 +106,8 @@ fn good_frames_before_and_behind_a_bad_line_are_printed() {
 
 #[test]
 fn truncated_pcap_prints_frames_then_reports_offset() {
-    let frame = [[0xff; 12].as_slice(), &[8, 6]].concat();
-    let file = pcap(LITTLE, 0xa1b2_c3d4, 1, &[&frame, &frame]);
+    let frame = [[0xff; 12].as_slice(), &ETHERTYPE_ARP].concat();
+    let file = pcap(LITTLE, PCAP_MAGIC, 1, &[&frame, &frame]);
     let (output, result) = run_on(&[BRIDGE], Format::Text, &file[..file.len() - 5]);
     assert_eq!(output.lines().count(), 1, "{output}");
     let error = result.unwrap_err();
@@ -117,7 +120,7 @@ fn truncated_pcap_prints_frames_then_reports_offset() {
 
 #[test]
 fn a_frame_that_the_capture_cut_says_so() {
-    let frame = [[0xff; 12].as_slice(), &[8, 6]].concat();
+    let frame = [[0xff; 12].as_slice(), &ETHERTYPE_ARP].concat();
     let file = [
         section(LITTLE),
         interface(LITTLE, 1, 14),
@@ -130,15 +133,17 @@ fn a_frame_that_the_capture_cut_says_so() {
 }
 
 /// A writer that fails with `BrokenPipe` after accepting the given number of bytes.
-struct ClosingPipe(usize);
+struct ClosingPipe {
+    capacity: usize,
+}
 
 impl Write for ClosingPipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0 == 0 {
+        if self.capacity == 0 {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        let written = bytes.len().min(self.0);
-        self.0 -= written;
+        let written = bytes.len().min(self.capacity);
+        self.capacity -= written;
         Ok(written)
     }
 
@@ -152,7 +157,7 @@ fn broken_pipe_is_detected_and_stops_output() {
     for json in [false, true] {
         for capacity in [0, 10, 100, 20_000] {
             let text = FRAMES.repeat(1_000);
-            let mut output = Terminal::new(ClosingPipe(capacity));
+            let mut output = Terminal::new(ClosingPipe { capacity });
             print_to(&mut output, json, text.as_bytes()).unwrap_err();
             assert!(output.reader_left(), "{capacity}");
         }

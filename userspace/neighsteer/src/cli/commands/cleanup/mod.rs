@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use neighsteer_ovn::constants::SYSTEM_ID_KEY;
 
 pub use self::args::CleanupArgs;
-use self::report::{Report, print};
+use self::report::{BridgeReport, Report, print};
 use crate::{
     agent::{
         NodeMode,
@@ -68,8 +68,9 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     }
     if has_switch {
         static_rows::clean(args, &mut report).await;
-        let deleted = clean_limits(args).await;
-        let deleted = deleted.context("could not delete scan limits");
+        let deleted = clean_limits(args)
+            .await
+            .context("could not delete scan limits");
         // Avoid reporting an unreachable database twice.
         if deleted.is_ok() || report.static_bindings_unknown.is_none() {
             report.limits_deleted = report.step(deleted).unwrap_or_default();
@@ -114,12 +115,14 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         Err(_) => live::model_up_to(Database::OpenVSwitch, &connection).await,
     };
     let model = report.step(model.context(skipped_note));
-    let damage = if args.dry_run {
-        StateFile::damage
-    } else {
-        StateFile::put_aside
-    };
-    let damage = state.as_ref().and_then(damage);
+
+    let damage = state.as_ref().and_then(|state| {
+        if args.dry_run {
+            state.damage()
+        } else {
+            state.put_aside()
+        }
+    });
     report.errors.extend(damage);
     if let Some(state) = state.as_ref().filter(|state| state.paused()) {
         report.pause_ended = args.dry_run || report.step(state.set_paused(false)).is_some();
@@ -150,20 +153,18 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
             Ok(difference) if !args.dry_run => bridge.write(difference).await,
             other => other,
         };
-        if let Some(done) = report.step(difference) {
+        if let Some(changes) = report.step(difference) {
             let redirects = clean_cookie(&switch, name, redirect::COOKIE, args.dry_run).await;
             let redirects = report.step(redirects).unwrap_or_default();
             let lookup = clean_lookup(&switch, name, args.dry_run).await;
             let lookup = report.step(lookup).unwrap_or_default();
-            report.add(
-                name,
-                [
-                    done.all_flows().delete.len() + redirects + lookup.flows.len(),
-                    done.meters.len() + lookup.meters.len(),
-                    done.no_flood.len(),
-                    done.fdb().count(),
-                ],
-            );
+            report.add(BridgeReport {
+                bridge: name.to_string(),
+                flows_deleted: changes.all_flows().delete.len() + redirects + lookup.flows.len(),
+                meters_deleted: changes.meters.len() + lookup.meters.len(),
+                no_flood_flags_restored: changes.no_flood.len(),
+                static_fdb_entries_deleted: changes.fdb().count(),
+            });
         }
     }
     Ok(())
@@ -223,6 +224,7 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
                 || report
                     .step(switch.delete_flows(bridge, &ours).await)
                     .is_some();
+
             let mut meters = report
                 .step(switch.packet_in_meters(bridge, &METERS).await)
                 .unwrap_or_default();
@@ -236,6 +238,7 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
             {
                 meters.clear();
             }
+
             let lookup = clean_lookup(switch, bridge, report.dry_run).await;
             let lookup = report.step(lookup).unwrap_or_default();
             let mut flows = lookup.flows.len();
@@ -250,7 +253,13 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
                 let deleted = clean_cookie(switch, bridge, cookie, report.dry_run).await;
                 flows += report.step(deleted).unwrap_or_default();
             }
-            report.add(bridge, [flows, meters.len() + lookup.meters.len(), 0, 0]);
+            report.add(BridgeReport {
+                bridge: bridge.to_owned(),
+                flows_deleted: flows,
+                meters_deleted: meters.len() + lookup.meters.len(),
+                no_flood_flags_restored: 0,
+                static_fdb_entries_deleted: 0,
+            });
         }
     }
     Ok(())

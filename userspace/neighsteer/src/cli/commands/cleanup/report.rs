@@ -57,15 +57,14 @@ impl Report {
             .ok()
     }
 
-    pub(super) fn add(&mut self, bridge: &str, [flows, meters, flags, entries]: [usize; 4]) {
-        if flows + meters + flags + entries > 0 {
-            self.bridges.push(BridgeReport {
-                bridge: bridge.to_owned(),
-                flows_deleted: flows,
-                meters_deleted: meters,
-                no_flood_flags_restored: flags,
-                static_fdb_entries_deleted: entries,
-            });
+    /// Adds a bridge to the report, unless nothing on it changed.
+    pub(super) fn add(&mut self, bridge: BridgeReport) {
+        let changes = bridge.flows_deleted
+            + bridge.meters_deleted
+            + bridge.no_flood_flags_restored
+            + bridge.static_fdb_entries_deleted;
+        if changes > 0 {
+            self.bridges.push(bridge);
         }
     }
 }
@@ -93,13 +92,12 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
     let deleted = report.static_bindings_deleted;
     let kept = report.static_bindings_kept;
     let limits = report.limits_deleted;
-    let changes = report.bridges.len()
-        + report.detached.len()
-        + deleted
-        + kept
-        + limits
-        + usize::from(report.pause_ended);
-    if report.dry_run && changes > 0 {
+    let found_any = !report.bridges.is_empty()
+        || !report.detached.is_empty()
+        || deleted + kept + limits > 0
+        || report.pause_ended;
+
+    if report.dry_run && found_any {
         writeln!(
             output,
             "--dry-run has changed nothing; without it, this would be done:"
@@ -129,6 +127,7 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
             "interface {interface}: eBPF program detached, pins removed"
         )?;
     }
+
     if deleted > 0 {
         writeln!(output, "{} deleted", count(deleted, "static binding"))?;
     }
@@ -155,6 +154,7 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
     if not_ours.len() > MAX_LISTED {
         writeln!(output, "  for all commands: {LIST_NOT_OURS}")?;
     }
+
     if limits > 0 {
         writeln!(output, "scan limits deleted: {limits}")?;
     }
@@ -163,7 +163,7 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
     }
     let unknown = "scan limits and static bindings were not checked: ";
     output.lines(unknown, &report.static_bindings_unknown)?;
-    if changes == 0 && report.errors.is_empty() {
+    if !found_any && report.errors.is_empty() {
         writeln!(output, "nothing of ours was found on this node")?;
     }
     Ok(())

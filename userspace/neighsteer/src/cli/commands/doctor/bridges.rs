@@ -72,7 +72,7 @@ pub(super) async fn check(
 
     let switch = Switch::new(&connection.ovs_run_directory);
     for group in &topology.groups {
-        describe(report, group, connection.host.mode);
+        check_ports(report, group, connection.host.mode);
         if topology.hardware_offload && group.has_kernel_datapath() {
             check_qdiscs(report, group);
         }
@@ -102,14 +102,8 @@ pub(super) async fn check(
                     subject.observed = agent.observed(&group.bridge);
                 }
                 let will_steer = expected.steering && !expected.is_running;
-                node_checks::check_bridge(
-                    report,
-                    connection,
-                    &subject,
-                    (&flows, &ports),
-                    will_steer,
-                )
-                .await;
+                node_checks::check_bridge(report, connection, &subject, &flows, &ports, will_steer)
+                    .await;
                 if let Some(flags) = audit::FollowerNoFlood::find(group, &flows, &ports) {
                     let check = format!("no-flood on {}", group.bridge);
                     // The flags become harmless once the agent is steering.
@@ -125,7 +119,7 @@ pub(super) async fn check(
     }
 }
 
-fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
+fn check_ports(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     let host = match &group.host {
         HostEndpoint::Local => "its own port".to_owned(),
         HostEndpoint::Representor { name, ofport } => format!("representor {name} (port {ofport})"),
@@ -143,7 +137,7 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
         report.error(check, found, advice);
     }
     if let Some(path) = &group.uplink_path {
-        describe_path(report, group, path);
+        check_uplink_path(report, group, path);
     }
     for interface in group
         .counted_interfaces()
@@ -187,7 +181,7 @@ fn check_qdiscs(report: &mut Report, group: &BridgeGroup) {
     }
 }
 
-fn describe_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath) {
+fn check_uplink_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath) {
     let check = &format!("uplink of {}", group.bridge);
     let found = group.describe_uplink();
     match path.failed().next() {

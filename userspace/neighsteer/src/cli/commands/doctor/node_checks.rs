@@ -48,7 +48,8 @@ pub(super) async fn check_bridge(
     report: &mut Report,
     connection: &Connection,
     subject: &Subject,
-    (flows, ports): (&[InstalledFlow], &[PortDescription]),
+    flows: &[InstalledFlow],
+    ports: &[PortDescription],
     will_steer: bool,
 ) {
     let bridge = &subject.group.bridge;

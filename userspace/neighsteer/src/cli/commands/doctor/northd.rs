@@ -20,13 +20,13 @@ use crate::{
 const DAEMON: &str = "ovn-northd";
 /// How many times to probe northd before reporting a failure. Its `--monitor` process restarts it
 /// within a second, and northbound changes take a moment to reach the southbound database.
-const TRIES: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The key in `NB_Global.options` that ovnkube sets to the current time every 30 s.
-const HEARTBEAT: &str = "e2e_timestamp";
+const HEARTBEAT_KEY: &str = "e2e_timestamp";
 /// How recent `SB_Global.options:e2e_timestamp` must be, in seconds, to prove that northd is
 /// working.
-const MAX_HEARTBEAT_AGE: u64 = 120;
+const MAX_HEARTBEAT_AGE_SECS: u64 = 120;
 
 /// The health of ovn-northd, with a description of the evidence.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,15 +38,15 @@ enum NorthdHealth {
 
 pub(super) async fn check(report: &mut Report, connection: &Connection, model: &Model) {
     let directories = ovn_directories(connection);
-    let mut found = probe(&directories, connection, model).await;
-    for _ in 1..TRIES {
-        if !matches!(found, NorthdHealth::Unhealthy(_)) {
+    let mut health = probe(&directories, connection, model).await;
+    for _ in 1..MAX_ATTEMPTS {
+        if !matches!(health, NorthdHealth::Unhealthy(_)) {
             break;
         }
         sleep(RETRY_INTERVAL).await;
-        found = probe(&directories, connection, model).await;
+        health = probe(&directories, connection, model).await;
     }
-    match found {
+    match health {
         NorthdHealth::Healthy(how) => report.ok(DAEMON, how),
         NorthdHealth::Unhealthy(why) => report.error(
             DAEMON,
@@ -81,7 +81,11 @@ async fn probe(
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     match live::zone_options(connection, model).await {
-        Ok([wanted, copied]) => from_options(&wanted, &copied, now.unwrap_or_default().as_secs()),
+        Ok(options) => from_options(
+            &options.northbound,
+            &options.southbound,
+            now.unwrap_or_default().as_secs(),
+        ),
         Err(_) => NorthdHealth::Unknown,
     }
 }
@@ -117,10 +121,10 @@ fn from_options(wanted: &StringMap, copied: &StringMap, now: u64) -> NorthdHealt
         ));
     }
     let heartbeat = copied
-        .get(HEARTBEAT)
+        .get(HEARTBEAT_KEY)
         .and_then(|time| time.parse::<u64>().ok());
     match heartbeat.map(|time| now.saturating_sub(time)) {
-        Some(age) if age <= MAX_HEARTBEAT_AGE => {
+        Some(age) if age <= MAX_HEARTBEAT_AGE_SECS => {
             NorthdHealth::Healthy(format!("copied what ovnkube wrote {age} s ago"))
         }
         _ => NorthdHealth::Unknown,
@@ -134,7 +138,7 @@ mod tests {
     fn options(time: &str) -> StringMap {
         [
             ("name".into(), "node".into()),
-            (HEARTBEAT.into(), time.into()),
+            (HEARTBEAT_KEY.into(), time.into()),
         ]
         .into()
     }

@@ -17,19 +17,19 @@ use crate::{
 };
 
 /// The result of querying the running agent's status.
-pub(super) type Answer = Result<AgentStatus, ControlError>;
+pub(super) type StatusResult = Result<AgentStatus, ControlError>;
 
 /// Whether the bridges should currently be steered. Uses the running agent's status if available.
 /// Otherwise, steering is expected if the feature gate is on and the state file does not record a
 /// pause.
-pub(super) fn steers(agent: &Answer, directory: &Path, gate: bool) -> bool {
+pub(super) fn steers(agent: &StatusResult, directory: &Path, gate: bool) -> bool {
     match agent {
         Ok(status) => status.should_steer(),
         Err(_) => gate && !StateFile::open(directory).is_ok_and(|state| state.paused()),
     }
 }
 
-pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSettings) {
+pub(super) fn check(report: &mut Report, agent: &StatusResult, settings: &AgentSettings) {
     let directory = &settings.state.state_dir;
     let error = match agent {
         Ok(status) => return check_status(report, status, settings),
@@ -83,16 +83,16 @@ pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSetting
 /// gate differs from `settings`.
 fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
     let mode = settings.connection.host.mode;
-    let is_on = status.steering_gate;
+    let agent_steers = status.steering_gate;
     let other_mode = Some(status.mode).filter(|running| *running != mode);
     let gate_differs = settings
         .gates()
-        .is_ok_and(|gates| gates.steering() != is_on);
+        .is_ok_and(|gates| gates.steering() != agent_steers);
     if let Some(mode) = other_mode {
         let found = format!("it runs in mode {mode}, and this check has another mode");
         report.warn("agent", found, format!("run `doctor` with --mode {mode}"));
     }
-    if gate_differs && is_on {
+    if gate_differs && agent_steers {
         let advice = "run `doctor` with --steer, or without flags, to check the running agent";
         report.warn(
             "agent",

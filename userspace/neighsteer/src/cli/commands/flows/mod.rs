@@ -80,8 +80,8 @@ pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Re
         return shared_lookup::show(&switch, &model, args.diff, output).await;
     }
     let groups = chosen(model.topology(), args.bridge.as_deref())?;
-    let installed = async |bridge: &str| switch.dump_flows(bridge, None).await;
-    let mut bridges = planned(&groups, args.flows, args.diff, installed).await?;
+    let dump_flows = async |bridge: &str| switch.dump_flows(bridge, None).await;
+    let mut bridges = plan_bridges(&groups, args.flows, args.diff, dump_flows).await?;
     if args.bridge.is_none() && !args.diff {
         for (entry, group) in bridges.iter_mut().zip(groups) {
             match LookupFlows::planned(&switch, &model, &[group]).await {
@@ -97,16 +97,16 @@ pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Re
     show(&bridges, output)
 }
 
-async fn planned(
+async fn plan_bridges(
     groups: &[&BridgeGroup],
     install: Install,
     compare: bool,
-    installed: impl AsyncFn(&str) -> Result<Vec<InstalledFlow>, SwitchError>,
+    dump_flows: impl AsyncFn(&str) -> Result<Vec<InstalledFlow>, SwitchError>,
 ) -> anyhow::Result<Vec<BridgeFlows>> {
     let mut bridges = Vec::new();
     for group in groups {
         let plan = plan(group, Gates::new(true, true)?, install);
-        let installed = match installed(&plan.bridge).await {
+        let installed = match dump_flows(&plan.bridge).await {
             Err(error) if !compare => {
                 tracing::warn!(%error, "the flows for service addresses are not shown");
                 Vec::new()
@@ -133,8 +133,10 @@ fn show(bridges: &[BridgeFlows], output: &mut Output<'_>) -> anyhow::Result<Find
         }
         Ok(())
     })?;
-    let mut changes = bridges.iter().filter_map(|bridge| bridge.changes.as_ref());
-    let differs = changes.any(|changes| !changes.is_empty() || !changes.foreign.is_empty());
+    let differs = bridges
+        .iter()
+        .filter_map(|bridge| bridge.changes.as_ref())
+        .any(|changes| !changes.is_empty() || !changes.foreign.is_empty());
     Ok(Finding::if_any(differs))
 }
 

@@ -122,6 +122,7 @@ async fn plan(switch: &Switch, model: &Model, groups: &[&BridgeGroup]) -> anyhow
         return Ok(Parts::default());
     }
     let bridge = integration_bridge(model.rows());
-    let planned = Parts::planned(switch, &bridge, &groups).await;
-    planned.with_context(|| format!("cannot plan the shared lookup on {bridge}"))
+    Parts::planned(switch, &bridge, &groups)
+        .await
+        .with_context(|| format!("cannot plan the shared lookup on {bridge}"))
 }

@@ -11,10 +11,10 @@ async fn run_flows(compare: bool, format: Format, installed: &str) -> (bool, Str
     let topology = Node::new(&[Network::default_network()]).topology();
     let groups = chosen(&topology, None).unwrap();
     let installed = parse_dump(installed).unwrap();
-    let installed = async |_: &str| Ok(installed.clone());
+    let dump_flows = async |_: &str| Ok(installed.clone());
     let mut bytes = Vec::new();
     let mut output = Output::new(format, &mut bytes);
-    let bridges = planned(&groups, Install::Overlay, compare, installed).await;
+    let bridges = plan_bridges(&groups, Install::Overlay, compare, dump_flows).await;
     let finding = show(&bridges.unwrap(), &mut output);
     let differs = finding.unwrap() == Finding::Found;
     (differs, String::from_utf8(bytes).unwrap())
@@ -37,6 +37,7 @@ async fn flows_are_shown_as_json() {
 async fn a_difference_names_what_is_missing_what_is_to_go_and_what_another_has() {
     let (_, desired) = run_flows(false, Format::Text, "").await;
     let mut installed: Vec<String> = desired.lines().skip(1).map(str::to_owned).collect();
+    // One flow is missing, one is modified, one is foreign and one is stray.
     installed.remove(0);
     installed[0] = installed[0].replace("output:2", "output:3");
     installed[1] = installed[1].replace("cookie=0x6e65696768737472", "cookie=0xdeff105");

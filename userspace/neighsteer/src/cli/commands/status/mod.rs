@@ -90,7 +90,7 @@ pub(super) fn activity(status: &AgentStatus) -> String {
         return format!("not steering {bridge}, because it cannot mirror: {reason}");
     }
     let bridges = &status.steering;
-    let is_left_to_others =
+    let is_steered_by_others =
         !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);
     let is_waiting = bridges.iter().any(|bridge| bridge.waits_for_manager);
     let lost_port = status
@@ -101,6 +101,7 @@ pub(super) fn activity(status: &AgentStatus) -> String {
         .healing
         .values()
         .any(|bridge| bridge.state == healing::State::Active);
+
     let phrase = match (status.steering_gate, status.paused) {
         (false, true) => "observing, and paused until `neighsteer resume`",
         (true, true) => "paused until `neighsteer resume`",
@@ -108,10 +109,10 @@ pub(super) fn activity(status: &AgentStatus) -> String {
             Some(incident) => return format!("not steering: {}", incident.issue.what),
             None => "idle: there is nothing to steer",
         },
-        (_, false) if is_left_to_others && is_healing => {
+        (_, false) if is_steered_by_others && is_healing => {
             "healing: another program steers every bridge"
         }
-        (_, false) if is_left_to_others => "observing: another program steers every bridge",
+        (_, false) if is_steered_by_others => "observing: another program steers every bridge",
         (false, false) if is_healing => "healing, without steering",
         (false, false) => "observing",
         (true, false) if is_waiting => "waiting for the flows of ovnkube-node",
@@ -203,6 +204,7 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
             count(ports, "no-flood port")
         ),
     }];
+
     let verdict = match lasting {
         Some(Lasting::Yes) => Some("no other program has removed these flows in the past minute"),
         Some(Lasting::No) => Some(
@@ -226,6 +228,7 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
              maximum; requests for {others} more reach every gateway router"
         )),
     }
+
     let added = steering.flows_added;
     let deleted = steering.flows_deleted;
     let lost = steering.flows_lost;

@@ -99,7 +99,11 @@ fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
             output.lines("uplink ", [group.describe_uplink()])?;
             output.lines("not counted: ", &path.not_counted)?;
         }
-        output.table("role|ofport|port or router|network", members(group), [1])?;
+        output.table(
+            "role|ofport|port or router|network",
+            member_rows(group),
+            [1],
+        )?;
     }
     if !topology.skipped.is_empty() {
         writeln!(output)?;
@@ -163,7 +167,7 @@ fn heading(group: &BridgeGroup) -> String {
 
 /// Builds the table rows for a bridge's ports and routers. Patch ports only appear in the JSON
 /// output, since their names just repeat the router names.
-fn members(group: &BridgeGroup) -> Vec<[String; 4]> {
+fn member_rows(group: &BridgeGroup) -> Vec<[String; 4]> {
     let row = |role: &str, ofport: OfPort, name: &str, network: &str| {
         [role, &ofport.to_string(), name, network].map(str::to_owned)
     };

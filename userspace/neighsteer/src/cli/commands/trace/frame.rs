@@ -3,7 +3,7 @@
 
 use std::{
     io::{self, Read},
-    net::IpAddr,
+    net::{IpAddr, Ipv6Addr},
     path::PathBuf,
     str::FromStr,
 };
@@ -21,7 +21,9 @@ use crate::{
 };
 
 /// Ethernet header length in bytes. Shorter frames have no fields to trace.
-const ETHERNET_HEADER: usize = 14;
+const ETHERNET_HEADER_LEN: usize = 14;
+/// The link-local all-nodes multicast address.
+const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// The flags of `trace` that supply or describe the frame.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -129,8 +131,8 @@ impl FrameArgs {
             let index = frames.len() + 1;
             let length = frame.bytes.len();
             ensure!(
-                length >= ETHERNET_HEADER,
-                "frame {index} has {length} bytes, fewer than the {ETHERNET_HEADER} of an Ethernet header"
+                length >= ETHERNET_HEADER_LEN,
+                "frame {index} has {length} bytes, fewer than the {ETHERNET_HEADER_LEN} of an Ethernet header"
             );
             ensure!(
                 !frame.is_cooked,
@@ -159,14 +161,14 @@ impl FrameArgs {
     /// Builds the frame described by the flags. `group` supplies the destination MAC, as well as
     /// the default destination IP and VLAN.
     pub(super) fn message_to(&self, group: &BridgeGroup) -> anyhow::Result<Vec<u8>> {
-        let message = self.message().zip(self.from);
-        let (message, from) = message.context("there is no message")?;
+        let (message, from) = self
+            .message()
+            .zip(self.from)
+            .context("there is no message")?;
         let is_ipv4 = matches!(message, Message::ArpReply | Message::ArpRequest);
         let mut addresses = group.node_addresses.iter().copied();
         let to = match self.to {
-            None if message == Message::RouterAdvertisement => {
-                Some(IpAddr::from([0xff02, 0, 0, 0, 0, 0, 0, 1]))
-            }
+            None if message == Message::RouterAdvertisement => Some(IpAddr::V6(ALL_NODES)),
             None => addresses.find(|address| address.is_ipv4() == is_ipv4),
             to => to,
         };

@@ -52,10 +52,17 @@ pub struct TraceArgs {
 
 /// Whether a frame has a VLAN tag, ignoring priority tags (VLAN 0).
 fn is_tagged(frame: &[u8]) -> bool {
-    matches!(
-        frame.get(12..16),
-        Some([0x81, 0x00, high, low] | [0x88, 0xa8, high, low]) if high & 0x0f != 0 || *low != 0
-    )
+    const TPID_802_1Q: u16 = 0x8100;
+    const TPID_802_1AD: u16 = 0x88a8;
+    const VLAN_ID_MASK: u16 = 0x0fff;
+
+    // The tag follows the two MAC addresses.
+    let Some(&[tpid_high, tpid_low, tci_high, tci_low]) = frame.get(12..16) else {
+        return false;
+    };
+    let tpid = u16::from_be_bytes([tpid_high, tpid_low]);
+    let vlan_id = u16::from_be_bytes([tci_high, tci_low]) & VLAN_ID_MASK;
+    matches!(tpid, TPID_802_1Q | TPID_802_1AD) && vlan_id != 0
 }
 
 /// Runs `ofproto/trace` on each frame. Returns [`Finding::Found`] if any trace contradicts the
@@ -66,10 +73,10 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
     let frames = args.frame.read()?;
     let model = live::model(&connection).await?;
     let groups = chosen(model.topology(), args.bridge.as_deref())?;
-    let default = || groups.iter().find(|group| group.is_default_bridge());
+    let default_group = || groups.iter().find(|group| group.is_default_bridge());
     let group = match groups.as_slice() {
         [group] => group,
-        _ => default().context("gateway routers share several bridges: use --bridge")?,
+        _ => default_group().context("gateway routers share several bridges: use --bridge")?,
     };
     let frames = match frames {
         Some(frames) => frames,
@@ -112,8 +119,8 @@ async fn trace(
     let verdict = classify(&Bytes::from(frame), Some(&group.policy()));
     let fields = Fields::of(frame);
     let names = &observed.names;
-    let translated = translate(group, names, in_port, &fields, datapath, control).await;
-    let (translation, deliveries) = translated?;
+    let (translation, deliveries) =
+        translate(group, names, in_port, &fields, datapath, control).await?;
     let traced_frame = TracedFrame {
         group,
         in_port,

@@ -36,7 +36,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn print(&self, all: bool, output: &mut Output<'_>) -> io::Result<()> {
+    pub(super) fn print(&self, show_all_bridges: bool, output: &mut Output<'_>) -> io::Result<()> {
         let bytes = self.frame.len() / 2;
         let bridge = &self.bridge;
         let port = &self.in_port;
@@ -57,7 +57,8 @@ impl Report {
             .visits
             .first()
             .and_then(|visit| visit.steps.first());
-        let first_flow = first.map_or_else(|| "no flow table was consulted".to_owned(), brief);
+        let first_flow =
+            first.map_or_else(|| "no flow table was consulted".to_owned(), summarise_step);
         line("flow table", &first_flow)?;
         if translation.ends_at_resolver() {
             line(
@@ -78,8 +79,11 @@ impl Report {
         for actions in &translation.datapath_actions {
             line("datapath", actions)?;
         }
-        let mut actions = translation.datapath_actions.iter();
-        if actions.any(|action| action.contains("ct(") && action.contains("recirc(")) {
+        if translation
+            .datapath_actions
+            .iter()
+            .any(|action| action.contains("ct(") && action.contains("recirc("))
+        {
             line("conntrack", "taken for the first packet of its connection")?;
         }
 
@@ -108,7 +112,7 @@ impl Report {
 
         writeln!(output, "flows")?;
         for visit in &translation.visits {
-            if all || visit.depth == 0 {
+            if show_all_bridges || visit.depth == 0 {
                 print_visit(visit, output)?;
             }
         }
@@ -117,9 +121,9 @@ impl Report {
 }
 
 /// Summarises a matched flow as its priority, cookie and actions.
-fn brief(step: &Step) -> String {
-    let cookie = cookie(step.cookie);
-    let actions = actions(step);
+fn summarise_step(step: &Step) -> String {
+    let cookie = format_cookie(step.cookie);
+    let actions = format_actions(step);
     match step.priority {
         Some(priority) => format!("priority {priority}, cookie {cookie}: {actions}"),
         None => format!("no flow matches: {actions}"),
@@ -152,8 +156,8 @@ fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
             .priority
             .map_or("-".to_owned(), |priority| priority.to_string());
         let table = step.table;
-        let cookie = cookie(step.cookie);
-        let actions = actions(step);
+        let cookie = format_cookie(step.cookie);
+        let actions = format_actions(step);
         writeln!(
             output,
             "{indent}  table {table}, priority {priority}, cookie {cookie}, {matched}: {actions}"
@@ -162,7 +166,7 @@ fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn cookie(cookie: Cookie) -> String {
+fn format_cookie(cookie: Cookie) -> String {
     // Leases, learnt flows and redirects share the upper half of the cookie.
     let ours = if cookie.0 >> 32 == COOKIE.0 >> 32 {
         " (ours)"
@@ -172,7 +176,7 @@ fn cookie(cookie: Cookie) -> String {
     format!("{cookie}{ours}")
 }
 
-fn actions(step: &Step) -> String {
+fn format_actions(step: &Step) -> String {
     match step.actions.as_slice() {
         [] => "-".to_owned(),
         actions => actions.join(", "),

@@ -67,7 +67,7 @@ impl<'a> Examiner<'a> {
         let gateway = self.gateway;
         let router = self.router;
         // Read the rows and FDB first, because a probe reply would fix any stale entries.
-        let entries_before = self.entries().await?;
+        let entries_before = self.fdb_entries().await?;
         let before = self.bindings(neighbor).await?;
         let [learnt_mac, _] = before;
         let shared = match learnt_mac {
@@ -81,7 +81,8 @@ impl<'a> Examiner<'a> {
             .map(|row| row.mac)
             .or(learnt_mac)
             .or(shared);
-        let probe_result = self.wire(neighbor, bound_mac).await?;
+
+        let probe_result = self.check_wire(neighbor, bound_mac).await?;
         let wire = probe_result.wire.clone();
         let reply = probe_result.reply.clone();
         let mac = wire
@@ -89,10 +90,10 @@ impl<'a> Examiner<'a> {
             .or(static_binding.map(|row| row.mac))
             .or(bound_mac);
 
-        let entries = self.entries().await?;
+        let entries = self.fdb_entries().await?;
         let mut tracer = self.tracer().await?;
-        let frames = Frames::new((group, router), (neighbor, mac), &entries);
-        let port_before = Frames::new((group, router), (neighbor, mac), &entries_before).port;
+        let frames = Frames::new(group, router, neighbor, mac, &entries);
+        let port_before = Frames::new(group, router, neighbor, mac, &entries_before).port;
         let name = |port| port_name(group, &tracer.names.name(port));
         let (agent, is_standing_down) = running::state(self.source, group).await;
         let port_before = match wire {
@@ -131,8 +132,11 @@ impl<'a> Examiner<'a> {
             no_flood: None,
         };
 
+        // Trace an outgoing packet, the reply and, if needed, the request.
         let trace_result = async {
-            let packet = self.packet(&mut tracer, &frames, source, neighbor).await?;
+            let packet = self
+                .trace_packet(&mut tracer, &frames, source, neighbor)
+                .await?;
             let reply = tracer.trace(&frames.reply(reply)?).await?;
             // Skip the request trace where possible. On an unsteered bridge it is long and rarely
             // relevant.
@@ -140,10 +144,10 @@ impl<'a> Examiner<'a> {
             let request = if is_bound && !reply.begins_with_our_flow() {
                 None
             } else {
-                Some(self.request(&mut tracer, &frames).await?)
+                Some(self.trace_request(&mut tracer, &frames).await?)
             };
             let request_ports = match &request {
-                Some(request) if request.0.ends_at_resolver() => {
+                Some(request) if request.translation.ends_at_resolver() => {
                     let sent = tracer.trace(&frames.request_of_source()).await?;
                     // The agent's packet-out bypasses the flow tables, so it doesn't matter if a
                     // flow blocks the source's own request.
@@ -179,7 +183,7 @@ impl<'a> Examiner<'a> {
         evidence.reply = ReplyPath {
             router: reply.reaches(router),
             source: reply.reaches(&group.source),
-            is_over_limit: reply.0.over_limit,
+            is_over_limit: reply.translation.over_limit,
             is_switched: reply.has_action(|action| action == "NORMAL"),
             is_pinned: entries
                 .iter()
@@ -193,6 +197,7 @@ impl<'a> Examiner<'a> {
         evidence.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
         evidence.no_flood = self.no_flood(evidence.reply).await;
 
+        // Give the routers time to learn from the probe reply.
         let deadline = Instant::now() + LEARNING_TIMEOUT;
         while matches!(evidence.wire, OnWire::Probed(_)) {
             evidence.after = self.bindings(neighbor).await?;
@@ -219,7 +224,7 @@ impl<'a> Examiner<'a> {
     }
 
     /// The bridge's FDB entries in the gateway routers' VLAN.
-    async fn entries(&self) -> anyhow::Result<Vec<FdbEntry>> {
+    async fn fdb_entries(&self) -> anyhow::Result<Vec<FdbEntry>> {
         let mut entries = self.source.control().await?.fdb(&self.group.bridge).await?;
         entries.retain(|entry| entry.vlan == self.gateway.vlan());
         Ok(entries)
@@ -227,7 +232,11 @@ impl<'a> Examiner<'a> {
 
     /// Traces the router's ARP request or NS. On a live node, a trace that finds no lease is
     /// repeated once, after [`LEASE_GAP`].
-    async fn request(&self, tracer: &mut Tracer<'_>, frames: &Frames<'_>) -> anyhow::Result<Trace> {
+    async fn trace_request(
+        &self,
+        tracer: &mut Tracer<'_>,
+        frames: &Frames<'_>,
+    ) -> anyhow::Result<Trace> {
         let trace = tracer.trace(&frames.request()).await?;
         if !trace.lacks_lease() || self.source.bundle().is_some() {
             return Ok(trace);
@@ -238,7 +247,7 @@ impl<'a> Examiner<'a> {
 
     /// Traces a packet from the router to the target address. If the bundle doesn't contain that
     /// trace, falls back to another destination that the flows treat identically.
-    async fn packet(
+    async fn trace_packet(
         &self,
         tracer: &mut Tracer<'_>,
         frames: &Frames<'_>,
@@ -325,7 +334,7 @@ impl<'a> Examiner<'a> {
 
     async fn shared_mac(&self, neighbor: IpAddr) -> Option<Mac> {
         let neighbors: Vec<_> = self.source.agent(Command::Neighbours).await.ok()?;
-        running::shared_mac(&neighbors, (self.group, self.router), neighbor)
+        running::shared_mac(&neighbors, self.group, self.router, neighbor)
     }
 
     async fn static_binding(&self, neighbor: IpAddr) -> anyhow::Result<Option<StaticBinding>> {

@@ -33,8 +33,10 @@ impl<'a> Frames<'a> {
     /// Creates a builder for a neighbour and its MAC, if known. `fdb` should contain the entries
     /// for the routers' VLAN.
     pub(super) fn new(
-        (group, router): (&'a BridgeGroup, &GatewayRouter),
-        (neighbor, mac): (IpAddr, Option<Mac>),
+        group: &'a BridgeGroup,
+        router: &GatewayRouter,
+        neighbor: IpAddr,
+        mac: Option<Mac>,
         fdb: &[FdbEntry],
     ) -> Self {
         let entry = fdb.iter().find(|entry| Some(entry.mac) == mac);
@@ -82,35 +84,40 @@ impl<'a> Frames<'a> {
     /// The source router's ARP request or NS for the neighbour. It is forwarded by `NORMAL`, just
     /// like the requests that the agent sends on behalf of followers.
     pub(super) fn request_of_source(&self) -> Frame {
-        (Port::Number(self.group.source.ofport), self.request().1)
+        let (_, fields) = self.request();
+        (Port::Number(self.group.source.ofport), fields)
     }
 
     /// The neighbour's reply. Uses `received` if available, and synthesises a typical reply
     /// otherwise.
     pub(super) fn reply(&self, received: Option<Vec<u8>>) -> anyhow::Result<Frame> {
         let group = self.group;
-        let synthesise = || Neighbour::answer(group, self.neighbor, self.mac).to_frame();
+
         let ingress = group
             .ingress_ports()
             .map(|port| Port::Number(port.ofport))
             .find(|port| Some(*port) == self.port)
             .unwrap_or(Port::Number(group.uplink.ofport));
-        Ok((ingress, Fields::of(&received.map_or_else(synthesise, Ok)?)))
+        let frame = match received {
+            Some(frame) => frame,
+            None => Neighbour::answer(group, self.neighbor, self.mac).to_frame()?,
+        };
+        Ok((ingress, Fields::of(&frame)))
     }
 }
 
 /// Whether every flow treats the two destination IPs the same, so that their traces are
 /// interchangeable. Returns `false` if any flow uses a non-prefix destination mask.
 pub(super) fn are_alike(flows: &[InstalledFlow], one: IpAddr, other: IpAddr) -> bool {
-    let mut fields = flows
+    flows
         .iter()
         .flat_map(|installed| &installed.flow.matches.other)
-        .filter_map(|field| field.split_once('='));
-    fields.all(|(name, value)| {
-        let is_destination = name.ends_with("nw_dst") || name.ends_with("ipv6_dst");
-        let is_alike = |prefix: Prefix| prefix.contains(one) == prefix.contains(other);
-        !is_destination || value.parse().is_ok_and(is_alike)
-    })
+        .filter_map(|field| field.split_once('='))
+        .all(|(name, value)| {
+            let is_destination = name.ends_with("nw_dst") || name.ends_with("ipv6_dst");
+            let is_alike = |prefix: Prefix| prefix.contains(one) == prefix.contains(other);
+            !is_destination || value.parse().is_ok_and(is_alike)
+        })
 }
 
 #[cfg(test)]

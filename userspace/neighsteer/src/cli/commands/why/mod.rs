@@ -99,14 +99,14 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         caveat,
         output,
     )?;
-    let ended = signals::ended()?;
+    let termination = signals::termination()?;
     let probing = Mutex::new(());
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
     // Let a running probe finish. Interrupting it could leave the routers pointing at a second
     // host's MAC.
     let interrupted = async {
         tokio::select! {
-            () = ended => {}
+            () = termination => {}
             _ = hangup.recv() => {}
         }
         probing.lock().await
@@ -119,11 +119,11 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     // With `--passive` the user chose not to probe, so an unknown wire state is not an error.
     let is_passive = args.question.passive || source.bundle().is_some();
     let is_skipped_probe = |step: &Check| is_passive && step.part == Part::Wire;
-    let mut unknown = report
+    let inconclusive = report
         .steps
         .iter()
-        .filter(|step| step.outcome == Outcome::Unknown);
-    match unknown.find(|step| !is_skipped_probe(step)) {
+        .find(|step| step.outcome == Outcome::Unknown && !is_skipped_probe(step));
+    match inconclusive {
         _ if report.verdict == Outcome::Wrong => Ok(Finding::Found),
         Some(step) => bail!("the result is unknown: {}", step.found),
         None => Ok(Finding::Clean),
@@ -166,6 +166,7 @@ async fn examine(
         "{address} is no address of another host"
     );
 
+    // Find the sender's gateway router.
     let model = source.model().await?;
     let northbound = source.northbound(&model).await?;
     let sender = match sender::find(model.topology(), &northbound, &args.from) {
@@ -210,6 +211,7 @@ async fn examine(
         steps.push(Part::Route.note(found.to_owned()));
     }
 
+    // Check each neighbour on the route, stopping at the first failure.
     let mut hops = Vec::new();
     for &neighbor in &route.neighbors {
         let _lock = if args.passive || source.bundle().is_some() {
@@ -218,7 +220,7 @@ async fn examine(
             Some(lock::acquire(neighbor).await?)
         };
         let wire = if route.is_by_host {
-            let probe_result = examiner.wire(neighbor, None).await?;
+            let probe_result = examiner.check_wire(neighbor, None).await?;
             let mut checks = vec![probe_result.wire.check(group, gateway, neighbor)];
             checks.extend(changes_note(
                 &examiner.changed_rows(&probe_result).await?,
@@ -252,6 +254,7 @@ async fn examine(
         }
     }
 
+    // Add findings from the running agent.
     if !hops.is_empty() && verdict(&steps) != Outcome::Wrong {
         let is_pod = !sender.addresses.is_empty();
         steps.extend(egress_ips::checks(&examiner, route.source, is_pod).await);

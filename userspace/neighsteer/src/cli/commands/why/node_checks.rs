@@ -34,11 +34,11 @@ pub(super) async fn explain(
     } = *examiner;
     // The flows may be missing from a bundle.
     let flows = source.flows(&group.bridge).await.unwrap_or_default();
-    let stale = port_faults(
+    let bridge_faults = port_faults(
         &subject_of(source, group, examiner.model.rows()).await,
         &flows,
     );
-    if let Some(fault) = stale
+    if let Some(fault) = bridge_faults
         .iter()
         .find(|fault| !flows.is_empty() && fault.affects(router))
     {
@@ -77,9 +77,9 @@ pub(super) async fn explain(
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
     if let Some(fault) = controller_fault(source).await.or(unmirrored) {
         let must_learn = !examiner.has_binding(neighbor).await?;
-        let binding_check = checks
-            .iter_mut()
-            .find(|check| check.part == Part::Binding && check.outcome <= Outcome::Ok);
+        let binding_check = checks.iter_mut().find(|check| {
+            check.part == Part::Binding && matches!(check.outcome, Outcome::Note | Outcome::Ok)
+        });
         match binding_check {
             // Only ovn-controller turns a row into flows, and the row may have changed since it
             // stopped.
@@ -111,9 +111,10 @@ pub(super) async fn explain_no_router(
     let cause = faults
         .iter()
         .find(|fault| has_no_bridge || fault.networks.iter().any(|network| network == name));
-    let mut skipped = topology.skipped.iter();
-    let no_uplink =
-        skipped.find(|skipped| has_no_bridge && matches!(skipped.reason, SkipReason::NoUplink(_)));
+    let no_uplink = topology
+        .skipped
+        .iter()
+        .find(|skipped| has_no_bridge && matches!(skipped.reason, SkipReason::NoUplink(_)));
     match (cause, no_uplink, faults.first()) {
         (Some(fault), ..) => anyhow!("cannot check {name}: {fault}"),
         (None, Some(bridge), _) => anyhow!("cannot check {name}: bridge {bridge}"),
@@ -122,6 +123,8 @@ pub(super) async fn explain_no_router(
     }
 }
 
+/// Replaces the first check that matches `is_effect` with `fault`, and drops later checks except
+/// those about probes and incidents. If none matches, appends `fault` as a note.
 fn insert_fault(checks: &mut Vec<Check>, fault: &Fault, is_effect: impl Fn(&Check) -> bool) {
     let Some((position, part)) = checks
         .iter()
@@ -129,7 +132,8 @@ fn insert_fault(checks: &mut Vec<Check>, fault: &Fault, is_effect: impl Fn(&Chec
         .find(|(_, check)| is_effect(check))
         .map(|(position, check)| (position, check.part))
     else {
-        return checks.push(Part::Incident.note(fault.to_string()));
+        checks.push(Part::Incident.note(fault.to_string()));
+        return;
     };
     let later = checks.split_off(position);
     checks.push(part.wrong(format!("{}; {}", fault.what, fault.effect), &fault.advice));

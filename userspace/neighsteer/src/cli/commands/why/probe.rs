@@ -99,7 +99,8 @@ pub(super) struct Replies {
 impl<'a> Prober<'a> {
     /// Creates a prober, or returns `None` if the node has no address in the neighbour's IP family.
     pub(super) fn new(
-        (group, gateway): (&'a BridgeGroup, &'a Gateway),
+        group: &'a BridgeGroup,
+        gateway: &'a Gateway,
         neighbor: IpAddr,
         access_vlan: Option<u16>,
     ) -> Option<Self> {
@@ -136,8 +137,10 @@ impl<'a> Prober<'a> {
         let is_reply = |reply: &Received| {
             reply.mac == mac && reply.form == Form::Reply && self.gateway.is_resolved_by(reply)
         };
-        let mut claims = session.claims.into_iter();
-        Ok(claims.find(|claim| is_reply(&claim.received)))
+        Ok(session
+            .claims
+            .into_iter()
+            .find(|claim| is_reply(&claim.received)))
     }
 
     /// Broadcasts up to ten requests, blocking for up to 12 s. `bound_mac` is the binding on the
@@ -227,7 +230,7 @@ struct Session<'a> {
     majority_mac: Option<Mac>,
     /// The remaining budget of corrective unicast request pairs to `majority_mac`. Each broadcast
     /// adds one.
-    corrections: usize,
+    corrections_left: usize,
     last_request: Instant,
     /// The MACs that have replied since `last_request`.
     last_repliers: BTreeSet<Mac>,
@@ -256,7 +259,7 @@ impl<'a> Session<'a> {
             bridge_port,
             uplink,
             majority_mac,
-            corrections: 0,
+            corrections_left: 0,
             last_request: Instant::now(),
             last_repliers: BTreeSet::new(),
             claims: Vec::new(),
@@ -271,7 +274,7 @@ impl<'a> Session<'a> {
 
     fn send_to_all(&mut self, timeout_ms: u64) -> io::Result<()> {
         self.sender.send(&self.prober.request()?)?;
-        self.corrections += 1;
+        self.corrections_left += 1;
         self.last_request = Instant::now();
         self.last_repliers.clear();
         self.listen(timeout_ms)
@@ -295,10 +298,11 @@ impl<'a> Session<'a> {
         let neighbor = self.prober.message.to;
         while let Some((port, is_outgoing, frame)) = self.listener.next_either_way(deadline)? {
             let is_uplink = self.uplink.contains(&port);
-            let is_own = Some(port) == self.bridge_port;
+            let is_local_port = Some(port) == self.bridge_port;
             if is_outgoing {
-                let is_own_request = is_uplink && is_request(&frame, group, neighbor);
-                self.tally.requests += usize::from(is_own_request);
+                if is_uplink && is_request(&frame, group, neighbor) {
+                    self.tally.requests += 1;
+                }
                 continue;
             }
             if !self.ports.contains(&port) {
@@ -310,7 +314,7 @@ impl<'a> Session<'a> {
                 continue;
             };
 
-            if is_own && let Some(vlan) = self.prober.access_vlan {
+            if is_local_port && let Some(vlan) = self.prober.access_vlan {
                 received.vlan = vlan;
             }
             let wire_vlan = received.vlan;
@@ -327,7 +331,7 @@ impl<'a> Session<'a> {
                     self.last_repliers.insert(received.mac);
                 }
                 // Frames on the local port merely duplicate the ones seen on the uplink.
-                if !is_own || self.uplink.is_empty() {
+                if !is_local_port || self.uplink.is_empty() {
                     self.restore_majority_mac(received.mac)?;
                 }
                 let repliers: Vec<_> = self.tally.repliers().into_iter().collect();
@@ -356,8 +360,8 @@ impl<'a> Session<'a> {
             *majority_mac != replier && self.tally.repliers().contains(majority_mac)
         });
         match displaced {
-            Some(majority_mac) if self.corrections > 0 && self.tally.surplus() > 0 => {
-                self.corrections -= 1;
+            Some(majority_mac) if self.corrections_left > 0 && self.tally.surplus() > 0 => {
+                self.corrections_left -= 1;
                 self.send_to(majority_mac)?;
                 // Send a second request. OVN ignores the first reply if its flows still contain the
                 // majority MAC, and then installs the second host's MAC.
@@ -379,7 +383,9 @@ impl<'a> Session<'a> {
         for _ in 0..CONFIRMATIONS {
             let frames = self.tally.frames;
             self.send_to_all(CONFIRMATION_MS)?;
-            responses += u64::from(self.tally.frames > frames);
+            if self.tally.frames > frames {
+                responses += 1;
+            }
         }
         let frames = self.tally.frames;
         let requests = self.tally.requests;
@@ -393,7 +399,8 @@ impl<'a> Session<'a> {
 /// Whether `frame` is an ARP request or NS for `neighbor` sent by this node.
 fn is_request(frame: &[u8], group: &BridgeGroup, neighbor: IpAddr) -> bool {
     let bytes = Bytes::from(frame);
-    frame.get(6..12) == Some(&group.bridge_mac.0)
+    let source_mac = frame.get(6..12);
+    source_mac == Some(&group.bridge_mac.0)
         && Recognised::in_frame(&bytes).target(&bytes) == Some(neighbor)
 }
 

@@ -49,16 +49,18 @@ pub(crate) async fn frames(
     requested: &[IpAddr],
     mut trace: impl AsyncFnMut(&str, &str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let node = Node::of(bundle)?;
+    let node = Node::from_bundle(bundle)?;
     let bridges = model
         .topology()
         .groups
         .iter()
-        .map(|group| Bridge::of(bundle, model, group))
+        .map(|group| Bridge::from_bundle(bundle, model, group))
         .collect::<anyhow::Result<Vec<_>>>()?;
 
-    let incidents = bundle.answer::<IncidentsAnswer>(Command::Incidents);
-    let incidents = incidents.unwrap_or_default().open;
+    let incidents = bundle
+        .answer::<IncidentsAnswer>(Command::Incidents)
+        .unwrap_or_default()
+        .open;
     let subjects = incidents
         .iter()
         .filter_map(|incident| incident.issue.subject.address());
@@ -98,11 +100,11 @@ pub(crate) async fn frames(
         {
             for bridge in &bridges {
                 let name = &*bridge.group.bridge;
-                let [frames, bridge_requests] = bridge.frames(&node, address)?;
-                for (port, fields) in frames {
+                let frames = bridge.frames(&node, address)?;
+                for (port, fields) in frames.replies_and_packets {
                     trace(name, &flow(port, &fields)).await?;
                 }
-                requests.extend(bridge_requests.into_iter().map(|frame| (name, frame)));
+                requests.extend(frames.requests.into_iter().map(|frame| (name, frame)));
             }
         }
         for (name, (port, fields)) in requests {
@@ -112,13 +114,18 @@ pub(crate) async fn frames(
     Ok(())
 }
 
+struct FramesToTrace {
+    replies_and_packets: Vec<Frame>,
+    requests: Vec<Frame>,
+}
+
 struct Node {
     northbound: Northbound,
     agent_neighbors: Vec<Neighbor>,
 }
 
 impl Node {
-    fn of(bundle: &Bundle) -> anyhow::Result<Self> {
+    fn from_bundle(bundle: &Bundle) -> anyhow::Result<Self> {
         Ok(Self {
             northbound: bundle.northbound()?,
             agent_neighbors: bundle.answer(Command::Neighbours).unwrap_or_default(),
@@ -143,7 +150,7 @@ struct Bridge<'a> {
 }
 
 impl<'a> Bridge<'a> {
-    fn of(bundle: &Bundle, model: &Model, group: &'a BridgeGroup) -> anyhow::Result<Self> {
+    fn from_bundle(bundle: &Bundle, model: &Model, group: &'a BridgeGroup) -> anyhow::Result<Self> {
         let addresses = bundle.host()?.addresses.remove(&*group.bridge);
         let gateway = Gateway::of(group)
             .with_nat_addresses(model.rows())
@@ -177,14 +184,13 @@ impl<'a> Bridge<'a> {
         })
     }
 
-    /// Returns the frames to trace for `address` from every router and its pods, as
-    /// `[replies and packets, requests]`.
-    fn frames(&self, node: &Node, address: IpAddr) -> anyhow::Result<[Vec<Frame>; 2]> {
+    /// Returns the frames to trace for `address` from every router and its pods.
+    fn frames(&self, node: &Node, address: IpAddr) -> anyhow::Result<FramesToTrace> {
         let group = self.group;
         let northbound = &node.northbound;
         let mut frames = Vec::new();
         let mut requests = Vec::new();
-        let mut seen = BTreeMap::new();
+        let mut last_seen_macs = BTreeMap::new();
         for router in group
             .routers()
             .filter(|router| self.ports.contains(&router.external_port))
@@ -192,6 +198,7 @@ impl<'a> Bridge<'a> {
             let pods = northbound
                 .pods()
                 .filter(|pod| pod.network == router.network);
+            // An empty address list stands for the router itself.
             let senders = [&[][..]].into_iter().chain(pods.map(|pod| &*pod.addresses));
             let mut paths = BTreeSet::new();
             for pod in senders {
@@ -210,14 +217,15 @@ impl<'a> Bridge<'a> {
                     .copied()
                     .or_else(|| self.learnt.mac(router, neighbor))
                     .or_else(|| {
-                        running::shared_mac(&node.agent_neighbors, (group, router), neighbor)
+                        running::shared_mac(&node.agent_neighbors, group, router, neighbor)
                     });
-                let seen = seen.entry((neighbor, bound_mac));
-                let seen = seen.or_insert_with(|| {
-                    running::last_mac(&node.agent_neighbors, group, neighbor, bound_mac)
-                });
+                let seen_mac = last_seen_macs
+                    .entry((neighbor, bound_mac))
+                    .or_insert_with(|| {
+                        running::last_mac(&node.agent_neighbors, group, neighbor, bound_mac)
+                    });
                 let router_frames =
-                    Frames::new((group, router), (neighbor, seen.or(bound_mac)), &self.fdb);
+                    Frames::new(group, router, neighbor, seen_mac.or(bound_mac), &self.fdb);
                 frames.extend([
                     router_frames.reply(None)?,
                     router_frames.packet(source, address),
@@ -230,6 +238,9 @@ impl<'a> Bridge<'a> {
                 }
             }
         }
-        Ok([frames, requests])
+        Ok(FramesToTrace {
+            replies_and_packets: frames,
+            requests,
+        })
     }
 }

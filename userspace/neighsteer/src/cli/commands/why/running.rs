@@ -30,11 +30,11 @@ pub(super) async fn state(source: &Source, group: &BridgeGroup) -> (Agent, bool)
         (true, true) => Agent::Paused,
         (true, false) => Agent::Steering,
     };
-    let mut bridges = status.steering.iter();
-    (
-        state,
-        bridges.any(|bridge| *bridge.bridge == *group.bridge && bridge.standing_down),
-    )
+    let is_standing_down = status
+        .steering
+        .iter()
+        .any(|bridge| *bridge.bridge == *group.bridge && bridge.standing_down);
+    (state, is_standing_down)
 }
 
 /// Returns a note for each active failover redirect that affects `neighbors`.
@@ -120,7 +120,8 @@ pub(super) fn last_mac(
 /// Returns the MAC that the shared lookup supplies to a router without its own row.
 pub(super) fn shared_mac(
     neighbor_list: &[Neighbor],
-    (group, router): (&BridgeGroup, &GatewayRouter),
+    group: &BridgeGroup,
+    router: &GatewayRouter,
     neighbor: IpAddr,
 ) -> Option<Mac> {
     if router.name == group.source.name {
@@ -143,8 +144,10 @@ fn find<'a>(
 /// Converts open incidents to checks, adding a note if the agent is unable to detect some kinds of
 /// incident.
 pub(super) async fn incidents(source: &Source, path: CheckedPath<'_>) -> Vec<Check> {
-    let report = source.agent::<IncidentsAnswer>(Command::Incidents).await;
-    let mut report = report.unwrap_or_default();
+    let mut report = source
+        .agent::<IncidentsAnswer>(Command::Incidents)
+        .await
+        .unwrap_or_default();
     let mut checks = path.incidents(&report.open.0);
     let not_seen = report.not_seen.remove(&path.group.bridge);
     checks.extend(not_seen.map(|reason| Part::Incident.note(reason.to_string())));

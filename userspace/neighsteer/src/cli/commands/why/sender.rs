@@ -76,27 +76,33 @@ pub(super) fn find<'a>(
     let ports: Vec<_> = northbound.pods().filter(matches_name).collect();
 
     // Pods on a primary UDN also have a port on the default network, but only the kubelet uses it.
-    let primary = |pods: &[&'a Pod]| {
+    let primary_port = |pods: &[&'a Pod]| {
         pods.iter()
             .copied()
             .filter(has_router)
+            // Prefer a UDN port, since `true` sorts last.
             .max_by_key(|pod| pod.network.is_some())
     };
-    let pod = primary(&ports);
+    let pod = primary_port(&ports);
     let in_namespace = |pod: &&Pod| pod.name().is_some_and(|(namespace, _)| namespace == name);
-    let namespace_pod = primary(&northbound.pods().filter(in_namespace).collect::<Vec<_>>());
+    let namespace_pod = primary_port(&northbound.pods().filter(in_namespace).collect::<Vec<_>>());
 
-    let udn = |router: &GatewayRouter| {
+    let namespace_and_udn = |router: &GatewayRouter| {
         let network = network_name(router.network.as_deref());
         let (namespace, udn) = network.split_once('/')?;
-        Some([namespace == name, udn == name])
+        Some((namespace.to_owned(), udn.to_owned()))
     };
     let rules: [&dyn Fn(&GatewayRouter) -> bool; 5] = [
         &|router| pod.is_some_and(|pod| pod.network == router.network),
         &|router| *router.name == *name || is_network_named(router.network.as_deref(), name),
         // `default` never refers to a tenant network, even if a tenant uses that name.
-        &|router| name != "default" && udn(router).is_some_and(|[_, is_name]| is_name),
-        &|router| name != "default" && udn(router).is_some_and(|[is_namespace, _]| is_namespace),
+        &|router| {
+            name != "default" && namespace_and_udn(router).is_some_and(|(_, udn)| udn == name)
+        },
+        &|router| {
+            name != "default"
+                && namespace_and_udn(router).is_some_and(|(namespace, _)| namespace == name)
+        },
         &|router| namespace_pod.is_some_and(|pod| pod.network == router.network),
     ];
     for rule in rules {

@@ -26,7 +26,10 @@ pub(super) struct Tracer<'a> {
 
 /// A frame's parsed `ofproto/trace` output, and the networks behind patch ports that the frame
 /// reaches.
-pub(super) struct Trace(pub(super) Translation, Vec<Delivery>);
+pub(super) struct Trace {
+    pub(super) translation: Translation,
+    deliveries: Vec<Delivery>,
+}
 
 impl Tracer<'_> {
     pub(super) async fn trace(&mut self, (in_port, fields): &Frame) -> anyhow::Result<Trace> {
@@ -38,13 +41,16 @@ impl Tracer<'_> {
         } = self;
         let (translation, deliveries) =
             translate(group, names, *in_port, fields, datapath, control).await?;
-        Ok(Trace(translation, deliveries))
+        Ok(Trace {
+            translation,
+            deliveries,
+        })
     }
 }
 
 impl Trace {
     fn first_step(&self) -> Option<&Step> {
-        self.0.visits.first()?.steps.first()
+        self.translation.visits.first()?.steps.first()
     }
 
     pub(super) fn begins_with_our_flow(&self) -> bool {
@@ -52,7 +58,7 @@ impl Trace {
     }
 
     pub(super) fn reaches(&self, router: &GatewayRouter) -> bool {
-        self.1
+        self.deliveries
             .iter()
             .any(|delivery| delivery.port == router.patch_port && !delivery.cut_off)
     }
@@ -66,7 +72,7 @@ impl Trace {
 
     /// Iterates over the lookups on the traced bridge, excluding bridges behind patch ports.
     fn steps(&self) -> impl Iterator<Item = &Step> {
-        self.0
+        self.translation
             .visits
             .iter()
             .filter(|visit| visit.depth == 0)
@@ -126,14 +132,21 @@ impl Trace {
     pub(super) fn external_ports(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
         let is_name_char = |c: char| c.is_alphanumeric() || "-_.@".contains(c);
         let is_output = |port: &&Arc<str>| {
-            let actions = self.0.datapath_actions.iter();
+            let actions = self.translation.datapath_actions.iter();
             let mut words = actions.flat_map(|text| text.split(|c| !is_name_char(c)));
             // Patch ports don't appear in datapath actions, so check for them separately.
             let is_uplink = **port == group.uplink.name;
-            let is_visited =
-                |bridge: &Arc<str>| self.0.visits.iter().any(|visit| visit.bridge == **bridge);
+            let is_visited = |bridge: &Arc<str>| {
+                self.translation
+                    .visits
+                    .iter()
+                    .any(|visit| visit.bridge == **bridge)
+            };
             words.any(|word| *word == ***port)
-                || self.1.iter().any(|delivery| delivery.port == **port)
+                || self
+                    .deliveries
+                    .iter()
+                    .any(|delivery| delivery.port == **port)
                 || (is_uplink && group.physical_bridge().is_some_and(is_visited))
         };
         let mut ports: Vec<_> = group

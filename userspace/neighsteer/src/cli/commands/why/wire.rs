@@ -45,7 +45,7 @@ const READS_WITHOUT_CONTROLLER: usize = 8;
 const MAX_READS: usize = 6;
 
 /// The outcome of a probe, or the reason it was skipped.
-pub(super) struct Probed {
+pub(super) struct ProbeResult {
     pub(super) wire: OnWire,
     /// The raw reply, if it arrived on the uplink.
     pub(super) reply: Option<Vec<u8>>,
@@ -69,7 +69,7 @@ struct KeptMac {
     has_other_replier: bool,
 }
 
-impl Probed {
+impl ProbeResult {
     fn without_probe(neighbor: IpAddr, wire: OnWire) -> Self {
         Self {
             wire,
@@ -106,11 +106,11 @@ impl Probed {
 impl Examiner<'_> {
     /// Probes the neighbour with ARP or NS, unless running with `--passive` or from a bundle.
     /// `bound_mac` is the router's current binding.
-    pub(super) async fn wire(
+    pub(super) async fn check_wire(
         &self,
         neighbor: IpAddr,
         bound_mac: Option<Mac>,
-    ) -> anyhow::Result<Probed> {
+    ) -> anyhow::Result<ProbeResult> {
         let group = self.group;
         let bridge = &self.group.bridge;
         let not_probed = async |reason: String, advice| {
@@ -120,13 +120,13 @@ impl Examiner<'_> {
                 advice,
                 mac,
             };
-            Ok(Probed::without_probe(neighbor, wire))
+            Ok(ProbeResult::without_probe(neighbor, wire))
         };
         let has_other_ports = !(group.secondary.is_empty() && group.other_ports.is_empty());
         let is_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
         let is_passive = self.args.passive || self.source.bundle().is_some();
         if is_down && (is_passive || !has_other_ports) {
-            return Ok(Probed::without_probe(neighbor, OnWire::LinkDown));
+            return Ok(ProbeResult::without_probe(neighbor, OnWire::LinkDown));
         }
         let Source::Live { connection, .. } = self.source else {
             let reason = "this is a bundle".to_owned();
@@ -143,7 +143,7 @@ impl Examiner<'_> {
         }
 
         let access_vlan = live::access_vlan(connection, self.model, bridge).await?;
-        let Some(prober) = Prober::new((group, self.gateway), neighbor, access_vlan) else {
+        let Some(prober) = Prober::new(group, self.gateway, neighbor, access_vlan) else {
             let reason = format!("the node has no address of this family on {bridge}");
             return not_probed(reason, "check the node's addresses").await;
         };
@@ -170,7 +170,7 @@ impl Examiner<'_> {
         };
         if result.wire == OnWire::Probed(Vec::new()) {
             if is_down {
-                return Ok(Probed::without_probe(neighbor, OnWire::LinkDown));
+                return Ok(ProbeResult::without_probe(neighbor, OnWire::LinkDown));
             }
             let request = (Port::Local, Fields::of(&prober.request()?));
             let trace = self.tracer().await?.trace(&request).await?;
@@ -195,7 +195,7 @@ impl Examiner<'_> {
         neighbor: IpAddr,
         bound_mac: Option<Mac>,
         before: RouterMacs,
-    ) -> io::Result<Probed> {
+    ) -> io::Result<ProbeResult> {
         // In local gateway mode the host routes pod traffic, so it may be the only one with a
         // binding.
         let mut in_use = before.by_use(bound_mac);
@@ -219,6 +219,7 @@ impl Examiner<'_> {
                     macs.push(mac);
                     claims.push(reply);
                 }
+                // Move this MAC's claims to the front (`false` sorts first).
                 claims.sort_by_key(|claim| claim.received.mac != mac);
                 kept = Some(KeptMac {
                     mac,
@@ -231,7 +232,7 @@ impl Examiner<'_> {
         let is_reply = |claim: &&Claim| {
             claim.received.form == Form::Reply && self.gateway.is_resolved_by(&claim.received)
         };
-        Ok(Probed {
+        Ok(ProbeResult {
             wire: OnWire::Probed(claims.iter().map(|claim| claim.received).collect()),
             reply: claims
                 .iter()
@@ -248,7 +249,11 @@ impl Examiner<'_> {
 
     /// Resends the unicast request to the original MAC for as long as any row points at another
     /// replier. Returns `true` once the rows are confirmed to be restored.
-    async fn restore_rows(&self, prober: &Prober<'_>, result: &Probed) -> anyhow::Result<bool> {
+    async fn restore_rows(
+        &self,
+        prober: &Prober<'_>,
+        result: &ProbeResult,
+    ) -> anyhow::Result<bool> {
         let Some(KeptMac { mac, .. }) = result.kept.filter(|kept| kept.has_other_replier) else {
             return Ok(true);
         };
@@ -302,16 +307,20 @@ impl Examiner<'_> {
 
     /// Waits for two consecutive reads to agree, then returns the rows that the probe created or
     /// changed on any router.
-    pub(super) async fn changed_rows(&self, result: &Probed) -> anyhow::Result<Vec<RowChange>> {
+    pub(super) async fn changed_rows(
+        &self,
+        result: &ProbeResult,
+    ) -> anyhow::Result<Vec<RowChange>> {
         if result.macs.is_empty() {
             return Ok(Vec::new());
         }
         let mut rows = result.before.clone();
         for _ in 0..MAX_READS {
             let next = self.router_macs(result.neighbor).await?;
-            if std::mem::replace(&mut rows, next) == rows {
+            if next == rows {
                 break;
             }
+            rows = next;
             sleep(POLL_INTERVAL).await;
         }
         Ok(rows.changes_since(&result.before, &result.macs))

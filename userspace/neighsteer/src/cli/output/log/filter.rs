@@ -141,8 +141,8 @@ const MOVED: &[(&str, &str)] = &[
 /// Fails if `text` is not a valid filter.
 pub(super) fn parse(text: &str, default: &str) -> anyhow::Result<(EnvFilter, Option<String>)> {
     let (directives, warning) = directives(text, default)?;
-    let filter = EnvFilter::try_new(directives.join(","));
-    let filter = filter.with_context(|| format!("--log {text} is not a valid filter"))?;
+    let filter = EnvFilter::try_new(directives.join(","))
+        .with_context(|| format!("--log {text} is not a valid filter"))?;
     Ok((filter, warning))
 }
 
@@ -159,12 +159,12 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
         explicit.push(match directive.split_once('=') {
             // Pass span and field filters through unchanged.
             _ if text.contains('[') => directive.to_owned(),
-            Some((target, word)) => match level(word) {
+            Some((target, word)) => match parse_level(word) {
                 Some(level) => format!("{}={level}", target.trim()),
                 None if word.is_empty() => directive.to_owned(),
                 None => bail!("--log: {word} is not a log level; the levels are {LEVELS}"),
             },
-            None => match level(directive) {
+            None => match parse_level(directive) {
                 Some(level) => level.to_string(),
                 None => {
                     if !directive.starts_with("neighsteer") && !directive.contains("::") {
@@ -189,7 +189,7 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
     by_length.sort_by_key(|directive| target_of(directive).len());
     let moved: Vec<String> = by_length
         .into_iter()
-        .flat_map(|directive| moved(directive))
+        .flat_map(|directive| translate_moved(directive))
         .collect();
     Ok((
         default.into_iter().chain(moved).chain(explicit).collect(),
@@ -199,7 +199,7 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
 
 /// Parses a log level. Also accepts `warning`, `err` and `dbg`, as syslog and Open vSwitch spell
 /// them.
-fn level(word: &str) -> Option<LevelFilter> {
+fn parse_level(word: &str) -> Option<LevelFilter> {
     match word.trim().to_ascii_lowercase().as_str() {
         "" => None,
         "warning" => Some(LevelFilter::WARN),
@@ -214,7 +214,7 @@ fn target_of(directive: &str) -> &str {
 }
 
 /// Translates a directive for an old log target into directives for the current modules.
-fn moved(directive: &str) -> Vec<String> {
+fn translate_moved(directive: &str) -> Vec<String> {
     let target = target_of(directive);
     let rest = directive.strip_prefix(target).unwrap_or_default();
     // Directives match targets by prefix.

@@ -128,7 +128,8 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         ..DryRun::default()
     };
 
-    let mut left_to_others = BTreeSet::new();
+    // Flows, meters, port flags and FDB entries on each bridge.
+    let mut steered_by_others = BTreeSet::new();
     for (name, desired) in &desired {
         let bridge = Bridge {
             name,
@@ -138,7 +139,7 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         };
         let difference = bridge.compare().await?;
         if difference.stands_down() {
-            left_to_others.insert(Arc::clone(name));
+            steered_by_others.insert(Arc::clone(name));
         }
         let flags = difference.no_flood.iter().map(|(port, no_flood)| {
             let verb = if *no_flood { "set" } else { "clear" };
@@ -161,6 +162,7 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         });
     }
 
+    // The shared lookup, and static bindings for node IPs.
     let steering = config.gates.steering() && !paused;
     let integration = integration_bridge(model.rows());
     if let Some(changes) = report
@@ -172,11 +174,12 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
             .topology()
             .groups
             .iter()
-            .filter(|group| steering && !left_to_others.contains(&group.bridge));
+            .filter(|group| steering && !steered_by_others.contains(&group.bridge));
         shared_lookup::add_changes(config, &model, steered, changes).await?;
     }
-    report.nodes = nodes::plan(config, &model, &state, steering, &left_to_others).await?;
+    report.nodes = nodes::plan(config, &model, &state, steering, &steered_by_others).await?;
 
+    // eBPF attachments and mirrored rows for each group.
     for group in &model.topology().groups {
         if config.hook.is_some() {
             let interfaces = group
@@ -186,7 +189,7 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
                 .attach
                 .extend(to_strings(interfaces.chain(&group.other_ports)));
         }
-        if !steering || left_to_others.contains(&group.bridge) {
+        if !steering || steered_by_others.contains(&group.bridge) {
             continue;
         }
 
@@ -198,8 +201,11 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         let mode = Some(mode(config, &model));
         let now = Clock::start().now();
         let (writes, status) = simulate_mirror(members, mode, rows, config.mirror, now);
-        let mut bridges = report.bridges.iter_mut();
-        if let Some(bridge) = bridges.find(|bridge| bridge.bridge == group.bridge) {
+        if let Some(bridge) = report
+            .bridges
+            .iter_mut()
+            .find(|bridge| bridge.bridge == group.bridge)
+        {
             bridge.neighbours_left_out = status.left_out;
             bridge.mirror = status.mode.as_ref().map(mirror_mode);
         }
@@ -376,7 +382,7 @@ mod tests {
             timestamp: now.wall_ms,
         });
         let rows: Vec<BindingRow> = rows.collect();
-        let plan_changes = |neighbours| {
+        let writes_and_left_out = |neighbours| {
             let settings = Settings {
                 neighbours,
                 ..Settings::default()
@@ -385,7 +391,7 @@ mod tests {
                 simulate_mirror(members.clone(), None, rows.clone(), settings, now);
             (writes.len(), status.left_out)
         };
-        assert_eq!(plan_changes(None), (18, 0));
-        assert_eq!(plan_changes(Some(4)), (8, 5));
+        assert_eq!(writes_and_left_out(None), (18, 0));
+        assert_eq!(writes_and_left_out(Some(4)), (8, 5));
     }
 }

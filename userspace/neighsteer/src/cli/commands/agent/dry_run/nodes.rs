@@ -48,8 +48,8 @@ pub(super) struct PlannedNodes {
     wanted: Option<WantedBindings>,
 }
 
-/// Plans the static bindings from a snapshot of the nodes and the existing rows. `left_to_others`
-/// lists the bridges that another program steers.
+/// Plans the static bindings from a snapshot of the nodes and the existing rows.
+/// `steered_by_others` lists the bridges that another program steers.
 ///
 /// Returns `None` if no node source is configured and no rows remain from a previous run.
 pub(super) async fn plan(
@@ -57,7 +57,7 @@ pub(super) async fn plan(
     model: &Model,
     state: &StateFile,
     steering: bool,
-    left_to_others: &BTreeSet<Arc<str>>,
+    steered_by_others: &BTreeSet<Arc<str>>,
 ) -> anyhow::Result<Option<PlannedNodes>> {
     let rows = model.rows();
     let topology = model.topology();
@@ -77,7 +77,8 @@ pub(super) async fn plan(
     let mut targets = targets(model.local_routers(), rows, topology, &ports);
     for target in &mut targets {
         let bridge = target.bridge.as_ref();
-        if config.nodes.keep_rows || bridge.is_some_and(|bridge| left_to_others.contains(bridge)) {
+        if config.nodes.keep_rows || bridge.is_some_and(|bridge| steered_by_others.contains(bridge))
+        {
             target.leave_alone();
         }
     }
@@ -142,12 +143,12 @@ pub(super) async fn plan(
 
     let wanted = planned.wanted.as_ref();
     planned.changes.static_rows.all = recompute(&survey.rows, &targets, wanted, mode, masquerade);
-    let in_the_way = in_the_way(&survey.rows, &targets, wanted, mode);
+    let conflicts = in_the_way(&survey.rows, &targets, wanted, mode);
     planned
         .changes
         .warnings
         .kept
-        .extend(in_the_way.iter().map(ToString::to_string));
+        .extend(conflicts.iter().map(ToString::to_string));
     Ok(Some(planned))
 }
 

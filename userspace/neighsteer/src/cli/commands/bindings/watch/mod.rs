@@ -130,11 +130,11 @@ impl Watch {
             .cloned()
             .collect();
         for bridge in &bridges {
-            let regrouped = regrouped.get(bridge).copied();
+            let regrouped_at = regrouped.get(bridge).copied();
             let reported = self.reported.remove(bridge);
             let is_new = reported.is_none();
             let mut reported = reported.unwrap_or_default();
-            let ips: BTreeSet<IpAddr> = match regrouped {
+            let ips: BTreeSet<IpAddr> = match regrouped_at {
                 Some(_) => self.rows.keys().chain(reported.keys()).copied().collect(),
                 None => changed.keys().copied().collect(),
             };
@@ -146,19 +146,20 @@ impl Watch {
                     Some(after) => reported.insert(ip, after),
                     None => reported.remove(&ip),
                 };
-                let at = regrouped.or_else(|| changed.get(&ip).copied());
+                let time_ms = regrouped_at.or_else(|| changed.get(&ip).copied());
                 let event = transition_event(before, after).filter(|event| match event {
-                    Event::Refreshed | Event::Followers => regrouped.is_none(),
-                    _ => regrouped.is_none() || !is_new,
+                    Event::Refreshed | Event::Followers => regrouped_at.is_none(),
+                    _ => regrouped_at.is_none() || !is_new,
                 });
-                if let Some((event, at)) = event.zip(at) {
+                if let Some((event, time_ms)) = event.zip(time_ms) {
                     let about = self.about(bridge, ip, before, after);
-                    neighbours.extend(about.map(|about| Record::new(at, bridge, event, about)));
+                    neighbours
+                        .extend(about.map(|about| Record::new(time_ms, bridge, event, about)));
                 }
             }
 
-            if let Some(at) = regrouped {
-                records.push(self.bridge_record(bridge, &reported, at));
+            if let Some(time_ms) = regrouped_at {
+                records.push(self.bridge_record(bridge, &reported, time_ms));
             }
             records.append(&mut neighbours);
             if self.groups.contains_key(bridge) {
@@ -172,7 +173,7 @@ impl Watch {
         &self,
         bridge: &Arc<str>,
         neighbours: &BTreeMap<IpAddr, Neighbour>,
-        at: i64,
+        time_ms: i64,
     ) -> Record {
         let members = self.groups.get(bridge);
         let event = match members {
@@ -190,7 +191,7 @@ impl Watch {
                 .map(|neighbour| neighbour.followers)
                 .sum(),
         };
-        Record::new(at, bridge, event, about)
+        Record::new(time_ms, bridge, event, about)
     }
 
     /// Looks up the source's newest row for `ip` and tallies its copies. Returns `None` if there is

@@ -90,9 +90,9 @@ pub(super) enum About {
 }
 
 impl Record {
-    pub(super) fn new(at: i64, bridge: &Arc<str>, event: Event, about: About) -> Self {
+    pub(super) fn new(time_ms: i64, bridge: &Arc<str>, event: Event, about: About) -> Self {
         Self {
-            time: rfc3339(at),
+            time: rfc3339(time_ms),
             bridge: Arc::clone(bridge),
             event,
             about,
@@ -117,7 +117,7 @@ impl fmt::Display for Record {
             } => write!(
                 f,
                 "bindings of {source}: {bindings}, followers: {follower_count}, their rows: {}",
-                table::sum(*rows)
+                table::format_tally(*rows)
             ),
             About::Neighbour {
                 ip,
@@ -142,7 +142,11 @@ impl fmt::Display for Record {
                 match followers.keeping {
                     Some(keeping) => write!(f, "; {keeping} of {total} followers keep a row"),
                     None if *node => f.write_str("; a node's address, not mirrored"),
-                    None => write!(f, "; of {total} followers {}", table::sum(followers.rows)),
+                    None => write!(
+                        f,
+                        "; of {total} followers {}",
+                        table::format_tally(followers.rows)
+                    ),
                 }
             }
         }

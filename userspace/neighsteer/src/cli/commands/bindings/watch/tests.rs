@@ -7,9 +7,13 @@ use crate::{fixtures::everywhere, time::Millis, topology::AgeThreshold};
 const WALL_MS: i64 = 1_700_000_000_000;
 const MAC: &str = "02:42:ac:12:00:01";
 const OTHER_MAC: &str = "02:42:ac:12:00:99";
-const SOURCE: (&str, u128) = ("rtoe-GR_node", 1);
-const BLUE: (&str, u128) = ("rtoe-GR_blue_node", 2);
-const GREEN: (&str, u128) = ("rtoe-GR_green_node", 3);
+
+/// A router's external port name and datapath ID.
+type Router = (&'static str, u128);
+
+const SOURCE: Router = ("rtoe-GR_node", 1);
+const BLUE: Router = ("rtoe-GR_blue_node", 2);
+const GREEN: Router = ("rtoe-GR_green_node", 3);
 
 fn now(at: u64) -> Now {
     Now {
@@ -18,7 +22,7 @@ fn now(at: u64) -> Now {
     }
 }
 
-fn member((port, datapath): (&str, u128)) -> Member {
+fn member((port, datapath): Router) -> Member {
     Member {
         port: port.into(),
         datapath: Uuid(uuid::Uuid::from_u128(datapath)),
@@ -26,7 +30,7 @@ fn member((port, datapath): (&str, u128)) -> Member {
     }
 }
 
-fn group(source: (&str, u128), followers: &[(&str, u128)]) -> GroupMembers {
+fn group(source: Router, followers: &[Router]) -> GroupMembers {
     GroupMembers {
         source: Some(member(source)),
         followers: followers.iter().copied().map(member).collect(),
@@ -37,7 +41,7 @@ fn group(source: (&str, u128), followers: &[(&str, u128)]) -> GroupMembers {
 }
 
 /// Builds a row whose UUID is derived from the port and address.
-fn row((port, datapath): (&str, u128), ip: &str, mac: &str, timestamp: i64) -> BindingRow {
+fn row((port, datapath): Router, ip: &str, mac: &str, timestamp: i64) -> BindingRow {
     let ip: IpAddr = ip.parse().unwrap();
     let number = match ip {
         IpAddr::V4(ip) => u128::from(ip.to_bits()),
@@ -54,14 +58,18 @@ fn row((port, datapath): (&str, u128), ip: &str, mac: &str, timestamp: i64) -> B
     }
 }
 
-struct Harness(Watch);
+struct Harness {
+    watch: Watch,
+}
 
 impl Harness {
     /// Sets up one bridge with two followers and consumes the initial summary line.
     fn start(rows: &[BindingRow]) -> Self {
-        let mut harness = Self(Watch::new(Settings::default()));
+        let mut harness = Self {
+            watch: Watch::new(Settings::default()),
+        };
         for row in rows {
-            harness.0.upsert(row.clone(), false, now(0));
+            harness.watch.upsert(row.clone(), false, now(0));
         }
         harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN]))], 0);
         assert_eq!(harness.lines(0).len(), 1);
@@ -73,26 +81,26 @@ impl Harness {
             .iter()
             .cloned()
             .map(|(bridge, members)| (bridge.into(), members));
-        self.0.set_groups(groups.collect(), now(at));
+        self.watch.set_groups(groups.collect(), now(at));
     }
 
     fn put(&mut self, row: BindingRow, at: u64) {
-        self.0.upsert(row, true, now(at));
+        self.watch.upsert(row, true, now(at));
     }
 
     fn delete(&mut self, row: &BindingRow, at: u64) {
-        self.0.remove(row.uuid, now(at));
+        self.watch.remove(row.uuid, now(at));
     }
 
     /// Drains the lines that `--watch` would print at time `at`.
     fn lines(&mut self, at: u64) -> Vec<String> {
         let lines: Vec<String> = self
-            .0
+            .watch
             .take(now(at))
             .iter()
             .map(ToString::to_string)
             .collect();
-        assert!(!self.0.is_pending());
+        assert!(!self.watch.is_pending());
         lines
     }
 
@@ -116,12 +124,14 @@ fn synced_rows(ip: &str) -> Vec<BindingRow> {
 
 #[test]
 fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
-    let mut harness = Harness(Watch::new(Settings::default()));
+    let mut harness = Harness {
+        watch: Watch::new(Settings::default()),
+    };
     for row in synced_rows("172.18.0.1")
         .into_iter()
         .chain([row(SOURCE, "fe80::1", MAC, WALL_MS)])
     {
-        harness.0.upsert(row, false, now(0));
+        harness.watch.upsert(row, false, now(0));
     }
     let other = group(("rtoe-GR_up_node", 8), &[]);
     let groups = [
@@ -299,7 +309,7 @@ fn removed_group_is_reported_once_then_ignored() {
 fn records_serialise_to_json() {
     let mut harness = Harness::start(&synced_rows("172.18.0.1"));
     harness.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
-    let records = harness.0.take(now(100));
+    let records = harness.watch.take(now(100));
     let record = serde_json::to_value(&records[0]).unwrap();
     assert_eq!(
         record,
@@ -312,6 +322,6 @@ fn records_serialise_to_json() {
         })
     );
     harness.regroup(&[], 200);
-    let record = serde_json::to_value(&harness.0.take(now(300))[0]).unwrap();
+    let record = serde_json::to_value(&harness.watch.take(now(300))[0]).unwrap();
     assert_eq!(record["event"], "group_gone");
 }
