@@ -22,13 +22,13 @@ fn transact(rig: &Rig, operations: Vec<Value>) {
         .unwrap();
 }
 
-fn port(name: &str, kind: &str) -> Value {
+fn insert_port_op(name: &str, kind: &str) -> Value {
     let row = json!({"name": name, "type": kind});
     json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": name, "row": row})
 }
 
 /// Starts a lab and kills northd, which would otherwise take minutes to process a large zone.
-fn without_northd() -> Rig {
+fn rig_without_northd() -> Rig {
     let mut rig = Rig::start(1, &[]);
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
     rig
@@ -46,7 +46,7 @@ fn add_transit_switches(rig: &Rig) {
         let switch = json!({"op": "insert", "table": "Logical_Switch", "row": row});
         let mut operations: Vec<_> = names
             .enumerate()
-            .map(|(node, name)| port(&name, if node == 0 { "router" } else { "remote" }))
+            .map(|(node, name)| insert_port_op(&name, if node == 0 { "router" } else { "remote" }))
             .collect();
         operations.push(switch);
         transact(rig, operations);
@@ -64,7 +64,7 @@ fn set_northd_version(rig: &Rig, version: &str) {
 
 #[test]
 fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
-    let rig = without_northd();
+    let rig = rig_without_northd();
     let agent = rig.steering_agent();
     let cpu_after_all_updates = |marker: u8| {
         let version = format!("25.03.{marker}");
@@ -90,7 +90,7 @@ fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
                 "where": [["name", "==", Network(1).pod_switch()]],
                 "mutations": [["ports", "insert", ["named-uuid", name]]],
             });
-            transact(&rig, vec![port(&name, ""), join]);
+            transact(&rig, vec![insert_port_op(&name, ""), join]);
             let plug = format!(
                 "add-port br-int {name} -- set interface {name} type=internal -- set bridge \
                  br-int external_ids:ct-zone-{name}=9"
@@ -115,7 +115,7 @@ fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
 
 #[test]
 fn status_and_mirroring_work_under_update_flood() {
-    let rig = without_northd();
+    let rig = rig_without_northd();
     add_transit_switches(&rig);
     let _agent = rig.steering_agent();
     let update = |number: u32| set_northd_version(&rig, &format!("25.03.0-{number}"));

@@ -68,9 +68,12 @@ fn read_line_containing(log: &UnixStream, text: &str) -> String {
 fn blocked_log_drops_lines_without_stalling_agent() {
     let mut rig = Rig::start(1, &[]);
     let (mut agent, [log, mut stderr]) = start_with_log(&rig, agent_command(&rig));
+
+    // Fill the log socket so that the agent's next write would block.
     stderr.set_nonblocking(true).unwrap();
     while stderr.write(b"\n").is_ok() {}
     stderr.set_nonblocking(false).unwrap();
+
     rig.lab.kill_daemon(Daemon::Northbound).unwrap();
     rig.wait_until_status("the disconnect, which the agent logs", |status| {
         status["databases"]["OVN_Northbound"]["connected"] == false
@@ -105,12 +108,11 @@ fn watchdog_logs_location_and_aborts_when_main_loop_hangs() {
     };
     while try_send() {}
     eventually("the steering lease to expire", || {
-        rig.lab
-            .flows("br-ex")
-            .unwrap()
-            .into_iter()
-            .find(|flow| flow.contains(" table=59,"))
-            .map_or(Ok(()), Err)
+        let flows = rig.lab.flows("br-ex").unwrap();
+        match flows.into_iter().find(|flow| flow.contains(" table=59,")) {
+            Some(lease) => Err(lease),
+            None => Ok(()),
+        }
     });
 
     let exit_status = wait_until(WATCHDOG_TIMEOUT + TIMEOUT, "the agent to exit", || {

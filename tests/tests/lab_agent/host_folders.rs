@@ -47,12 +47,12 @@ fn run_directory(rig: &Rig) -> PathBuf {
 /// Starts a steering agent in a pod where the host directory `missing` is unavailable.
 fn agent_without(rig: &Rig, missing: &str, flags: &[&str]) -> AgentProcess {
     let arguments = [&["agent"], &STEER[..], flags].concat();
-    in_pod(rig, &Pod::steering(), missing, &arguments)
+    start_in_pod(rig, &Pod::steering(), missing, &arguments)
 }
 
 /// Starts `neighsteer` with the mounts and capabilities from `pod`, omitting the host directory
 /// `missing`.
-fn in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProcess {
+fn start_in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProcess {
     let switch = run_directory(rig);
     let state = rig.lab.state_directory();
     let mut command = rig.lab.node_netns().command("unshare");
@@ -123,13 +123,13 @@ fn uninstall_pod_removes_all_steering_state() {
     // Remove the manager, or `cleanup` would keep the static FDB entry for OVN-Kubernetes.
     rig.remove_manager();
     let mut agent = rig.steering_agent();
-    let has_entry = || {
+    let has_static_fdb_entry = || {
         rig.lab
             .appctl(Daemon::Vswitchd, &["fdb/show", "br-ex"])
             .unwrap()
             .contains("static")
     };
-    assert!(has_entry());
+    assert!(has_static_fdb_entry());
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 
     let pod = Pod::for_removal();
@@ -140,7 +140,7 @@ fn uninstall_pod_removes_all_steering_state() {
         let [command, flag, _] = arguments[..] else {
             panic!("{arguments:?}")
         };
-        in_pod(&rig, &pod, "none", &[command, flag, &file])
+        start_in_pod(&rig, &pod, "none", &[command, flag, &file])
     };
 
     let mut cleanup = start(pod.init_arguments());
@@ -153,7 +153,7 @@ fn uninstall_pod_removes_all_steering_state() {
     let _agent = start(pod.arguments());
     rig.wait_until_status("the agent to settle", |status| status["settled"] == true);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
-    assert!(!has_entry());
+    assert!(!has_static_fdb_entry());
     assert_eq!(fs::read_dir(rig.bpffs()).unwrap().count(), 0);
 }
 

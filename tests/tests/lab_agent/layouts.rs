@@ -91,6 +91,7 @@ fn assert_bond_failover(rig: &Rig) {
         let no_carrier = format!("{} (no carrier)", MEMBERS[failed]);
         wait_for_output(rig, &["status"], 0, &no_carrier);
         wait_for_output(rig, &["topology"], 0, &no_carrier);
+
         let before = steered_replies(rig);
         let neighbour = IpAddr::from([172, 18, 5, 1 + u8::try_from(failed).unwrap()]);
         rig.lab.add_external_host(neighbour).unwrap();
@@ -104,11 +105,13 @@ fn assert_bond_failover(rig: &Rig) {
             "nothing is wrong",
         );
         wait_for_output(rig, &["audit"], 0, BRIDGE);
+
         let doctor = rig.run(&[&["doctor"], &STEER[..]].concat());
         let doctor = String::from_utf8_lossy(&doctor.stdout);
-        let mut lines = doctor.lines();
         assert!(
-            lines.any(|line| line.starts_with("warning") && line.contains(&no_carrier)),
+            doctor
+                .lines()
+                .any(|line| line.starts_with("warning") && line.contains(&no_carrier)),
             "{doctor}"
         );
         rig.lab.set_carrier(MEMBERS[failed], true).unwrap();
@@ -182,7 +185,7 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
     let listing = eventually("a host that announces itself", || {
         let frame = arp_announcement(HOST, same_vlan_ip);
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
-        let listing = rig.query_json(&["neighbors"]).0;
+        let (listing, _) = rig.query_json(&["neighbors"]);
         let listing = listing.as_array().cloned().unwrap_or_default();
         let host = listing
             .iter()
@@ -213,12 +216,10 @@ fn bond_on_external_bridge_is_steered_on_every_member() {
 
     for member in MEMBERS {
         let in_port = format!("in_port={},", lab.ofport(member).unwrap());
-        assert_eq!(
-            lab.flow_counters(&[COOKIE, "priority=52", &in_port])
-                .unwrap()
-                .1,
-            4
-        );
+        let (_, flow_count) = lab
+            .flow_counters(&[COOKIE, "priority=52", &in_port])
+            .unwrap();
+        assert_eq!(flow_count, 4);
     }
 
     wait_for_output(&rig, &["audit"], 0, BRIDGE);

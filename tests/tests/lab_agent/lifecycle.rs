@@ -15,17 +15,13 @@ fn sigterm_exits_cleanly_and_restart_restores_flows_and_flags() {
     let mut agent = rig.steering_agent();
     let status = agent.terminate(TIMEOUT).unwrap();
     assert_eq!(status.code(), Some(0), "{}", agent.log());
-    assert_eq!(rig.our_flows(), [""; 0]);
+    assert_eq!(rig.our_flows(), Vec::<String>::new());
+
     let _agent = rig.steering_agent();
     let bridge = &rig.status()["steering"][0];
-    assert_eq!(
-        (
-            &bridge["flows_added"],
-            &bridge["flags_changed"],
-            &bridge["fdb_changed"]
-        ),
-        (&FLOWS.into(), &2.into(), &0.into())
-    );
+    assert_eq!(bridge["flows_added"], FLOWS);
+    assert_eq!(bridge["flags_changed"], 2);
+    assert_eq!(bridge["fdb_changed"], 0);
 }
 
 #[test]

@@ -36,11 +36,11 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
     let before = lab.bridge_state().unwrap();
     let neighbour = Ipv4Addr::new(172, 18, 7, 7);
     let reply = arp_reply(NEIGHBOUR, neighbour, BRIDGE_MAC, NODE_IPV4);
-    let host = lab.capture(lab.node_netns(), BRIDGE).unwrap();
+    let host_capture = lab.capture(lab.node_netns(), BRIDGE).unwrap();
 
-    let mut first = rig.steering_agent();
-    let (sent, mut last) = during_stream(lab, &reply, || {
-        first.terminate(TIMEOUT).unwrap();
+    let mut first_agent = rig.steering_agent();
+    let (sent, mut last_agent) = during_stream(lab, &reply, || {
+        first_agent.terminate(TIMEOUT).unwrap();
         move_pins_to_version(&rig, "v4", &["neighbours", "events"]);
         let mut upgraded = rig.steering_agent();
         upgraded.kill().unwrap();
@@ -55,21 +55,21 @@ fn no_frames_are_lost_across_upgrade_crash_rollback_and_removal() {
     eventually(
         "every frame to be counted, and the last ones steered",
         || {
-            let steered = lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap();
-            match (steered, packets(&rig, "arp-reply", "steer-arp")) {
-                ((1.., 1), counted) if counted == sent => Ok(()),
+            let (steered, flows) = lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap();
+            match (steered, flows, packets(&rig, "arp-reply", "steer-arp")) {
+                (1.., 1, counted) if counted == sent => Ok(()),
                 seen => Err(format!("{seen:?} of {sent}")),
             }
         },
     );
 
     let (sent_during_cleanup, cleanup) = during_stream(lab, &reply, || {
-        last.terminate(TIMEOUT).unwrap();
+        last_agent.terminate(TIMEOUT).unwrap();
         rig.run(&["cleanup"])
     });
     assert!(cleanup.status.success(), "{cleanup:?}");
 
-    let received = host.count_when_quiet(QUIET, |frame| frame == reply);
+    let received = host_capture.count_when_quiet(QUIET, |frame| frame == reply);
     assert_eq!(
         u64::try_from(received.unwrap()).unwrap(),
         sent + sent_during_cleanup

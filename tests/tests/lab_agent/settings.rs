@@ -115,7 +115,7 @@ fn signals_during_reload_are_neither_lost_nor_fatal() {
 
 /// Runs `neighsteer config show` with the given flags, environment and configuration file. Returns
 /// the non-default settings as `name=value` pairs (`None` on exit code 2), along with stderr.
-fn show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<String>, String) {
+fn config_show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<String>, String) {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("config.toml"), file).unwrap();
     let output = std::process::Command::new(binary().unwrap())
@@ -155,9 +155,12 @@ fn config_show_lists_gates_implied_by_steer() {
     let expected = without_warnings(
         "steer=true enable-network-segmentation=true disable-udn-arp-ndp-flood=true",
     );
-    assert_eq!(show("--steer", "", ""), expected);
-    assert_eq!(show("", "NEIGHSTEER_STEER=yes", "steer = false"), expected);
-    assert_eq!(show("", "", "steer = true"), expected);
+    assert_eq!(config_show("--steer", "", ""), expected);
+    assert_eq!(
+        config_show("", "NEIGHSTEER_STEER=yes", "steer = false"),
+        expected
+    );
+    assert_eq!(config_show("", "", "steer = true"), expected);
 }
 
 #[test]
@@ -165,10 +168,10 @@ fn alternative_spellings_and_encodings_are_equivalent() {
     let expected =
         without_warnings("enable-network-segmentation=true check-interval=120 mirror-neighbours=9");
     let flags = "--enable-network-segmentation=yes --check-interval 2m --mirror-neighbors 9";
-    assert_eq!(show(flags, "", ""), expected);
+    assert_eq!(config_show(flags, "", ""), expected);
     let variables = "NEIGHSTEER_ENABLE_NETWORK_SEGMENTATION=On NEIGHSTEER_CHECK_INTERVAL=120s \
                      NEIGHSTEER_MIRROR_NEIGHBORS=9 NEIGHSTEER_HTTP=";
-    assert_eq!(show("", variables, ""), expected);
+    assert_eq!(config_show("", variables, ""), expected);
 
     let plain = "enable-network-segmentation = true\ncheck-interval = 120\nmirror-neighbours = 9\n";
     let utf16 = [0xfeff]
@@ -188,10 +191,15 @@ fn alternative_spellings_and_encodings_are_equivalent() {
         format!("\u{feff}{}", plain.replace('\n', "\r\n")).into_bytes(),
         utf16.collect(),
     ] {
-        assert_eq!(show("", "", &file), expected, "{}", file.escape_ascii());
+        assert_eq!(
+            config_show("", "", &file),
+            expected,
+            "{}",
+            file.escape_ascii()
+        );
     }
 
-    let context = show("--kube-context lab", "", "kubeconfig = '/file'");
+    let context = config_show("--kube-context lab", "", "kubeconfig = '/file'");
     assert_eq!(
         context,
         without_warnings("kubeconfig=/file kube-context=lab")
@@ -226,7 +234,7 @@ fn invalid_file_or_variable_produces_one_line_error() {
         ("NEIGHSTEER_KEEP_ROWS=2", "", "expected true or false"),
         ("NEIGHSTEER_LOG=kube=loud", "", "loud is not a log level"),
     ] {
-        let (settings, error) = show("", variables, file);
+        let (settings, error) = config_show("", variables, file);
         assert_eq!((settings, error.lines().count()), (None, 1), "{error}");
         assert!(
             error.contains(cause) && !error.contains("\\u00") && !error.contains("s3cret"),
@@ -261,7 +269,7 @@ fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
         ("NEIGHSTEER_PORT=9478", "", "NEIGHSTEER_PORT is unknown"),
         ("NEIGHSTEER_LOG=verbose", "", "verbose is not a log level"),
     ] {
-        let (listing, error) = show("", variables, "");
+        let (listing, error) = config_show("", variables, "");
         assert_eq!(
             (listing.as_deref(), error.lines().count()),
             (Some(settings), 1),
@@ -272,14 +280,17 @@ fn ignored_variables_warn_unless_set_by_kubernetes_or_lab() {
     let unrelated_variables = "NEIGHSTEER_SERVICE_HOST=10.96.0.9 NEIGHSTEER_PORT=tcp://10.96.0.9:9478 \
                      NEIGHSTEER_METRICS_SERVICE_HOST=10.96.0.8 NEIGHSTEER_METRICS_PORT_9478_TCP_PORT=9478 \
                      NEIGHSTEER_LAB_MEMBER=/lab NEIGHSTEER_TREES=/trees";
-    assert_eq!(show("", unrelated_variables, ""), without_warnings(""));
+    assert_eq!(
+        config_show("", unrelated_variables, ""),
+        without_warnings("")
+    );
 }
 
 #[test]
 fn log_level_warning_is_alias_for_warn() {
     // With JSON output, warnings are emitted as log records.
     for (level, warnings) in [("warning", 1), ("error", 0)] {
-        let (_, log) = show(
+        let (_, log) = config_show(
             "-o json --match mark",
             &format!("NEIGHSTEER_LOG={level}"),
             "",
@@ -291,10 +302,10 @@ fn log_level_warning_is_alias_for_warn() {
 
 #[test]
 fn neighbors_command_accepts_both_spellings() {
-    let help = ["neighbors", "neighbours"].map(|name| {
+    let [american, british] = ["neighbors", "neighbours"].map(|name| {
         let mut command = std::process::Command::new(binary().unwrap());
         command.args([name, "-h"]).output().unwrap()
     });
-    assert!(help[0].status.success());
-    assert_eq!(help[0], help[1]);
+    assert!(american.status.success());
+    assert_eq!(american, british);
 }

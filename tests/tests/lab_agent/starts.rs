@@ -244,6 +244,7 @@ fn full_file_system_delays_steering_but_not_mirroring() {
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1]);
     // The agent must not modify the bridge unless it can record the change in its state file.
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
+
     fs::remove_file(filler).unwrap();
     wait_for_steering_and_mirroring(&rig, "172.18.7.8");
     assert!(agent.terminate(TIMEOUT).unwrap().success());
@@ -302,6 +303,7 @@ fn corrupt_state_file_is_backed_up_and_agent_starts() {
         assert_eq!(fs::read(&backup).unwrap(), damaged);
         assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
+
     drop(fs::remove_file(&state));
     fs::create_dir(&state).unwrap();
     let _agent = rig.steering_agent();
@@ -378,6 +380,7 @@ fn agent_waits_for_missing_database_socket() {
         assert_eq!(status.status.code(), Some(2));
         let stderr = String::from_utf8_lossy(&status.stderr);
         assert!(stderr.contains("waits for a database"), "{stderr}");
+
         rig.lab.start_daemon(daemon).unwrap();
         rig.wait_until_status("the mirror to sync", |status| {
             status["mirror"]["br-ex"]["synced"] == true
@@ -399,6 +402,7 @@ fn agent_exits_on_sigterm_while_waiting_for_database() {
     command.stdout(File::create(&log).unwrap());
     command.stderr(File::options().append(true).open(&log).unwrap());
     let mut agent = command.spawn().unwrap();
+
     let is_waiting = || match fs::read_to_string(&log).unwrap() {
         text if text.contains("for a database") => Ok(()),
         text => Err(text),

@@ -20,7 +20,7 @@ fn follower_patches(lab: &Lab) -> Vec<String> {
     ports
 }
 
-fn no_flood(lab: &Lab) -> Vec<String> {
+fn sorted_no_flood_ports(lab: &Lab) -> Vec<String> {
     let mut ports = lab.no_flood_ports().unwrap();
     ports.sort();
     ports
@@ -28,12 +28,10 @@ fn no_flood(lab: &Lab) -> Vec<String> {
 
 #[test]
 fn steered_frames_reach_only_source_and_host_at_any_scale() {
-    // Lookup counts for ARP and NA with one UDN, followed by the same pair with six.
-    let mut lookups = Vec::new();
-    for udns in [1, 6] {
+    let count_lookups = |udns| {
         let rig = Rig::start(udns, &[]);
         let _agent = rig.steering_agent();
-        for frame in [gateway_reply(), advertisement()] {
+        [gateway_reply(), advertisement()].map(|frame| {
             let trace = rig.lab.trace(&rig.lab.uplink(), &frame).unwrap();
             assert_eq!(trace.priority(), Some(52), "{}", trace.raw);
             assert_eq!(trace.entered, 1, "{}", trace.raw);
@@ -44,13 +42,15 @@ fn steered_frames_reach_only_source_and_host_at_any_scale() {
                 "the frame should also reach the host: {}",
                 trace.datapath_actions
             );
-            lookups.push(trace.lookups);
-        }
+            trace.lookups
+        })
+    };
+
+    let with_one_udn = count_lookups(1);
+    let with_six_udns = count_lookups(6);
+    for (one, six) in with_one_udn.into_iter().zip(with_six_udns) {
+        assert!(one.abs_diff(six) <= 2, "{with_one_udn:?} {with_six_udns:?}");
     }
-    assert!(
-        lookups[0].abs_diff(lookups[2]) <= 2 && lookups[1].abs_diff(lookups[3]) <= 2,
-        "{lookups:?}"
-    );
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn no_flood_is_set_only_on_followers() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
     let _agent = rig.steering_agent();
-    assert_eq!(no_flood(&rig.lab), follower_patches(&rig.lab));
+    assert_eq!(sorted_no_flood_ports(&rig.lab), follower_patches(&rig.lab));
     assert!(rig.lab.has_static_fdb_entry().unwrap());
 }
 
@@ -118,7 +118,9 @@ fn agent_writes_nothing_on_idle_node() {
         let before = write_counters();
         let first = checks();
         rig.wait_until_status("two more checks", |status| {
-            status["steering"][0]["checks"].as_u64() >= Some(first + 2)
+            status["steering"][0]["checks"]
+                .as_u64()
+                .is_some_and(|checks| checks >= first + 2)
         });
         let after = write_counters();
         if after == before {
@@ -178,7 +180,7 @@ fn disabling_gate_removes_leftover_steering_and_stops_mirroring() {
         status["steering"][0]["converged"] == true
     });
     assert_eq!(rig.our_flows(), Vec::<String>::new());
-    assert_eq!(no_flood(&rig.lab), Vec::<String>::new());
+    assert_eq!(sorted_no_flood_ports(&rig.lab), Vec::<String>::new());
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
 
     rig.lab

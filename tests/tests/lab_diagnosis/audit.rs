@@ -17,7 +17,7 @@ const UDNS: u16 = 5;
 const ARP_FLOW_MATCH: &str = "priority=52,arp,in_port=";
 
 /// Starts a node with the stock fan-out flows and no manager to rewrite them.
-fn node() -> Rig {
+fn start_node() -> Rig {
     Rig::on(Lab::builder().manager(false).udns(UDNS).start().unwrap())
 }
 
@@ -26,7 +26,11 @@ fn findings(rig: &Rig) -> Vec<Value> {
     let (audits, code) = rig.json_and_code(&["audit"]);
     assert_eq!(audits[0]["bridge"], BRIDGE, "{audits}");
     let findings = audits[0]["findings"].as_array().unwrap().clone();
-    assert_eq!(code, Some(i32::from(!findings.is_empty())), "{audits}");
+    assert_eq!(
+        code,
+        Some(if findings.is_empty() { 0 } else { 1 }),
+        "{audits}"
+    );
     findings
 }
 
@@ -83,7 +87,7 @@ fn routers(trace: &Value) -> Vec<&str> {
 
 #[test]
 fn audit_covers_stock_steered_and_tampered_flows() {
-    let mut rig = node();
+    let mut rig = start_node();
     let secondary = rig.lab.add_secondary_localnet("office").unwrap();
     assert_topology_output(&rig, &secondary.patch_port());
     assert_stock_flows_fan_out(&rig);
@@ -118,7 +122,7 @@ fn audit_covers_stock_steered_and_tampered_flows() {
 
 #[test]
 fn router_reached_by_output_and_flood_is_counted_once() {
-    let rig = node();
+    let rig = start_node();
     // Mimic ovnkube-node's broadcast ARP flow, which also outputs explicitly to the default
     // network's port.
     let outputs: String = rig
@@ -135,7 +139,7 @@ fn router_reached_by_output_and_flood_is_counted_once() {
 
 #[test]
 fn host_replies_are_steered_and_audit_reports_their_fan_out() {
-    let rig = node();
+    let rig = start_node();
     let resubmits = |arguments: &[&str]| {
         let trace = rig.json(&[&["trace", "--arp-reply"], arguments].concat());
         (
@@ -158,7 +162,8 @@ fn host_replies_are_steered_and_audit_reports_their_fan_out() {
         "del-flows",
         &format!("priority=16,arp,dl_dst={BRIDGE_MAC}"),
     );
-    assert!(host_reply_resubmits().0 > outside);
+    let (unsteered, _) = host_reply_resubmits();
+    assert!(unsteered > outside);
 
     let findings = findings(&rig);
     assert_eq!(kinds(&findings), ["missing-flow", "fan-out"]);
@@ -171,7 +176,7 @@ fn host_replies_are_steered_and_audit_reports_their_fan_out() {
 
 #[test]
 fn upstream_service_bypass_fails_audit_only_over_resubmit_limit() {
-    let rig = node();
+    let rig = start_node();
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     let bypasses = ["172.18.0.50", "fd00:18::50"].map(|address| {
         let flow = rig
@@ -237,8 +242,8 @@ fn released_flows_report_flood_fan_out_and_stray_no_flood() {
                         let output = rig.run(command);
                         let has_advice = String::from_utf8_lossy(&output.stdout)
                             .contains("mod-port br-ex PORT flood");
-                        let is_expected =
-                            has_advice == no_flood && output.status.code() == Some(no_flood.into());
+                        let is_expected = has_advice == no_flood
+                            && output.status.code() == Some(if no_flood { 1 } else { 0 });
                         if is_expected {
                             Ok(())
                         } else {
@@ -464,7 +469,7 @@ fn assert_tampering_is_detected(rig: &Rig) {
     assert_eq!(finding["flow"]["priority"], 110);
     let flow_match = bypass.replacen("cookie=0xabc,", "", 1);
     ofctl(rig, "del-flows", &flow_match);
-    assert_eq!(findings(rig), [Value::Null; 0]);
+    assert_eq!(findings(rig), Vec::<Value>::new());
 }
 
 fn assert_invalid_trace_input_is_rejected(rig: &Rig) {

@@ -68,8 +68,8 @@ fn run_normalised(mut command: Command) -> CommandResult {
         }
     }
     let output = command.output().unwrap();
-    let json = serde_json::from_slice(&output.stdout);
-    let mut json = json.unwrap_or_else(|_| stderr(&output).into());
+    let mut json =
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| stderr(&output).into());
     clean(&mut json);
     (output.status.code(), json)
 }
@@ -107,7 +107,7 @@ impl Laptop {
     }
 
     /// Runs a command against the bundle as an unprivileged user.
-    fn read(&self, line: &str) -> CommandResult {
+    fn run_on_bundle(&self, line: &str) -> CommandResult {
         let mut command = Command::new(self.0.path().join("neighsteer"));
         command.env_clear().uid(NOBODY).gid(NOBODY);
         command.arg("--output=json").args(line.split_whitespace());
@@ -134,11 +134,12 @@ impl Laptop {
             }
             let answers = lines.iter().map(|(line, code)| {
                 let live = run_normalised(command(rig, &format!("{line} {common_flags}")));
-                let recorded = self.read(line);
-                let text = &live.1;
-                let other = &recorded.1;
-                let difference = format!("{line}: {:?} {text}, {:?} {other}", live.0, recorded.0);
-                if live == recorded && live.0 == Some(*code) {
+                let recorded = self.run_on_bundle(line);
+                let (live_code, live_json) = &live;
+                let (recorded_code, recorded_json) = &recorded;
+                let difference =
+                    format!("{line}: {live_code:?} {live_json}, {recorded_code:?} {recorded_json}");
+                if live == recorded && *live_code == Some(*code) {
                     Ok(live)
                 } else {
                     Err(difference)
@@ -222,22 +223,24 @@ fn unprivileged_offline_replay_matches_live_output() {
     let incidents = wait_until(TIMEOUT, "the same incidents", || {
         other.record(&rig, "")?;
         let live = run_normalised(command(&rig, "incidents --all"));
-        let is_same = live == other.read("incidents --all") && live.1.is_object();
+        let (_, live_json) = &live;
+        let is_same = live == other.run_on_bundle("incidents --all") && live_json.is_object();
         if is_same {
             Ok(live)
         } else {
-            Err(live.1.to_string())
+            Err(live_json.to_string())
         }
     })
     .unwrap();
-    assert!(incidents.1.to_string().contains("address-disputed"));
+    let (_, incidents_json) = &incidents;
+    assert!(incidents_json.to_string().contains("address-disputed"));
 
     drop((agent, rig));
     for ((line, _), live) in lines.iter().zip(answers) {
-        assert_eq!(laptop.read(line), live, "{line}");
+        assert_eq!(laptop.run_on_bundle(line), live, "{line}");
     }
-    assert_eq!(other.read("incidents --all"), incidents);
-    let (code, unknown) = laptop.read("why tenant-2 172.18.0.98");
+    assert_eq!(other.run_on_bundle("incidents --all"), incidents);
+    let (code, unknown) = laptop.run_on_bundle("why tenant-2 172.18.0.98");
     assert_eq!((code, &unknown["verdict"]), (Some(2), &"unknown".into()));
     assert!(unknown.to_string().contains("--address 172.18.0.98"));
 }
@@ -266,13 +269,14 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     laptop.assert_matches_live(&rig, "", &lines);
     assert!(!laptop.extract("*/mac-bindings-later.jsonl").is_empty());
 
-    let (code, error) = laptop.read("incidents");
+    let (code, error) = laptop.run_on_bundle("incidents");
     assert_eq!(code, Some(2));
     assert!(error.to_string().contains("no agent answers"), "{error}");
     // The drop flow treats this address differently from the one traced in the bundle, so the
     // result is unknown.
     let dropped = "why tenant-1 8.8.8.8 --passive";
-    assert_eq!(laptop.read(dropped).0, Some(2));
+    let (code, _) = laptop.run_on_bundle(dropped);
+    assert_eq!(code, Some(2));
     laptop.assert_matches_live(&rig, "--address 8.8.8.8", &[(dropped, 1)]);
 
     rig.lab.stop_daemon(Daemon::Southbound).unwrap();
@@ -291,14 +295,15 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
 
     let flows = String::from_utf8(laptop.extract("*/br-ex.flows")).unwrap();
     assert!(flows.contains("nw_dst=8.8.8.8"), "{flows}");
-    let (code, error) = laptop.read("topology");
+    let (code, error) = laptop.run_on_bundle("topology");
     assert_eq!(code, Some(2));
     assert!(error.to_string().contains("OVN_Southbound"), "{error}");
 
     let file = rig.lab.directory().join("case.tar.gz");
     let to_file = format!("bundle {}", file.display());
     fs::write(&file, "kept").unwrap();
-    assert_eq!(run_normalised(command(&rig, &to_file)).0, Some(2));
+    let (code, _) = run_normalised(command(&rig, &to_file));
+    assert_eq!(code, Some(2));
     assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
 
     fs::remove_file(&file).unwrap();
@@ -316,7 +321,8 @@ fn dpu_bundle_includes_representor() {
     let flags = format!("--mode dpu --sysfs {}", rig.lab.sysfs().display());
     for flags in [flags.clone(), flags + " --host-representor br-ex=pf0hpf"] {
         let answers = laptop.assert_matches_live(&rig, &flags, &[("topology", 0), ("audit", 1)]);
-        let host = answers[0].1["groups"][0]["host"].to_string();
+        let (_, topology) = &answers[0];
+        let host = topology["groups"][0]["host"].to_string();
         assert!(host.contains("pf0hpf"), "{host}");
     }
 }
@@ -415,8 +421,8 @@ fn all_json_output_includes_node_name() {
             .split_once("try ")
             .map(|(_, routes)| routes.to_owned())
             .ok_or(answer)
-    });
-    let routes = routes.unwrap();
+    })
+    .unwrap();
     let mut json_routes = 0;
 
     for path in routes

@@ -6,7 +6,7 @@ use neighsteer_tests::lab::{Daemon, Network};
 use crate::rig::{Rig, STEER, now_ms};
 
 /// Runs `doctor` and returns `[verdict, finding]` for the ovn-northd check.
-fn northd(rig: &Rig) -> [String; 2] {
+fn northd_check(rig: &Rig) -> [String; 2] {
     let checks = rig.json(&["doctor"]);
     let check = checks
         .as_array()
@@ -20,25 +20,25 @@ fn northd(rig: &Rig) -> [String; 2] {
 #[test]
 fn northd_check_falls_back_to_heartbeat_without_pid_file() {
     let mut rig = Rig::start(1, &[]);
-    let [verdict, found] = northd(&rig);
+    let [verdict, found] = northd_check(&rig);
     assert_eq!(verdict, "ok", "{found}");
     assert!(found.contains("active"), "{found}");
 
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
-    let [verdict, found] = northd(&rig);
+    let [verdict, found] = northd_check(&rig);
     assert_eq!(verdict, "error", "{found}");
 
     // Without a PID file, northd appears to run in another container.
     let pid_file = rig.lab.directory().join("ovn-northd.pid");
     std::fs::remove_file(pid_file).unwrap();
-    let [verdict, found] = northd(&rig);
+    let [verdict, found] = northd_check(&rig);
     assert_eq!(verdict, "warning", "{found}");
     assert!(found.contains("is not known"), "{found}");
 
     let now = now_ms() / 1000;
     let heartbeat = format!("options:e2e_timestamp={now}");
     rig.nbctl(&["set", "NB_Global", ".", &heartbeat]);
-    let [verdict, found] = northd(&rig);
+    let [verdict, found] = northd_check(&rig);
     assert_eq!(verdict, "error", "{found}");
     assert!(found.contains("e2e_timestamp"), "{found}");
 
@@ -47,14 +47,14 @@ fn northd_check_falls_back_to_heartbeat_without_pid_file() {
     let hidden = rig.lab.directory().join("hidden.pid");
     let pid_file = rig.lab.directory().join("ovn-northd.pid");
     std::fs::rename(&pid_file, &hidden).unwrap();
-    let [verdict, found] = northd(&rig);
+    let [verdict, found] = northd_check(&rig);
     assert_eq!(verdict, "ok", "{found}");
     assert!(found.contains("ovnkube"), "{found}");
 }
 
 /// Runs `doctor` and returns `(verdict, "finding; advice")` for the named check, or `None` if it
 /// did not run.
-fn check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
+fn doctor_check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
     let checks = rig.json(&[&["doctor"], flags].concat());
     let check = checks
         .as_array()
@@ -72,15 +72,15 @@ fn check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
 #[test]
 fn untested_ovn_version_warns_and_uses_default_mode() {
     let mut rig = Rig::start(1, &[]);
-    assert_eq!(check(&rig, &[], "OVN"), None);
+    assert_eq!(doctor_check(&rig, &[], "OVN"), None);
     // Kill northd so that it cannot overwrite the fake version.
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
     let version = "options:northd_internal_version=27.03.0-22.0.0-90.1";
     rig.nbctl(&["set", "NB_Global", ".", version]);
-    let (verdict, found) = check(&rig, &[], "OVN").unwrap();
+    let (verdict, found) = doctor_check(&rig, &[], "OVN").unwrap();
     assert_eq!(verdict, "warning");
     assert!(found.contains("OVN 27.03.0 is untested"), "{found}");
-    let (_, found) = check(&rig, &STEER, "mirror on br-ex").unwrap();
+    let (_, found) = doctor_check(&rig, &STEER, "mirror on br-ex").unwrap();
     assert!(found.starts_with("mode auto"), "{found}");
 }
 
@@ -111,7 +111,7 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
             }
         }
         let name = format!("{} neighbour table", family.replace("ip", "IP"));
-        let (_, found) = check(&rig, &[], &name).unwrap();
+        let (_, found) = doctor_check(&rig, &[], &name).unwrap();
         let limit =
             std::fs::read_to_string(format!("/proc/sys/net/{family}/neigh/default/gc_thresh3"));
         // This sysctl only exists in the initial network namespace.
@@ -128,13 +128,13 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
 fn bridge_table_checks_report_usage_and_warn_without_ageing() {
     let rig = Rig::start(1, &[]);
     rig.source_learns("172.18.7.7");
-    let (verdict, found) = check(&rig, &[], "FDB of br-ex").unwrap();
+    let (verdict, found) = doctor_check(&rig, &[], "FDB of br-ex").unwrap();
     assert!(
         verdict == "ok" && found.contains(" of 8192 entries"),
         "{found}"
     );
 
-    let (verdict, found) = check(&rig, &[], "MAC bindings on br-ex").unwrap();
+    let (verdict, found) = doctor_check(&rig, &[], "MAC bindings on br-ex").unwrap();
     assert!(
         verdict == "ok" && found.contains("the router with most is GR_"),
         "{found}"
@@ -148,7 +148,7 @@ fn bridge_table_checks_report_usage_and_warn_without_ageing() {
         "options",
         "mac_binding_age_threshold",
     ]);
-    let (verdict, found) = check(&rig, &[], "MAC bindings on br-ex").unwrap();
+    let (verdict, found) = doctor_check(&rig, &[], "MAC bindings on br-ex").unwrap();
     assert_eq!(verdict, "warning");
     let expected =
         format!("1 gateway router with no mac_binding_age_threshold in effect: {router}");

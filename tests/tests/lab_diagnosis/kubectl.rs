@@ -89,7 +89,7 @@ fn plugin_commands_work_with_real_agent() {
     let _agent = rig.agent(&["--datapath=xdp", "--http", HTTP]);
     let plugin = plugin_for(&rig, false);
     let viewer = plugin_for(&rig, true);
-    let expect = |before: &dyn Fn(), arguments: &str, code, expected: &[&str]| {
+    let expect_after = |before: &dyn Fn(), arguments: &str, code, expected: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
             before();
             let outcome = plugin.run(arguments);
@@ -100,48 +100,44 @@ fn plugin_commands_work_with_real_agent() {
         .unwrap()
     };
 
-    expect(&|| {}, "check", 0, &["node-1 br-ex 3 ", " nothing "]);
-    let status = expect(&|| {}, "status -o json", 0, &[]).json();
+    let expect =
+        |arguments: &str, code, expected: &[&str]| expect_after(&|| {}, arguments, code, expected);
+
+    expect("check", 0, &["node-1 br-ex 3 ", " nothing "]);
+    let status = expect("status -o json", 0, &[]).json();
     assert_eq!(status["nodes"]["node-2"]["state"], "observing");
     expect(
-        &|| {},
         "why shop/web 172.18.0.1",
         0,
         &["node-2: ok from the network default: 172.18.0.1 answers from"],
     );
     expect(
-        &|| {},
         "why shop/web 172.18.0.77",
         1,
         &["also fails on 1 of 1 other node"],
     );
 
-    expect(&|| {}, "doctor", 0, &["NODE CHECKS ERRORS WARNINGS"]);
-    expect(
-        &|| {},
-        "audit",
-        0,
-        &["only observe:\n node-1, node-2: br-ex: "],
-    );
-    expect(&|| {}, "pause --node node-1", 0, &["node-1: ", "paused"]);
-    expect(&|| {}, "resume --node node-1", 0, &["node-1: "]);
+    expect("doctor", 0, &["NODE CHECKS ERRORS WARNINGS"]);
+    expect("audit", 0, &["only observe:\n node-1, node-2: br-ex: "]);
+    expect("pause --node node-1", 0, &["node-1: ", "paused"]);
+    expect("resume --node node-1", 0, &["node-1: "]);
 
-    let view = |arguments: &str, code, expected: &[&str]| {
+    let expect_as_viewer = |arguments: &str, code, expected: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
             viewer.run(arguments).check(code, expected)
         })
         .unwrap();
     };
 
-    view("status", 0, &["observing 0 0"]);
-    view("neighbors 172.18.0.1", 0, &["same MAC: 2 of 2 nodes"]);
+    expect_as_viewer("status", 0, &["observing 0 0"]);
+    expect_as_viewer("neighbors 172.18.0.1", 0, &["same MAC: 2 of 2 nodes"]);
     let passive = [
         "ok route",
         "--passive is given",
         "the right to create pods/exec",
         "node-2: ",
     ];
-    view("why shop/web 172.18.0.1 --passive", 0, &passive);
+    expect_as_viewer("why shop/web 172.18.0.1 --passive", 0, &passive);
 
     let dispute = || {
         let claims: Vec<_> = (0..30)
@@ -150,7 +146,7 @@ fn plugin_commands_work_with_real_agent() {
         let pace = Duration::from_millis(100);
         rig.lab.send_from_outside(&claims, pace).unwrap();
     };
-    expect(
+    expect_after(
         &dispute,
         "incidents",
         1,
@@ -158,7 +154,7 @@ fn plugin_commands_work_with_real_agent() {
     );
 
     let claimants = ["duplicate: claimed by 52:00:00:00:00:00, 52:00:00:00:00:01"];
-    expect(&dispute, "neighbors 52:00:00:00:00:01", 1, &claimants);
+    expect_after(&dispute, "neighbors 52:00:00:00:00:01", 1, &claimants);
     let viewer_output = viewer.run("neighbors 52:00:00:00:00:01");
     assert!(
         viewer_output.stdout.contains("172.18.0.9 on br-ex is at "),

@@ -34,7 +34,7 @@ const MARKER_HOST: (Mac, Ipv4Addr) = (Mac([0x02, 0xbb, 0, 0, 0, 1]), Ipv4Addr::n
 const IGMP_REPORT: &str = "01005e010203 02ee00000002 0800 4600002000000000010200000a000001ef010203 \
                     94040000 1600f8faef010203";
 
-fn rig(version: OvnVersion) -> Rig {
+fn start_rig(version: OvnVersion) -> Rig {
     // Use a high age threshold so that bindings are neither refreshed nor expired during the test.
     let builder = Lab::builder()
         .version(version)
@@ -72,7 +72,7 @@ fn rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
 }
 
 /// Returns all state that a command could have changed, one item per line.
-fn state(rig: &Rig) -> BTreeSet<String> {
+fn snapshot_state(rig: &Rig) -> BTreeSet<String> {
     let lab = &rig.lab;
     let mut lines = BTreeSet::new();
     let mut add = |label: &str, found: Vec<String>| {
@@ -154,7 +154,7 @@ fn run_read_only(rig: &Rig, mut command: Command) {
 }
 
 /// Traces each kind of frame from each kind of ingress port, and in each input format.
-fn trace(rig: &Rig) {
+fn run_all_traces(rig: &Rig) {
     let from_v4 = format!("{GATEWAY_IPV4}/{FORGED_MAC}");
     let from_v6 = format!("{GATEWAY_IPV6}/{FORGED_MAC}");
     let patch = Network(1).patch_port();
@@ -211,13 +211,13 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
         if bindings == 4 { Ok(()) } else { Err(bindings) }
     });
 
-    let before = state(rig);
+    let before = snapshot_state(rig);
     action();
     // OVN processes frames in order. Once it has learned the marker, it has seen any frame that a
     // trace leaked.
     let (marker_mac, ip) = MARKER_HOST;
     learn_host(rig, marker_mac, ip, learners);
-    let after = state(rig);
+    let after = snapshot_state(rig);
     let marker_mac = marker_mac.to_string();
     let router_mac = BRIDGE_MAC.to_string();
     let is_expected = |line: &str| {
@@ -241,17 +241,17 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
 }
 
 fn assert_read_only_without_agent(version: OvnVersion) {
-    let rig = rig(version);
+    let rig = start_rig(version);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let changes = changes_during(&rig, &[0, 1, 2, 3], || {
         run_all_read_only_commands(&rig);
-        trace(&rig);
+        run_all_traces(&rig);
     });
-    assert_eq!(changes, [""; 0]);
+    assert_eq!(changes, Vec::<String>::new());
 }
 
 fn assert_read_only_with_agent(version: OvnVersion) {
-    let rig = rig(version);
+    let rig = start_rig(version);
     let _agent = rig.steering_agent();
     rig.wait_until_status("the shared lookup", |status| {
         status["shared_lookup"]["br-ex"]["state"] == "active"
@@ -262,9 +262,9 @@ fn assert_read_only_with_agent(version: OvnVersion) {
         let mut stats = rig.lab.neighsteer(&["stats", "--bpffs"]).unwrap();
         stats.arg(rig.bpffs());
         run_read_only(&rig, stats);
-        trace(&rig);
+        run_all_traces(&rig);
     });
-    assert_eq!(changes, [""; 0]);
+    assert_eq!(changes, Vec::<String>::new());
 }
 
 fn run_all_read_only_commands(rig: &Rig) {

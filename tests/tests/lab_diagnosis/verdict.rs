@@ -25,7 +25,7 @@ use crate::{
 const RESUBMIT_WARNING: &str = "over 4096 resubmit actions";
 const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 
-fn node(release: Release, udns: u16) -> Rig {
+fn start_node(release: Release, udns: u16) -> Rig {
     let builder = Lab::builder().release(release).manager(false).udns(udns);
     Rig::on(builder.start().unwrap())
 }
@@ -59,7 +59,7 @@ fn assert_predicted_headroom(release: Release) {
         rig.lab.add_udn(id).unwrap();
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
     };
-    let mut rig = node(release, 0);
+    let mut rig = start_node(release, 0);
     let (limit, without_udns) = resubmit_limit(&rig);
     assert_eq!(limit, "below");
 
@@ -75,7 +75,7 @@ fn assert_predicted_headroom(release: Release) {
     );
     drop(rig);
 
-    let mut rig = node(release, max_udns);
+    let mut rig = start_node(release, max_udns);
     assert_eq!(resubmit_limit(&rig), ("near".to_owned(), 0));
     add_udn(&mut rig, max_udns + 1);
     assert_eq!(resubmit_limit(&rig), ("over".to_owned(), 0));
@@ -163,7 +163,7 @@ fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
         announce(lab, addresses, rate)
     })
     .unwrap();
-    let mut last = None;
+    let mut previous_count = None;
     let updated = eventually("the rows to settle", || {
         // ovn-controller applies a random delay to rows learned from broadcasts and does not expose
         // its queue, so poll until the count settles.
@@ -174,7 +174,7 @@ fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
             .iter()
             .filter(|row| row.mac == NEW_MAC.to_string())
             .count() as u64;
-        let is_settled = last.replace(new) == Some(new);
+        let is_settled = previous_count.replace(new) == Some(new);
         if is_settled { Ok(new) } else { Err(new) }
     });
     let rows = routers * u64::from(addresses);
@@ -190,7 +190,7 @@ fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
 
 #[test]
 fn verdict_predicts_simultaneous_moves_and_updates_after_loss() {
-    let rig = node(Release::V1_3, 17);
+    let rig = start_node(Release::V1_3, 17);
     let need = verdict(&rig)["need"].clone();
     assert_eq!(need["step"], "heal", "{need}");
     assert!(all_rows_update(&rig.lab, 1, &need));
@@ -246,7 +246,7 @@ fn logs_limit_after_requests(lab: &Lab) -> bool {
 fn assert_verdict_matches_measurement(release: Release, default_sizes: &str) {
     let sizes = std::env::var("NEIGHSTEER_LAB_UDNS").unwrap_or_else(|_| default_sizes.to_owned());
     for udns in sizes.split(',').map(|size| size.parse().unwrap()) {
-        let rig = node(release, udns);
+        let rig = start_node(release, udns);
         let verdict = verdict(&rig);
         let need = &verdict["need"];
         let text = verdict["description"].as_str().unwrap();
@@ -272,7 +272,7 @@ fn verdict_matches_measurement_with_explicit_outputs() {
 
 #[test]
 fn all_commands_agree_on_verdict_for_configured_meter_rate() {
-    let rig = node(Release::V1_3, 5);
+    let rig = start_node(Release::V1_3, 5);
     control_plane::set(&rig.lab, 4).unwrap();
     let verdict = verdict(&rig);
     assert_eq!(verdict["need"]["answer"], "yes", "{verdict}");
@@ -316,7 +316,7 @@ fn all_commands_agree_on_verdict_for_configured_meter_rate() {
 
 #[test]
 fn status_discards_stale_verdict_when_steering_starts() {
-    let rig = node(Release::V1_3, 5);
+    let rig = start_node(Release::V1_3, 5);
     let _agent = rig.steering_agent();
     let is_steered = |status: &Value| {
         let answer = status["need"][BRIDGE]["answer"].as_str()?;

@@ -10,7 +10,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    node,
+    start_node,
     wire::{Host, with_hosts},
 };
 
@@ -30,7 +30,7 @@ fn wait_for_why(rig: &Rig, text: &str) -> Option<i32> {
 
 #[test]
 fn egress_ip_is_not_announced_if_another_host_replies_late() {
-    let (rig, _agent) = node(Lab::builder(), "--heal");
+    let (rig, _agent) = start_node(Lab::builder(), "--heal");
     add_egress_ips(&rig);
     let _streams = routed_streams(&rig, Network::DEFAULT);
     with_hosts(
@@ -64,12 +64,7 @@ fn observer_sends_nothing_and_why_reports_missing_replies() {
     let _agent = rig.agent(&[]);
     assert_eq!(wait_for_why(&rig, "--heal"), Some(2));
     let status = status(&rig);
-    assert_eq!(
-        [
-            &status["probes"],
-            &status["requests"],
-            &status["announcements"]
-        ],
-        [0; 3]
-    );
+    for counter in ["probes", "requests", "announcements"] {
+        assert_eq!(status[counter], 0, "{counter}");
+    }
 }

@@ -14,10 +14,10 @@ use neighsteer_tests::{
     rig::{Rig, eventually, gateway_reply},
 };
 
-use crate::{assert_no_incident, node};
+use crate::{assert_no_incident, start_node};
 
 fn assert_all_faults_heal(builder: Builder, flag: &str) {
-    let (rig, _agent) = node(builder, flag);
+    let (rig, _agent) = start_node(builder, flag);
     heal_each_fault(&rig);
     assert_no_incident(&rig);
     if flag == "--heal" {
@@ -77,10 +77,10 @@ fn node_without_udns_heals_behind_ovs_bond() {
 
 #[test]
 fn agent_still_heals_when_ovnkube_steers() {
-    let (rig, _agent) = node(Lab::builder().flows(FlowSet::Steering), "--steer");
+    let (rig, _agent) = start_node(Lab::builder().flows(FlowSet::Steering), "--steer");
     rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
     healing::move_gateway(&rig, Network::DEFAULT);
-    assert_eq!(rig.our_flows(), [""; 0]);
+    assert_eq!(rig.our_flows(), Vec::<String>::new());
 }
 
 #[test]

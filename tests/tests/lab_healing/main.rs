@@ -16,7 +16,7 @@ use neighsteer_tests::{
 use serde_json::json;
 
 /// Starts a node with pods in three networks, and an agent with `--steer` or `--heal`.
-fn node(builder: Builder, flag: &str) -> (Rig, AgentProcess) {
+fn start_node(builder: Builder, flag: &str) -> (Rig, AgentProcess) {
     let rig = Rig::on(builder.pods([0, 1, 2]).start().unwrap());
     let agent = healing_agent(&rig, &[flag]);
     (rig, agent)
@@ -25,5 +25,6 @@ fn node(builder: Builder, flag: &str) -> (Rig, AgentProcess) {
 #[track_caller]
 fn assert_no_incident(rig: &Rig) {
     let (incidents, _) = rig.query_json(&["incidents", "--all"]);
-    assert_eq!([&incidents["open"], &incidents["over"]], [&json!([]); 2]);
+    assert_eq!(incidents["open"], json!([]));
+    assert_eq!(incidents["over"], json!([]));
 }

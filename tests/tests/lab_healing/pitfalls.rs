@@ -17,7 +17,7 @@ use neighsteer_tests::{
 use nix::sys::signal::Signal;
 
 use crate::{
-    assert_no_incident, node,
+    assert_no_incident, start_node,
     wire::{Host, is_udp_for, while_sending, with_hosts},
 };
 
@@ -31,7 +31,7 @@ fn frames_sent(rig: &Rig) -> [u64; 3] {
 
 #[test]
 fn only_one_way_traffic_is_probed_once_per_address() {
-    let (rig, agent) = node(Lab::builder(), "--steer");
+    let (rig, agent) = start_node(Lab::builder(), "--steer");
     let pod = rig.lab.pod_netns(Network(1));
     let _two_way = MovingHost::start(&rig.lab, 20, &pod, &Kind::TWO_WAY).unwrap();
     let [routed_stream, _ipv6] = routed_streams(&rig, Network(1));
@@ -42,14 +42,15 @@ fn only_one_way_traffic_is_probed_once_per_address() {
     routed_stream.wait_for_exchanges(6).unwrap();
     agent.signal(Signal::SIGCONT).unwrap();
     routed_stream.wait_for_exchanges(24).unwrap();
-    assert_eq!(frames_sent(&rig), [2, 0, 0]);
+    let [probes, requests, announcements] = frames_sent(&rig);
+    assert_eq!((probes, requests, announcements), (2, 0, 0));
     assert_no_incident(&rig);
 }
 
 /// Asserts that hosts keep their traffic when a proxy also answers, even if they are slow or ignore
 /// unicast requests.
 fn assert_proxy_does_not_displace_owner(flag: &str) {
-    let (rig, _agent) = node(Lab::builder(), flag);
+    let (rig, _agent) = start_node(Lab::builder(), flag);
     let addresses = ["172.18.0.7", "fd00:18::7", "172.18.0.8", "fd00:18::8"]
         .map(|literal| literal.parse::<IpAddr>().unwrap());
     let mut hosts = Vec::new();
@@ -114,7 +115,7 @@ fn proxy_does_not_displace_live_host_without_steering() {
 
 #[test]
 fn moved_host_wins_over_later_proxy_reply() {
-    let (rig, _agent) = node(Lab::builder(), "--steer");
+    let (rig, _agent) = start_node(Lab::builder(), "--steer");
     let addresses = ["172.18.0.7", "fd00:18::7"].map(|literal| literal.parse::<IpAddr>().unwrap());
     let mut hosts = Vec::new();
     for ip in addresses {
@@ -147,7 +148,7 @@ fn moved_host_wins_over_later_proxy_reply() {
 
 #[test]
 fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
-    let (rig, _agent) = node(Lab::builder(), "--heal");
+    let (rig, _agent) = start_node(Lab::builder(), "--heal");
     let lab = &rig.lab;
     let old = lab.add_peer_node(1).unwrap();
     let new = lab.add_peer_node(2).unwrap();
@@ -186,7 +187,7 @@ fn moved_address_heals_despite_traffic_from_old_and_new_mac() {
 
 #[test]
 fn probes_to_dead_hosts_are_rate_limited_and_fair_across_tenants() {
-    let (rig, _agent) = node(Lab::builder(), "--steer");
+    let (rig, _agent) = start_node(Lab::builder(), "--steer");
     let mut dead_hosts = Vec::new();
     for host in 1..=60 {
         let ip = IpAddr::from(Ipv4Addr::new(172, 18, 30, host));

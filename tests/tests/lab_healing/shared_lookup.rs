@@ -11,7 +11,7 @@ use neighsteer_tests::{
     stale_macs::{Kind, Stream},
 };
 
-use crate::node;
+use crate::start_node;
 
 /// Adds a host that only the default network has used.
 fn add_known_host(rig: &Rig, number: u8) -> PeerNode {
@@ -35,7 +35,7 @@ fn assert_connects(rig: &Rig, host: &PeerNode) {
 
 #[test]
 fn recreated_host_is_reachable_even_after_follower_row_is_deleted() {
-    let (rig, _agent) = node(Lab::builder(), "--steer");
+    let (rig, _agent) = start_node(Lab::builder(), "--steer");
     let mut host = add_known_host(&rig, 1);
     host.set_mac(OTHER_MAC).unwrap();
     assert_connects(&rig, &host);
@@ -54,7 +54,7 @@ fn recreated_host_is_reachable_even_after_follower_row_is_deleted() {
 
 #[test]
 fn traffic_moves_to_second_mac_once_first_stops_answering() {
-    let (rig, _agent) = node(Lab::builder(), "--steer");
+    let (rig, _agent) = start_node(Lab::builder(), "--steer");
     let mut host = add_known_host(&rig, 1);
     let request = who_has(OTHER_MAC, host.ipv4(), NODE_IPV4);
     rig.lab

@@ -85,7 +85,8 @@ pub(crate) fn with_hosts<T>(rig: &Rig, hosts: &[Host], work: impl FnOnce(&Frames
             frames.0.lock().unwrap().push(frame.clone());
         }
     };
-    with_background_task(serve, || work(&frames)).1
+    let ((), result) = with_background_task(serve, || work(&frames));
+    result
 }
 
 /// Runs `work` while a network's pod sends UDP to each address five times a second.
@@ -110,18 +111,23 @@ pub(crate) fn while_sending<T>(
             thread::sleep(Duration::from_millis(200));
         }
     };
-    with_background_task(send, work).1
+    let ((), result) = with_background_task(send, work);
+    result
 }
 
 /// Returns whether `frame` is a UDP packet addressed to `ip`.
 pub(crate) fn is_udp_for(frame: &[u8], ip: IpAddr) -> bool {
-    // Compare the EtherType, the IP protocol (17 is UDP) and the destination address.
+    const ETHERTYPE_IPV4: [u8; 2] = [0x08, 0x00];
+    const ETHERTYPE_IPV6: [u8; 2] = [0x86, 0xdd];
+    const UDP: u8 = 17;
+
+    // Compare the EtherType, the IP protocol and the destination address.
     match ip {
         IpAddr::V4(ip) => {
-            frame[12..14] == [8, 0] && frame[23] == 17 && frame[30..34] == ip.octets()
+            frame[12..14] == ETHERTYPE_IPV4 && frame[23] == UDP && frame[30..34] == ip.octets()
         }
         IpAddr::V6(ip) => {
-            frame[12..14] == [0x86, 0xdd] && frame[20] == 17 && frame[38..54] == ip.octets()
+            frame[12..14] == ETHERTYPE_IPV6 && frame[20] == UDP && frame[38..54] == ip.octets()
         }
     }
 }

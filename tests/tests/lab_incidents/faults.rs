@@ -195,7 +195,7 @@ fn check_unanswered_requests(mode: Mode) {
             "{incident}"
         );
         assert!(
-            figures["is_next_hop"] == true && figures["count"].as_u64() >= Some(3),
+            figures["is_next_hop"] == true && figures["count"].as_u64().unwrap() >= 3,
             "{incident}"
         );
     }
@@ -328,7 +328,7 @@ fn rate_limited_burst_reports_meter_rate_and_drops() {
         });
         let figures = &incident["figures"];
         assert!(
-            figures["limit"] == 25 && figures["count"].as_u64() > Some(0),
+            figures["limit"] == 25 && figures["count"].as_u64().unwrap() > 0,
             "{incident}"
         );
     }
@@ -376,6 +376,7 @@ fn address_conflict_advice_matches_likely_cause() {
         );
     }
     add_host_address(&rig, egress);
+
     // A proxy ARP router replies for three hosts, each time just after the real owner.
     let proxy = Mac([2, 0, 0, 0, 4, 0xff]);
     let proxied_hosts =
@@ -385,6 +386,8 @@ fn address_conflict_advice_matches_likely_cause() {
         .flat_map(|(mac, ip)| [*mac, proxy].map(|mac| arp_reply(mac, *ip, BRIDGE_MAC, NODE_IPV4)))
         .collect();
     frames.push(arp_announcement(nodes[0].mac(), egress));
+
+    let (_, proxied_ip) = proxied_hosts[0];
     let expected = [
         (
             format!("address-disputed {load_balancer_ip}"),
@@ -395,7 +398,7 @@ fn address_conflict_advice_matches_likely_cause() {
             "a VIP or EgressIP of this node",
         ),
         (
-            format!("address-disputed {}", proxied_hosts[0].1),
+            format!("address-disputed {proxied_ip}"),
             "turn off proxy ARP",
         ),
     ];

@@ -49,7 +49,7 @@ const PROMETHEUS: &str = "127.0.0.1:9490";
 fn open_incidents(rig: &Rig) -> Vec<String> {
     let (report, code) = rig.query_json(&["incidents"]);
     let open = report["open"].as_array().cloned().unwrap_or_default();
-    assert_eq!(code, Some(i32::from(!open.is_empty())), "{report}");
+    assert_eq!(code, Some(if open.is_empty() { 0 } else { 1 }), "{report}");
 
     let text = |incident: &Value, key: &str| incident[key].as_str().unwrap_or_default().to_owned();
     open.iter()
@@ -78,7 +78,7 @@ fn failing_step(rig: &Rig, arguments: &[&str]) -> Option<String> {
     let (report, code) = rig.json_and_code(&[&["why"], arguments].concat());
     let steps = report["steps"].as_array().unwrap();
     let wrong = steps.iter().find(|step| step["is_right"] == false);
-    assert_eq!(code, Some(i32::from(wrong.is_some())), "{report}");
+    assert_eq!(code, Some(if wrong.is_some() { 1 } else { 0 }), "{report}");
     println!("{wrong:?}");
     wrong.map(|step| step["part"].as_str().unwrap().to_owned())
 }
@@ -179,7 +179,7 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
             .unwrap()
             .is_some()
     );
-    assert_eq!(open_incidents(&rig), [""; 0]);
+    assert_eq!(open_incidents(&rig), Vec::<String>::new());
 
     let expected = [
         format!("node-address-taken {NODE_IPV4}"),
@@ -218,6 +218,7 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
         rig.run(&["why", "default", &SHARED.to_string()]);
     });
 
+    // The metrics are well-formed and match the eBPF counters.
     let metrics = get_from_agent(&rig, "/metrics");
     let (head, body) = metrics.split_once("\r\n\r\n").unwrap();
     assert!(
@@ -245,6 +246,7 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     }
     assert!(get_from_agent(&rig, "/readyz").contains("200 OK"));
 
+    // The conflicting frames appear in `events` and in its packet capture.
     let file = rig
         .lab
         .directory()
@@ -289,6 +291,7 @@ fn prometheus_evaluates_all_dashboard_and_alert_queries() {
         "scrape_configs: [{{job_name: neighsteer, scrape_interval: 1s, static_configs: [{{targets: ['{HTTP}']}}]}}]"
     );
     fs::write(dir.join("prometheus.yml"), config).unwrap();
+
     let mut prometheus = rig.lab.node_netns().command("prometheus");
     prometheus.arg(format!(
         "--config.file={}",
@@ -301,6 +304,7 @@ fn prometheus_evaluates_all_dashboard_and_alert_queries() {
     prometheus.arg(format!("--web.listen-address={PROMETHEUS}"));
     prometheus.stderr(File::create(dir.join("log")).unwrap());
     let _prometheus = ChildGuard(prometheus.spawn().unwrap());
+
     let query = |text: &str| {
         let encoded: String = text.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/api/v1/query?query={encoded}");
@@ -363,7 +367,7 @@ fn observer_detects_fan_out_over_resubmit_limit() {
     rig.wait_until_status("an observing agent", |status| {
         status["steering_gate"] == false
     });
-    assert_eq!(open_incidents(&rig), [""; 0]);
+    assert_eq!(open_incidents(&rig), Vec::<String>::new());
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     // At this size, the agent reads the flows about every 25 s.
     let wait_for_check = |expected: &[&str]| {

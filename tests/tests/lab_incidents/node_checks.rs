@@ -132,8 +132,8 @@ fn assert_reported_everywhere(rig: &Rig, cause: &str, expected: &str) {
 /// Stalls and then kills a daemon. `expected` holds the status text for `[stalled, killed]`, or
 /// `None` if pods should be unaffected.
 fn stall_and_kill(rig: &mut Rig, daemon: Daemon, expected: Option<[&str; 2]>) {
-    let check = |rig: &Rig, case: usize| match expected {
-        Some(expected) => wait_for_outage(rig, expected[case]),
+    let check = |rig: &Rig, expected: Option<&str>| match expected {
+        Some(expected) => wait_for_outage(rig, expected),
         None => eventually(daemon.name(), || {
             if can_connect(rig) {
                 Ok(())
@@ -143,11 +143,12 @@ fn stall_and_kill(rig: &mut Rig, daemon: Daemon, expected: Option<[&str; 2]>) {
         }),
     };
     rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();
-    check(rig, 0);
+    check(rig, expected.map(|[stalled, _]| stalled));
     rig.lab.signal_daemon(daemon, Signal::SIGCONT).unwrap();
     wait_for_recovery(rig);
+
     rig.lab.kill_daemon(daemon).unwrap();
-    check(rig, 1);
+    check(rig, expected.map(|[_, killed]| killed));
     rig.lab.start_daemon(daemon).unwrap();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(rig);
@@ -517,7 +518,8 @@ fn crowded_localnet_is_reported_per_vlan() {
             if open_incidents(&rig).contains(&key.to_owned()) {
                 Ok(())
             } else {
-                Err(status(&rig).1)
+                let (_, text) = status(&rig);
+                Err(text)
             }
         })
         .unwrap();
@@ -545,7 +547,8 @@ fn warning_precedes_resubmit_limit() {
     let room = rig.wait_for_status("the number of networks that still fit", |status| {
         status["resubmits"][BRIDGE]["networks_left"].as_u64()
     });
-    assert!(!status(&rig).1.contains("near the resubmit limit"));
+    let (_, text) = status(&rig);
+    assert!(!text.contains("near the resubmit limit"));
 
     for id in 6..6 + u16::try_from(room * 9 / 10).unwrap() {
         rig.lab.add_udn(id).unwrap();

@@ -96,35 +96,36 @@ fn busy_network_raises_no_incidents() {
     let rig = Rig::build(Lab::builder().meter(false), 2, &[1]);
     add_port(&rig);
     let _agent = rig.steering_agent();
-    let hosts = [1, 2, 3, 4].map(|number| rig.lab.add_peer_node(number).unwrap());
-    let frames = (0..5_000)
+    let [vrrp_master, vrrp_backup, dhcp_server, client] =
+        [1, 2, 3, 4].map(|number| rig.lab.add_peer_node(number).unwrap());
+    let frames: Vec<_> = (0..5_000)
         .map(|number| u8::try_from(number % 100).unwrap())
         .map(|host| (Mac([2, 0, 0, 0, 2, host]), Ipv4Addr::new(172, 18, 7, host)))
         .flat_map(|(mac, ip)| {
             let request = who_has(mac, ip, GATEWAY_IPV4);
             [request, arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4)]
-        });
+        })
+        .collect();
 
-    let frames: Vec<_> = frames.collect();
     thread::scope(|scope| {
         scope.spawn(|| rig.lab.send_from_outside(&frames, PACE).unwrap());
 
         // The virtual IP fails over to the second host when the first one stops.
-        let first = keepalived(&rig, &hosts[0], 200);
-        wait_for_host(&rig, VIRTUAL_IP.into(), hosts[0].mac());
-        let _second = keepalived(&rig, &hosts[1], 100);
+        let first = keepalived(&rig, &vrrp_master, 200);
+        wait_for_host(&rig, VIRTUAL_IP.into(), vrrp_master.mac());
+        let _second = keepalived(&rig, &vrrp_backup, 100);
         let pid = i32::try_from(first.0.id()).unwrap();
         kill(Pid::from_raw(pid), Signal::SIGTERM).unwrap();
-        wait_for_host(&rig, VIRTUAL_IP.into(), hosts[1].mac());
+        wait_for_host(&rig, VIRTUAL_IP.into(), vrrp_backup.mac());
 
         // DHCP clients probe the address that they are offered (RFC 5227).
         let leases = write_file(&rig, "leases", "");
         let config =
             format!("start 172.18.6.1\nend 172.18.6.9\ninterface eth0\nlease_file {leases}\n");
         let config = write_file(&rig, "udhcpd", &config);
-        let _server = start(&hosts[2], &["busybox", "udhcpd", "-f", &config]);
+        let _server = start(&dhcp_server, &["busybox", "udhcpd", "-f", &config]);
         run_on_host(
-            &hosts[3],
+            &client,
             &[
                 "busybox",
                 "udhcpc",
@@ -140,10 +141,10 @@ fn busy_network_raises_no_incidents() {
 
         // IPv6 hosts have temporary addresses (RFC 8981).
         let tempaddr_sysctl = "net/ipv6/conf/eth0/use_tempaddr";
-        hosts[3].namespace().sysctl(tempaddr_sysctl, "2").unwrap();
+        client.namespace().sysctl(tempaddr_sysctl, "2").unwrap();
         let address = ["fd00:18:0:0:4::4/64", "dev", "eth0", "mngtmpaddr"];
-        run_on_host(&hosts[3], &[&["ip", "addr", "add"][..], &address].concat());
-        run_on_host(&hosts[3], &["ping", "-c", "1", &NODE_IPV6.to_string()]);
+        run_on_host(&client, &[&["ip", "addr", "add"][..], &address].concat());
+        run_on_host(&client, &["ping", "-c", "1", &NODE_IPV6.to_string()]);
 
         // A VM migrates off this node and announces itself from outside. A bond failover looks the
         // same.
@@ -155,11 +156,11 @@ fn busy_network_raises_no_incidents() {
         rig.lab.send_from_outside(&announcements, pace).unwrap();
     });
 
-    let last = Ipv4Addr::new(172, 18, 7, 200);
-    let frame = arp_reply(MAC_A, last, BRIDGE_MAC, NODE_IPV4);
+    let marker_ip = Ipv4Addr::new(172, 18, 7, 200);
+    let frame = arp_reply(MAC_A, marker_ip, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
     eventually("all frames to be read", || {
-        let (listing, _) = rig.query_json(&["neighbors", &last.to_string()]);
+        let (listing, _) = rig.query_json(&["neighbors", &marker_ip.to_string()]);
         if listing[0].is_object() {
             Ok(())
         } else {

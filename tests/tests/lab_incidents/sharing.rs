@@ -92,7 +92,8 @@ fn with_alternating_replies(rig: &Rig, replies: usize, macs: [Mac; 2], test: imp
 }
 
 fn record(rig: &Rig, address: IpAddr) -> Value {
-    rig.query_json(&["neighbors", &address.to_string()]).0[0]["record"].clone()
+    let (neighbours, _) = rig.query_json(&["neighbors", &address.to_string()]);
+    neighbours[0]["record"].clone()
 }
 
 fn ping_all(rig: &Rig) {
@@ -141,7 +142,10 @@ fn check_load_sharing(mode: Mode) {
                 .output()
                 .unwrap();
             let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-            assert!(report[0]["total"]["wrong"].as_u64() > Some(0), "{report}");
+            assert!(
+                report[0]["total"]["wrong"].as_u64().unwrap() > 0,
+                "{report}"
+            );
             assert!(output.status.success(), "{report}");
         }
         // Wait long enough for a spurious `old-mac` incident to open.
@@ -150,7 +154,7 @@ fn check_load_sharing(mode: Mode) {
         }
         ping_all(&rig);
     });
-    assert_eq!(all_incidents(&rig), [Value::Null; 0]);
+    assert_eq!(all_incidents(&rig), Vec::<Value>::new());
 }
 
 #[test]
@@ -176,9 +180,10 @@ fn load_sharing_passes_why_when_most_rows_disagree() {
     let address = SHARED.to_string();
     // Seed the rows so that only tenant-1 matches the first reply.
     for network in rig.lab.networks() {
-        let mac = macs[usize::from(network != Network(1))].to_string();
+        let [first, second] = macs;
+        let mac = if network == Network(1) { first } else { second };
         rig.lab
-            .insert_mac_binding(network, &address, &mac, now_ms())
+            .insert_mac_binding(network, &address, &mac.to_string(), now_ms())
             .unwrap();
     }
     with_alternating_replies(&rig, 1, macs, || {
@@ -248,5 +253,5 @@ fn vrrp_load_balancing_is_healthy_even_if_requests_are_unseen() {
         send(&rig, &replies);
         wait_for_reading(&rig, number);
     }
-    assert_eq!(all_incidents(&rig), [Value::Null; 0]);
+    assert_eq!(all_incidents(&rig), Vec::<Value>::new());
 }

@@ -259,10 +259,11 @@ fn dead_host_incident_stays_open_until_host_replies() {
         || {
             let (report, _) = rig.query_json(&["incidents"]);
             let is_still_open = |index: usize| {
-                let since = report["open"][index]["since_ms"].as_i64();
-                let changed = report["open"][index]["changed_ms"].as_i64();
-                let last = report["open"][index]["last_ms"].as_i64();
-                last > changed.or(since).map(|at| at + 30_000)
+                let since_ms = report["open"][index]["since_ms"].as_i64();
+                let changed_ms = report["open"][index]["changed_ms"].as_i64();
+                let last_ms = report["open"][index]["last_ms"].as_i64();
+                // All are `None` if the incident is not open, which makes the comparison false.
+                last_ms > changed_ms.or(since_ms).map(|at| at + 30_000)
             };
             if is_still_open(0) && is_still_open(1) {
                 Ok(())
@@ -303,9 +304,10 @@ fn unplugging_and_replugging_cable_raises_single_incident() {
     wait_until(TIMEOUT * 2, "the incident to last 10 s", || {
         ping_each(&rig, &targets);
         let (report, _) = rig.query_json(&["incidents"]);
-        let since = report["open"][0]["since_ms"].as_i64();
-        let last = report["open"][0]["last_ms"].as_i64();
-        if last > since.map(|since| since + 9_000) {
+        let since_ms = report["open"][0]["since_ms"].as_i64();
+        let last_ms = report["open"][0]["last_ms"].as_i64();
+        // Both are `None` until the incident opens, which makes the comparison false.
+        if last_ms > since_ms.map(|since_ms| since_ms + 9_000) {
             Ok(())
         } else {
             Err(report)

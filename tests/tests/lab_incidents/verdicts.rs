@@ -27,7 +27,7 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let gateway = GATEWAY_IPV4.to_string();
     let host = rig.lab.add_peer_node(1).unwrap();
-    let address = |verb| {
+    let change_address = |verb| {
         run_on_host(
             &host,
             &["ip", "addr", verb, &format!("{gateway}/32"), "dev", "eth0"],
@@ -36,7 +36,7 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
     let ping = || {
         rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
     };
-    address("add");
+    change_address("add");
     let expected = [format!("address-disputed {gateway}")];
     wait_for_incidents(&rig, &expected, || {
         rig.lab.clear_mac_bindings().unwrap();
@@ -57,7 +57,7 @@ fn gateway_dispute_stays_open_until_why_confirms_repair() {
         failing_step(&rig, &["tenant-1", "fd00:18::1", "--passive"]),
         None
     );
-    address("del");
+    change_address("del");
     assert_eq!(open_incidents(&rig), expected);
     wait_for_incidents(&rig, &[], || drop(rig.run(&["why", "tenant-1", &gateway])));
 }
@@ -72,12 +72,12 @@ fn no_answer_incident_appears_in_passive_why_and_status() {
         .join("case.tar.gz")
         .display()
         .to_string();
-    let pod = |is_done: &AtomicBool| {
+    let send_until_done = |is_done: &AtomicBool| {
         while !is_done.load(Ordering::Relaxed) {
             send_from_pod(&rig, Network(1), &[UNUSED_IP.into()]);
         }
     };
-    with_background_task(pod, || {
+    with_background_task(send_until_done, || {
         wait_for_incidents(&rig, &[format!("no-answer {UNUSED_IP}")], || {});
         assert!(rig.run(&["bundle", &bundle]).status.success());
         for flag in ["--passive", &format!("--from={bundle}")] {
@@ -101,12 +101,12 @@ fn unsolicited_advertisements_are_not_treated_as_replies() {
     let address = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 9);
     let frames = vec![unsolicited_advertisement(MAC_A, address); 3];
     for pace in [100, 1_000].map(Duration::from_millis) {
-        let host = |is_done: &AtomicBool| {
+        let advertise = |is_done: &AtomicBool| {
             while !is_done.load(Ordering::Relaxed) {
                 rig.lab.send_from_outside(&frames, pace).unwrap();
             }
         };
-        with_background_task(host, || {
+        with_background_task(advertise, || {
             let (report, code) = rig.json_and_code(&["why", "tenant-1", &address.to_string()]);
             assert!(
                 code == Some(1) && report.to_string().contains("only announces"),

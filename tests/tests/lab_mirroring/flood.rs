@@ -5,6 +5,8 @@ use neighsteer::mirror::{MirrorTo, Settings};
 use neighsteer_tests::{flood::flood, own_process};
 
 const FOLLOWERS: usize = 500;
+/// The source has a row for each of the 15,000 forged and five legitimate neighbours.
+const SOURCE_ROWS: usize = 15_005;
 
 #[tokio::test]
 async fn flood_uses_bounded_memory_and_does_not_delay_real_neighbours() {
@@ -20,7 +22,7 @@ async fn flood_uses_bounded_memory_and_does_not_delay_real_neighbours() {
     )
     .await
     .unwrap();
-    assert_eq!(report.rows, 15_005 + 5 * FOLLOWERS);
+    assert_eq!(report.rows, SOURCE_ROWS + 5 * FOLLOWERS);
     assert_eq!((report.left_out, report.before_honest), (0, 0));
     assert!(
         report.growth.iter().all(|bytes| *bytes < 32_000_000),
@@ -43,7 +45,7 @@ async fn mirror_all_caps_forged_neighbours() {
         .unwrap();
 
     // Only 30 of the forged neighbours are mirrored, along with all five legitimate ones.
-    assert_eq!(flood.rows, 15_005 + 35 * FOLLOWERS);
+    assert_eq!(flood.rows, SOURCE_ROWS + 35 * FOLLOWERS);
     assert_eq!(flood.left_out, 15_000 - 30);
     // A legitimate neighbour only queues behind the in-flight transactions and half of the
     // transaction that carries its own rows.

@@ -10,6 +10,8 @@ use tokio::{
 
 use crate::{BRIDGE, Ovs, client};
 
+const CLIENT_HELLO_LEN: usize = 16;
+
 fn flow() -> Flow {
     "cookie=0x1, priority=1, table=0, arp, actions=NORMAL"
         .parse()
@@ -63,7 +65,8 @@ async fn fake_bridge<F: Future<Output = ()> + Send>(
     let listener = UnixListener::bind(path).unwrap();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        stream.write_all(&[4, 0, 0, 8, 0, 0, 0, 1]).await.unwrap();
+        let hello = [4, 0, 0, 8, 0, 0, 0, 1];
+        stream.write_all(&hello).await.unwrap();
         script(stream).await;
     });
     let switch = Switch::new(directory.path()).with_timeout(Duration::from_millis(300));
@@ -74,7 +77,7 @@ async fn fake_bridge<F: Future<Output = ()> + Send>(
 async fn connection_closed_mid_bundle_is_an_error() {
     let (_directory, switch) = fake_bridge(async |mut stream: UnixStream| {
         // Read the HELLO and the bundle open request, then hang up.
-        let mut received = [0; 16 + 24];
+        let mut received = [0; CLIENT_HELLO_LEN + 24];
         stream.read_exact(&mut received).await.unwrap();
     })
     .await;
@@ -133,7 +136,7 @@ async fn endless_flow_dump_is_aborted() {
     reply[2..4].copy_from_slice(&length.to_be_bytes());
     let (_directory, switch) = fake_bridge(async move |mut stream: UnixStream| {
         // Read the HELLO and the dump request, and copy the request's xid into the reply.
-        let mut received = [0; 16 + 56];
+        let mut received = [0; CLIENT_HELLO_LEN + 56];
         stream.read_exact(&mut received).await.unwrap();
         reply[4..8].copy_from_slice(&received[20..24]);
         while stream.write_all(&reply).await.is_ok() {}

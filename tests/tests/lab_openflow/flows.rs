@@ -288,7 +288,8 @@ async fn deletion_requires_exact_match_and_cookie() {
         &["add-flow"],
         &[&DESIGN[0].replace("0x6e656967", "0xdeff105")],
     );
-    ovs.ofctl(&["add-flow"], &[DESIGN[10]]);
+    let flow_with_our_cookie = DESIGN[10];
+    ovs.ofctl(&["add-flow"], &[flow_with_our_cookie]);
     let before = ovs.dump();
 
     client
@@ -297,7 +298,7 @@ async fn deletion_requires_exact_match_and_cookie() {
         .unwrap();
     assert_eq!(ovs.dump(), before);
 
-    let other: Flow = DESIGN[10].parse().unwrap();
+    let other: Flow = flow_with_our_cookie.parse().unwrap();
     client.delete_flows(BRIDGE, &[other]).await.unwrap();
     assert_eq!(ovs.dump().len(), 1);
     assert!(ovs.dump()[0].contains("0xdeff105"));
@@ -321,7 +322,8 @@ async fn large_bundles_and_multipart_dumps_are_handled() {
     let client = client(&ovs);
     let add: Vec<Flow> = (0..5_000u16)
         .map(|index| {
-            let address = format!("10.0.{}.{}", index >> 8, index & 0xff);
+            let [high, low] = index.to_be_bytes();
+            let address = format!("10.0.{high}.{low}");
             format!(
                 "cookie=0x6e656967, priority=12, table=0, arp, arp_op=1, arp_tpa={address}, \
             actions=output:2,NORMAL"

@@ -93,16 +93,17 @@ impl Ovs {
         let options = ["-O", "OpenFlow10", "dump-ports-desc"];
         let text = self.0.ofctl(&options, BRIDGE, &[]).unwrap();
         let around_marker = text.split("): addr:").zip(text.split("): addr:").skip(1));
-        let ports = around_marker.filter_map(|(before, after)| {
-            let (number, name) = before.lines().last()?.trim_start().split_once('(')?;
-            let config = after.lines().find(|line| line.contains("config:"))?;
-            Some(PortDescription {
-                ofport: OfPort::from_column(number.parse().ok())?,
-                name: name.to_owned(),
-                no_flood: config.contains("NO_FLOOD"),
+        let mut ports: Vec<PortDescription> = around_marker
+            .filter_map(|(before, after)| {
+                let (number, name) = before.lines().last()?.trim_start().split_once('(')?;
+                let config = after.lines().find(|line| line.contains("config:"))?;
+                Some(PortDescription {
+                    ofport: OfPort::from_column(number.parse().ok())?,
+                    name: name.to_owned(),
+                    no_flood: config.contains("NO_FLOOD"),
+                })
             })
-        });
-        let mut ports: Vec<PortDescription> = ports.collect();
+            .collect();
         ports.sort_by_key(|port| port.ofport);
         ports
     }

@@ -99,7 +99,7 @@ fn group(gateway_vlan: Option<u16>) -> BridgeGroup {
     }
 }
 
-fn desired(gateway_vlan: Option<u16>) -> BridgePlan {
+fn steering_plan(gateway_vlan: Option<u16>) -> BridgePlan {
     plan(
         &group(gateway_vlan),
         Gates::new(true, true).unwrap(),
@@ -112,18 +112,23 @@ async fn converge(vswitch: &DummySwitch, switch: &Switch, plan: &BridgePlan) -> 
     let installed = switch.dump_flows(BRIDGE, None).await.unwrap();
     let changes = diff(&plan.flows, &installed);
     switch.change_flows(BRIDGE, &changes).await.unwrap();
+
     let ports = switch.ports(BRIDGE).await.unwrap();
     let flags = port_changes(plan, &ports);
     assert_eq!(flags.missing, []);
     switch.set_no_flood(BRIDGE, &flags.no_flood).await.unwrap();
+
     let mut control = control(vswitch).await;
     let entries = control.fdb_show(BRIDGE).await.unwrap();
-    let missing = plan.missing_fdb(&entries);
-    if let Some(fdb) = missing {
-        let added = control.fdb_add(BRIDGE, &fdb.port, fdb.vlan, fdb.mac).await;
-        added.unwrap();
+    let mut changed = changes.add.len() + changes.delete.len() + flags.no_flood.len();
+    if let Some(fdb) = plan.missing_fdb(&entries) {
+        control
+            .fdb_add(BRIDGE, &fdb.port, fdb.vlan, fdb.mac)
+            .await
+            .unwrap();
+        changed += 1;
     }
-    changes.add.len() + changes.delete.len() + flags.no_flood.len() + usize::from(missing.is_some())
+    changed
 }
 
 fn hex(frame: &[u8]) -> String {
@@ -144,7 +149,7 @@ fn outputs(trace: &str) -> Vec<String> {
 async fn applying_plan_is_idempotent() {
     for vlan in [None, Some(1024)] {
         let (vswitch, switch) = bridge();
-        let plan = desired(vlan);
+        let plan = steering_plan(vlan);
         assert_eq!(plan.flows.len(), PLANNED_FLOWS);
         assert_eq!(converge(&vswitch, &switch, &plan).await, INITIAL_CHANGES);
         assert_eq!(converge(&vswitch, &switch, &plan).await, 0);
@@ -163,7 +168,7 @@ async fn foreign_flows_are_left_untouched() {
         .unwrap();
     let before = switch.dump_flows(BRIDGE, None).await.unwrap();
 
-    let plan = desired(None);
+    let plan = steering_plan(None);
     converge(&vswitch, &switch, &plan).await;
     let gate_off = neighsteer::plan::plan(&group(None), Gates::default(), Install::Overlay);
     assert_eq!(converge(&vswitch, &switch, &gate_off).await, PLANNED_FLOWS);
@@ -179,7 +184,7 @@ async fn foreign_flows_are_left_untouched() {
 #[tokio::test]
 async fn deletion_only_removes_flows_with_our_cookie() {
     let (vswitch, switch) = bridge();
-    let ours = desired(None).flows.remove(0);
+    let ours = steering_plan(None).flows.remove(0);
     let theirs = Flow {
         cookie: neighsteer::openflow::Cookie(0xdef_f105),
         ..ours.clone()
@@ -253,7 +258,7 @@ async fn no_flood_blocks_broadcasts_and_can_be_cleared() {
 #[tokio::test]
 async fn replies_and_broadcasts_bypass_followers() {
     let (vswitch, switch) = bridge();
-    converge(&vswitch, &switch, &desired(None)).await;
+    converge(&vswitch, &switch, &steering_plan(None)).await;
     let mut control = control(&vswitch).await;
     let from = [172, 18, 0, 1].into();
     let to = [172, 18, 0, 3].into();
@@ -317,7 +322,7 @@ async fn static_fdb_entry_survives_flush_until_deleted() {
 #[tokio::test]
 async fn plan_is_reapplied_after_vswitchd_restart() {
     let (mut vswitch, switch) = bridge();
-    let plan = desired(None);
+    let plan = steering_plan(None);
     converge(&vswitch, &switch, &plan).await;
 
     vswitch.kill_vswitchd();

@@ -130,18 +130,19 @@ async fn traced_decision(session: &mut UnixCtlSession, case: &Case) -> Option<De
     }
 
     let fields: Vec<&str> = first.matched.split(',').collect();
-    let decision = [
+    let (_, decision) = [
         ("arp", Decision::SteerArp),
         ("icmp_type=134", Decision::SteerRa),
         ("icmp_type=135", Decision::SteerNs),
         ("icmp_type=136", Decision::SteerNa),
     ]
     .into_iter()
-    .find(|(field, _)| fields.contains(field));
-    Some(decision.unwrap_or_else(|| panic!("{first:?}")).1)
+    .find(|(field, _)| fields.contains(field))
+    .unwrap_or_else(|| panic!("{first:?}"));
+    Some(decision)
 }
 
-fn steered(decision: Decision) -> Option<Decision> {
+fn steering_decision(decision: Decision) -> Option<Decision> {
     if decision.is_steered() {
         Some(decision)
     } else {
@@ -172,7 +173,7 @@ async fn corpus_steering_matches_open_vswitch() {
         let switch_decision = traced_decision(&mut session, &entry.case).await;
         assert_eq!(
             switch_decision,
-            steered(expected),
+            steering_decision(expected),
             "switch disagrees with corpus entry {}: {}",
             entry.name,
             entry.description
@@ -201,18 +202,20 @@ async fn generated_frame_steering_matches_open_vswitch() {
         if !is_traceable(&case) {
             continue;
         }
+
         let frame = Bytes {
             frame: &case.frame,
             outer_tag: case.outer_tag,
         };
-        let decision = steered(classify(&frame, Some(&case.policy)).decision);
+        let decision = steering_decision(classify(&frame, Some(&case.policy)).decision);
         let decision_for = |datapath| {
             let frame = &case.frame;
             let tag = case.outer_tag;
-            steered(oracle::decision(frame, tag, &case.policy, datapath))
+            steering_decision(oracle::decision(frame, tag, &case.policy, datapath))
         };
         let kernel = decision_for(Datapath::Kernel);
         let userspace = decision_for(Datapath::Userspace);
+
         let switch_decision = traced_decision(&mut session, &case).await;
         assert_eq!(
             switch_decision, userspace,
@@ -227,7 +230,9 @@ async fn generated_frame_steering_matches_open_vswitch() {
             parser_mismatches += 1;
         }
         traced_frames += 1;
-        steered_frames += usize::from(switch_decision.is_some());
+        if switch_decision.is_some() {
+            steered_frames += 1;
+        }
     }
 
     println!(

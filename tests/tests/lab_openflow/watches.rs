@@ -16,7 +16,7 @@ use crate::{BRIDGE, Ovs, TIMEOUT, client, within_timeout};
 const OUR_FLOW: &str =
     "cookie=0x6e656967, priority=52, table=0, in_port=1, arp, actions=output:2,NORMAL";
 
-async fn next(watch: &mut FlowWatch) -> FlowEvent {
+async fn next_flow_event(watch: &mut FlowWatch) -> FlowEvent {
     within_timeout(watch.next()).await
 }
 
@@ -47,23 +47,35 @@ async fn flow_watch_reports_initial_flows_and_later_changes() {
     assert_eq!(initial, std::slice::from_ref(&ours));
 
     ovs.ofctl(&["del-flows"], &["arp"]);
-    assert_eq!(next(&mut watch).await, FlowEvent::Deleted(ours.clone()));
+    assert_eq!(
+        next_flow_event(&mut watch).await,
+        FlowEvent::Deleted(ours.clone())
+    );
 
     client
         .add_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
         .unwrap();
-    assert_eq!(next(&mut watch).await, FlowEvent::Added(ours.clone()));
+    assert_eq!(
+        next_flow_event(&mut watch).await,
+        FlowEvent::Added(ours.clone())
+    );
 
     let other: Flow = OUR_FLOW.replace(":2,", ":1,").parse().unwrap();
     ovs.ofctl(&["mod-flows"], &["arp,actions=output:1,NORMAL"]);
-    assert_eq!(next(&mut watch).await, FlowEvent::Modified(other.clone()));
+    assert_eq!(
+        next_flow_event(&mut watch).await,
+        FlowEvent::Modified(other.clone())
+    );
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
     writeln!(file, "cookie=0xdeff105,priority=0,actions=NORMAL").unwrap();
     let path = file.path().to_str().unwrap();
     ovs.ofctl(&["--bundle", "replace-flows"], &[path]);
-    let events = [next(&mut watch).await, next(&mut watch).await];
+    let events = [
+        next_flow_event(&mut watch).await,
+        next_flow_event(&mut watch).await,
+    ];
     assert!(events.contains(&FlowEvent::Deleted(other)), "{events:?}");
 }
 
@@ -91,20 +103,26 @@ async fn replaced_flow_can_be_restored_on_delete_event() {
     let mut latencies = Vec::new();
     for _ in 0..20 {
         ovs.ofctl(&["--bundle", "replace-flows"], &[path]);
-        assert_eq!(next(&mut watch).await, FlowEvent::Deleted(ours.clone()));
+        assert_eq!(
+            next_flow_event(&mut watch).await,
+            FlowEvent::Deleted(ours.clone())
+        );
         let event_time = Instant::now();
         client
             .add_flows(BRIDGE, std::slice::from_ref(&ours))
             .await
             .unwrap();
         latencies.push(event_time.elapsed());
-        assert_eq!(next(&mut watch).await, FlowEvent::Added(ours.clone()));
+        assert_eq!(
+            next_flow_event(&mut watch).await,
+            FlowEvent::Added(ours.clone())
+        );
     }
 
     latencies.sort();
     println!(
         "median time from event to restored flow: {:?}",
-        latencies[10]
+        latencies[latencies.len() / 2]
     );
 }
 
@@ -134,7 +152,7 @@ async fn flow_watch_reports_only_matching_flows() {
     }
 
     for priority in [3, 4] {
-        match next(&mut watch).await {
+        match next_flow_event(&mut watch).await {
             FlowEvent::Added(flow) => assert_eq!(flow.priority, priority),
             other => panic!("{other:?}"),
         }
@@ -173,7 +191,7 @@ async fn lagging_flow_watch_does_not_miss_deletions() {
     let mut paused = false;
     let mut resumed = false;
     while added < 20_000 || !deleted || !resumed {
-        match next(&mut watch).await {
+        match next_flow_event(&mut watch).await {
             FlowEvent::Added(flow) if flow.priority == 7 => added += 1,
             FlowEvent::Deleted(flow) => deleted |= flow == ours,
             FlowEvent::Paused => paused = true,

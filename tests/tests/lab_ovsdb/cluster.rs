@@ -10,18 +10,18 @@ use crate::peer::{Peer, southbound};
 async fn member_restart_does_not_lose_or_repeat_updates() {
     let mut server = DatabaseServer::start_clustered(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
-    let uuids = peer.bind(datapath, &["a", "b", "c"]).await;
-    peer.until(|peer| peer.rows.len() == 3).await;
+    let datapath = peer.insert_datapath().await;
+    let uuids = peer.insert_bindings(datapath, &["a", "b", "c"]).await;
+    peer.wait_until(|peer| peer.rows.len() == 3).await;
 
     for round in 0..3_i64 {
         server.kill().unwrap();
         let errors = peer.errors.len();
-        peer.until(|peer| peer.errors.len() > errors).await;
+        peer.wait_until(|peer| peer.errors.len() > errors).await;
         server.start_again().unwrap();
-        let synced = peer.synced;
+        let syncs_before = peer.sync_count;
         // `next_event` checks every change against the cached rows.
-        peer.until(|peer| peer.synced > synced).await;
+        peer.wait_until(|peer| peer.sync_count > syncs_before).await;
         assert_eq!(peer.rows.len(), 3);
         let update = Operation::update("MAC_Binding")
             .by_uuid(uuids[1])
@@ -35,7 +35,7 @@ async fn member_restart_does_not_lose_or_repeat_updates() {
         {
             peer.next_event().await;
         }
-        peer.until(|peer| peer.rows[&uuids[1]].integer("timestamp") == Ok(round))
+        peer.wait_until(|peer| peer.rows[&uuids[1]].integer("timestamp") == Ok(round))
             .await;
     }
 }

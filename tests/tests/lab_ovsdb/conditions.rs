@@ -22,8 +22,8 @@ async fn changed_condition_adds_and_removes_rows() {
         ..southbound(&server)
     })
     .await;
-    let datapath = peer.datapath().await;
-    peer.bind(datapath, &["a", "b", "c"]).await;
+    let datapath = peer.insert_datapath().await;
+    peer.insert_bindings(datapath, &["a", "b", "c"]).await;
     // The last condition does not affect any rows, but must still be acknowledged.
     for (wanted, expected) in [
         (&["a", "b"][..], "ab"),
@@ -33,7 +33,7 @@ async fn changed_condition_adds_and_removes_rows() {
     ] {
         let wanted = ports(wanted.iter().copied());
         let number = peer.client.set_condition("MAC_Binding", wanted).unwrap();
-        peer.until(|peer| peer.conditions >= number).await;
+        peer.wait_until(|peer| peer.acked_condition >= number).await;
         assert_eq!(peer.joined_values("logical_port"), expected);
     }
     assert!(peer.client.set_condition("Chassis", ports([])).is_err());
@@ -43,18 +43,18 @@ async fn changed_condition_adds_and_removes_rows() {
 async fn condition_set_while_disconnected_applies_on_reconnect() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
-    peer.bind(datapath, &["a", "b"]).await;
-    peer.until(|peer| peer.rows.len() == 2).await;
+    let datapath = peer.insert_datapath().await;
+    peer.insert_bindings(datapath, &["a", "b"]).await;
+    peer.wait_until(|peer| peer.rows.len() == 2).await;
     server.kill().unwrap();
-    peer.until(|peer| !peer.errors.is_empty()).await;
+    peer.wait_until(|peer| !peer.errors.is_empty()).await;
     let number = peer
         .client
         .set_condition("MAC_Binding", ports(["b"]))
         .unwrap();
     server.start_again().unwrap();
-    peer.until(|peer| peer.synced == 2).await;
-    assert_eq!(peer.conditions, number);
+    peer.wait_until(|peer| peer.sync_count == 2).await;
+    assert_eq!(peer.acked_condition, number);
     assert_eq!(peer.joined_values("logical_port"), "b");
 }
 
@@ -62,8 +62,8 @@ async fn condition_set_while_disconnected_applies_on_reconnect() {
 async fn last_condition_wins_after_rapid_changes() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
-    peer.bind(datapath, &["a", "b", "c"]).await;
+    let datapath = peer.insert_datapath().await;
+    peer.insert_bindings(datapath, &["a", "b", "c"]).await;
     let mut last = 0;
     for round in 0..100 {
         let port = ["a", "b", "c"][round % 3];
@@ -75,7 +75,7 @@ async fn last_condition_wins_after_rapid_changes() {
             tokio::task::yield_now().await;
         }
     }
-    peer.until(|peer| peer.conditions >= last).await;
+    peer.wait_until(|peer| peer.acked_condition >= last).await;
     assert_eq!(peer.joined_values("logical_port"), "a");
 }
 
@@ -83,14 +83,14 @@ async fn last_condition_wins_after_rapid_changes() {
 async fn condition_supports_hundreds_of_clauses() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
+    let datapath = peer.insert_datapath().await;
     let names: Vec<String> = (0..1000).map(|number| format!("port-{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    peer.bind(datapath, &names).await;
+    peer.insert_bindings(datapath, &names).await;
     let number = peer
         .client
         .set_condition("MAC_Binding", ports(names[..501].iter().copied()))
         .unwrap();
-    peer.until(|peer| peer.conditions >= number).await;
+    peer.wait_until(|peer| peer.acked_condition >= number).await;
     assert_eq!(peer.rows.len(), 501);
 }

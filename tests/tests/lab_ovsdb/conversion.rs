@@ -48,13 +48,13 @@ fn options(options: Options) -> Options {
 async fn assert_survives_conversions(server: &DatabaseServer, base_options: Options) {
     let directory = tempfile::tempdir().unwrap();
     let mut peer = Peer::synced(options(base_options.clone())).await;
-    let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
+    let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
     for (version, with_column) in [("90.1.0", true), ("90.2.0", false), ("90.3.0", true)] {
         writer.wait_for_commits().await;
         peer.errors.clear();
-        let synced = peer.synced;
+        let syncs_before = peer.sync_count;
         convert(server, &schema(&directory, version, with_column));
-        peer.until(|peer| peer.synced > synced).await;
+        peer.wait_until(|peer| peer.sync_count > syncs_before).await;
         assert!(
             peer.errors
                 .iter()
@@ -70,7 +70,7 @@ async fn assert_survives_conversions(server: &DatabaseServer, base_options: Opti
     }
     writer.wait_for_commits().await;
     let written = writer.stop().await;
-    writer::check(&mut peer, &written, options(base_options)).await;
+    writer::assert_consistent(&mut peer, &written, options(base_options)).await;
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn missing_column_is_reported_until_restored() {
     })
     .await;
     convert(&server, &schema(&directory, "90.2.0", false));
-    peer.until(|peer| {
+    peer.wait_until(|peer| {
         peer.errors
             .iter()
             .any(|error| matches!(**error, SessionError::Schema(_)))
@@ -110,5 +110,5 @@ async fn missing_column_is_reported_until_restored() {
     let text = neighsteer::agent::chain(&**peer.errors.last().unwrap());
     assert!(text.contains("neighsteer_added"), "{text}");
     convert(&server, &schema(&directory, "90.3.0", true));
-    peer.until(|peer| peer.synced == 2).await;
+    peer.wait_until(|peer| peer.sync_count == 2).await;
 }

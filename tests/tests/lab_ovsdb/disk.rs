@@ -68,7 +68,7 @@ async fn full_disk_rejects_writes_without_losing_commits() {
         .start()
         .unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
-    let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
+    let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
     writer.wait_for_commits().await;
     disk.fill();
 
@@ -85,14 +85,16 @@ async fn full_disk_rejects_writes_without_losing_commits() {
     let TransactError::Aborted(aborted) = error else {
         panic!("{error:?}");
     };
-    assert_eq!(aborted.cause().unwrap().1.kind, ErrorKind::InputOutput);
+    let (_, cause) = aborted.cause().unwrap();
+    assert_eq!(cause.kind, ErrorKind::InputOutput);
+
     disk.empty();
     writer.wait_for_commits().await;
     let written = writer.stop().await;
-    writer::check(&mut peer, &written, southbound(&server)).await;
+    writer::assert_consistent(&mut peer, &written, southbound(&server)).await;
 
     // The committed rows also survive a restart.
     server.kill().unwrap();
     server.start_again().unwrap();
-    writer::check(&mut peer, &written, southbound(&server)).await;
+    writer::assert_consistent(&mut peer, &written, southbound(&server)).await;
 }

@@ -38,7 +38,7 @@ async fn client_fails_over_when_leader_is_killed() {
     for leader_only in [true, false] {
         let mut cluster = start();
         let mut peer = Peer::synced(options(cluster.remotes(), leader_only)).await;
-        let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
+        let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
         writer.wait_for_commits().await;
         let old_leader = cluster.leader().unwrap();
         cluster.members[old_leader].kill().unwrap();
@@ -50,9 +50,9 @@ async fn client_fails_over_when_leader_is_killed() {
             .unwrap();
         writer.wait_for_commits().await;
         let written = writer.stop().await;
-        writer::check(&mut peer, &written, options(cluster.remotes(), true)).await;
+        writer::assert_consistent(&mut peer, &written, options(cluster.remotes(), true)).await;
         if leader_only {
-            assert!(peer.synced > 1);
+            assert!(peer.sync_count > 1);
         }
     }
 }
@@ -61,14 +61,14 @@ async fn client_fails_over_when_leader_is_killed() {
 async fn client_follows_leadership_transfer() {
     let cluster = start();
     let mut peer = Peer::synced(options(cluster.remotes(), true)).await;
-    let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
+    let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
     for _ in 0..3 {
         writer.wait_for_commits().await;
         peer.errors.clear();
         let (old_leader, new_leader) = cluster.transfer().unwrap();
         assert_ne!(old_leader, new_leader);
-        let synced = peer.synced;
-        peer.until(|peer| peer.synced > synced).await;
+        let syncs_before = peer.sync_count;
+        peer.wait_until(|peer| peer.sync_count > syncs_before).await;
         // The old leader is still running, so it is the client that must close the connection.
         assert!(
             peer.errors.iter().any(|error| is_not_leader(error)),
@@ -78,7 +78,7 @@ async fn client_follows_leadership_transfer() {
     }
     writer.wait_for_commits().await;
     let written = writer.stop().await;
-    writer::check(&mut peer, &written, options(cluster.remotes(), true)).await;
+    writer::assert_consistent(&mut peer, &written, options(cluster.remotes(), true)).await;
 }
 
 #[tokio::test]
@@ -87,13 +87,13 @@ async fn client_ignores_leader_change_unless_leader_only() {
     let follower = cluster.follower().unwrap();
     let remotes = vec![cluster.members[follower].remote()];
     let mut peer = Peer::synced(options(remotes.clone(), false)).await;
-    let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
+    let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
     writer.wait_for_commits().await;
     cluster.transfer().unwrap();
     writer.wait_for_commits().await;
     let written = writer.stop().await;
-    writer::check(&mut peer, &written, options(remotes, false)).await;
-    assert_eq!(peer.synced, 1, "{:?}", peer.errors);
+    writer::assert_consistent(&mut peer, &written, options(remotes, false)).await;
+    assert_eq!(peer.sync_count, 1, "{:?}", peer.errors);
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn client_waits_for_sole_remote_to_become_leader() {
     let follower = cluster.follower().unwrap();
     let remote = cluster.members[follower].remote();
     let mut peer = Peer::connect(options(vec![remote.clone()], true));
-    peer.until(|peer| peer.errors.len() >= 3).await;
+    peer.wait_until(|peer| peer.errors.len() >= 3).await;
 
     for error in &peer.errors {
         assert!(is_not_leader(error), "{error:?}");
@@ -123,8 +123,8 @@ async fn client_waits_for_sole_remote_to_become_leader() {
     .await
     .unwrap();
     cluster.make_leader(follower).unwrap();
-    peer.until(|peer| peer.synced == 1).await;
-    peer.datapath().await;
+    peer.wait_until(|peer| peer.sync_count == 1).await;
+    peer.insert_datapath().await;
 }
 
 #[tokio::test]
@@ -133,7 +133,7 @@ async fn member_is_not_used_until_quorum_is_restored() {
     let follower = cluster.follower().unwrap();
     let remotes = vec![cluster.members[follower].remote()];
     let mut peer = Peer::synced(options(remotes.clone(), false)).await;
-    let datapath = peer.datapath().await;
+    let datapath = peer.insert_datapath().await;
 
     // Without a majority, the member can neither commit nor receive updates.
     for (member, server) in cluster.members.iter_mut().enumerate() {
@@ -142,7 +142,7 @@ async fn member_is_not_used_until_quorum_is_restored() {
         }
     }
 
-    peer.until(|peer| {
+    peer.wait_until(|peer| {
         peer.errors.iter().any(|error| {
             matches!(
                 **error,
@@ -158,22 +158,22 @@ async fn member_is_not_used_until_quorum_is_restored() {
         }
     }
 
-    peer.until(|peer| peer.synced == 2).await;
+    peer.wait_until(|peer| peer.sync_count == 2).await;
     let mut writer = Writer::start(peer.client.clone(), datapath);
     writer.wait_for_commits().await;
     let written = writer.stop().await;
-    writer::check(&mut peer, &written, options(remotes, false)).await;
+    writer::assert_consistent(&mut peer, &written, options(remotes, false)).await;
 }
 
 #[tokio::test]
 async fn client_fails_over_when_leader_hangs() {
     let cluster = start();
     let mut peer = Peer::synced(options(cluster.remotes(), true)).await;
-    let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
+    let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
     writer.wait_for_commits().await;
     let leader = cluster.leader().unwrap();
     cluster.members[leader].pause().unwrap();
-    peer.until(|peer| {
+    peer.wait_until(|peer| {
         peer.errors
             .iter()
             .any(|error| matches!(**error, SessionError::Silent { .. }))
@@ -183,5 +183,5 @@ async fn client_fails_over_when_leader_hangs() {
     cluster.members[leader].resume().unwrap();
     writer.wait_for_commits().await;
     let written = writer.stop().await;
-    writer::check(&mut peer, &written, options(cluster.remotes(), true)).await;
+    writer::assert_consistent(&mut peer, &written, options(cluster.remotes(), true)).await;
 }

@@ -13,6 +13,8 @@ use tokio::{
 
 use crate::peer::Peer;
 
+/// Index of the last seen transaction ID in the params of `monitor_cond_since`.
+const LAST_TRANSACTION_PARAM: usize = 3;
 const NIL: &str = "00000000-0000-0000-0000-000000000000";
 const ROW: &str = "550e8400-e29b-41d4-a716-446655440000";
 const TRANSACTION: &str = "11111111-1111-4111-8111-111111111111";
@@ -85,9 +87,10 @@ impl Connection {
 
     /// Reads the next request, and asserts that it calls `method`.
     async fn request(&mut self, method: &str) -> serde_json::Value {
-        let request = self.next().await;
-        let request =
-            request.unwrap_or_else(|| panic!("client disconnected before sending {method}"));
+        let request = self
+            .next()
+            .await
+            .unwrap_or_else(|| panic!("client disconnected before sending {method}"));
         assert_eq!(request["method"], method);
         request
     }
@@ -194,12 +197,12 @@ async fn bad_messages_disconnect_with_specific_errors() {
     for (round, (message, expected)) in cases.into_iter().enumerate() {
         let ((mut connection, params), ()) = tokio::join!(
             server.serve(snapshot()),
-            peer.until(|peer| peer.synced > round)
+            peer.wait_until(|peer| peer.sync_count > round)
         );
         // After a bad update or a cancelled monitor (rounds 3 to 5), the cache may be wrong, so the
         // client requests a full snapshot in the next round.
         let cache_is_valid = !matches!(round, 4..=6);
-        let last_transaction = params[3].as_str().unwrap();
+        let last_transaction = params[LAST_TRANSACTION_PARAM].as_str().unwrap();
         assert_eq!(
             last_transaction == TRANSACTION,
             round > 0 && cache_is_valid,
@@ -207,7 +210,7 @@ async fn bad_messages_disconnect_with_specific_errors() {
         );
         connection.send(message).await;
         connection.stream.shutdown().await.unwrap();
-        peer.until(|peer| peer.errors.len() > round).await;
+        peer.wait_until(|peer| peer.errors.len() > round).await;
         assert!(expected(&peer.errors[round]), "{:?}", peer.errors[round]);
         assert_eq!(peer.rows.len(), 1);
     }
@@ -217,8 +220,10 @@ async fn bad_messages_disconnect_with_specific_errors() {
 async fn connection_reset_leaves_transaction_outcome_unknown() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
-    let ((mut connection, _), ()) =
-        tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    let ((mut connection, _), ()) = tokio::join!(
+        server.serve(snapshot()),
+        peer.wait_until(|peer| peer.sync_count > 0)
+    );
     let client = peer.client.clone();
     let transaction =
         tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
@@ -229,7 +234,7 @@ async fn connection_reset_leaves_transaction_outcome_unknown() {
         matches!(error, TransactError::ConnectionLost { .. }),
         "{error:?}"
     );
-    peer.until(|peer| !peer.errors.is_empty()).await;
+    peer.wait_until(|peer| !peer.errors.is_empty()).await;
     assert!(
         matches!(*peer.errors[0], SessionError::Io(_)),
         "{:?}",
@@ -243,14 +248,16 @@ async fn reconnect_applies_incremental_update_to_cache() {
     let mut peer = Peer::connect(server.options());
     let ((connection, params), ()) = tokio::join!(
         server.serve(snapshot()),
-        peer.until(|peer| peer.synced == 1)
+        peer.wait_until(|peer| peer.sync_count == 1)
     );
-    assert_eq!(params[3], NIL);
+    assert_eq!(params[LAST_TRANSACTION_PARAM], NIL);
     drop(connection);
     let delta = format!(r#"[true,"{ROW}",{{"T":{{"{ROW}":{{"modify":{{"a":2}}}}}}}}]"#);
-    let ((_connection, params), ()) =
-        tokio::join!(server.serve(delta), peer.until(|peer| peer.synced == 2));
-    assert_eq!(params[3], TRANSACTION);
+    let ((_connection, params), ()) = tokio::join!(
+        server.serve(delta),
+        peer.wait_until(|peer| peer.sync_count == 2)
+    );
+    assert_eq!(params[LAST_TRANSACTION_PARAM], TRANSACTION);
     let row = peer.rows.values().next().unwrap();
     assert_eq!(row.integer("a").unwrap(), 2);
 }
@@ -259,8 +266,10 @@ async fn reconnect_applies_incremental_update_to_cache() {
 async fn malformed_reply_is_not_treated_as_commit() {
     let server = FakeServer::new().await;
     let mut peer = Peer::connect(server.options());
-    let ((mut connection, _), ()) =
-        tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    let ((mut connection, _), ()) = tokio::join!(
+        server.serve(snapshot()),
+        peer.wait_until(|peer| peer.sync_count > 0)
+    );
     for (result, may_have_committed) in [("5", true), ("[{\"count\":\"x\"}]", true), ("[]", false)]
     {
         let client = peer.client.clone();
@@ -294,7 +303,10 @@ async fn client_fails_over_from_silent_server() {
     options.probe_interval = Some(Duration::from_secs(2));
     let mut peer = Peer::connect(options);
     // The client picks a remote at random, and must end up at the working one.
-    let (_served, ()) = tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    let (_served, ()) = tokio::join!(
+        server.serve(snapshot()),
+        peer.wait_until(|peer| peer.sync_count > 0)
+    );
 }
 
 #[tokio::test]
@@ -323,7 +335,7 @@ async fn client_disconnects_when_snapshot_never_arrives() {
     };
     tokio::select! {
         () = send_echoes => {}
-        () = peer.until(|peer| !peer.errors.is_empty()) => {}
+        () = peer.wait_until(|peer| !peer.errors.is_empty()) => {}
     }
     assert!(
         matches!(*peer.errors[0], SessionError::NoSnapshot { .. }),
@@ -331,7 +343,10 @@ async fn client_disconnects_when_snapshot_never_arrives() {
         peer.errors
     );
     peer.client.set_remotes(working_remotes);
-    let (_served, ()) = tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    let (_served, ()) = tokio::join!(
+        server.serve(snapshot()),
+        peer.wait_until(|peer| peer.sync_count > 0)
+    );
 }
 
 #[tokio::test]
@@ -341,7 +356,7 @@ async fn client_without_remotes_reports_an_error() {
         remotes: Vec::new(),
         ..server.options()
     });
-    peer.until(|peer| !peer.errors.is_empty()).await;
+    peer.wait_until(|peer| !peer.errors.is_empty()).await;
     assert!(matches!(
         *peer.errors[0],
         SessionError::Connect(ConnectError::NoRemote)
@@ -356,8 +371,10 @@ async fn unanswered_transaction_disconnects_despite_echoes() {
     // The probe only fails if the machine stalls for two intervals, a whole second.
     options.probe_interval = Some(Duration::from_millis(500));
     let mut peer = Peer::connect(options);
-    let ((mut connection, _), ()) =
-        tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    let ((mut connection, _), ()) = tokio::join!(
+        server.serve(snapshot()),
+        peer.wait_until(|peer| peer.sync_count > 0)
+    );
     let client = peer.client.clone();
     let answer_echoes = async {
         connection.request("transact").await;
@@ -367,7 +384,7 @@ async fn unanswered_transaction_disconnects_despite_echoes() {
     let (outcome, echoes, ()) = tokio::join!(
         client.transact(&delete),
         answer_echoes,
-        peer.until(|peer| !peer.errors.is_empty())
+        peer.wait_until(|peer| !peer.errors.is_empty())
     );
     let error = outcome.unwrap_err();
     assert!(!error.changed_nothing(), "{error:?}");
@@ -386,8 +403,10 @@ async fn unanswered_lock_or_condition_disconnects_despite_echoes() {
         let mut options = server.options();
         options.snapshot_timeout = Duration::from_secs(2);
         let mut peer = Peer::connect(options);
-        let ((mut connection, _), ()) =
-            tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+        let ((mut connection, _), ()) = tokio::join!(
+            server.serve(snapshot()),
+            peer.wait_until(|peer| peer.sync_count > 0)
+        );
         let _lock = if method == "lock" {
             Some(peer.client.lock("a").unwrap())
         } else {
@@ -399,7 +418,7 @@ async fn unanswered_lock_or_condition_disconnects_despite_echoes() {
         connection.request(method).await;
         tokio::join!(
             connection.echo(),
-            peer.until(|peer| !peer.errors.is_empty())
+            peer.wait_until(|peer| !peer.errors.is_empty())
         );
         let error = &*peer.errors[0];
         assert!(matches!(error, SessionError::Unanswered { .. }), "{error}");

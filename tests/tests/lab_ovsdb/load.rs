@@ -11,11 +11,12 @@ const ROWS: usize = 20_000;
 async fn large_snapshot_delivers_each_row_once() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let writer = Peer::synced(southbound(&server)).await;
-    let datapath = writer.datapath().await;
+    let datapath = writer.insert_datapath().await;
     let inserts: Vec<Operation> = (0..ROWS)
         .map(|number| {
             let ip = format!("10.0.{}.{}", number / 200 % 100, number % 200);
-            binding(datapath, &format!("rtoe-GR_{}", number / 100), &ip).1
+            let (_, insert) = binding(datapath, &format!("rtoe-GR_{}", number / 100), &ip);
+            insert
         })
         .collect();
     for chunk in inserts.chunks(1000) {
@@ -30,9 +31,9 @@ async fn large_snapshot_delivers_each_row_once() {
 async fn slow_consumer_sees_only_latest_state() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
-    let uuids = peer.bind(datapath, &["a", "b"]).await;
-    peer.until(|peer| peer.rows.len() == 2).await;
+    let datapath = peer.insert_datapath().await;
+    let uuids = peer.insert_bindings(datapath, &["a", "b"]).await;
+    peer.wait_until(|peer| peer.rows.len() == 2).await;
     for round in 0..500_i64 {
         let update = Operation::update("MAC_Binding").set("timestamp", round);
         peer.client.transact(&[update.into()]).await.unwrap();

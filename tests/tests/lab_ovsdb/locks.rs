@@ -47,6 +47,7 @@ async fn second_client_waits_until_first_disconnects() {
             "{error:?}"
         );
         assert!(error.changed_nothing());
+
         // Simulate a crash of the first client.
         first.driver.abort();
         wait_for_state(&mut second_lock, LockState::Held).await;
@@ -64,11 +65,13 @@ async fn dropped_lock_is_released_and_can_be_reacquired() {
     wait_for_state(&mut first_lock, LockState::Held).await;
     let mut second_lock = second.client.lock("one").unwrap();
     wait_for_state(&mut second_lock, LockState::Waiting).await;
+
     // A second handle from the same client shares the lock.
     let second_handle = first.client.lock("one").unwrap();
     assert_eq!(second_handle.state(), LockState::Held);
     drop(second_handle);
     write(&first, "one").await.unwrap();
+
     drop(first_lock);
     wait_for_state(&mut second_lock, LockState::Held).await;
     let mut new_lock = first.client.lock("one").unwrap();
@@ -86,7 +89,7 @@ async fn lock_is_reacquired_after_reconnect() {
     server.kill().unwrap();
     wait_for_state(&mut lock, LockState::Unknown).await;
     server.start_again().unwrap();
-    peer.until(|peer| peer.synced == 2).await;
+    peer.wait_until(|peer| peer.sync_count == 2).await;
     wait_for_state(&mut lock, LockState::Held).await;
     write(&peer, "one").await.unwrap();
 }
@@ -97,6 +100,7 @@ async fn writes_fail_while_lock_is_stolen() {
     let peer = Peer::synced(southbound(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
     wait_for_state(&mut lock, LockState::Held).await;
+
     let mut thief = std::process::Command::new("ovsdb-client")
         .arg("steal")
         .arg(server.remote().to_string())
@@ -111,6 +115,7 @@ async fn writes_fail_while_lock_is_stolen() {
         matches!(error, TransactError::NotLocked { .. }),
         "{error:?}"
     );
+
     thief.kill().unwrap();
     thief.wait().unwrap();
     wait_for_state(&mut lock, LockState::Held).await;
@@ -133,7 +138,8 @@ async fn locked_transaction_error_lists_only_caller_operations() {
         panic!("{error:?}");
     };
     assert_eq!(aborted.operations.len(), 2);
-    assert_eq!(aborted.cause().unwrap().0, Some(1));
+    let (position, _) = aborted.cause().unwrap();
+    assert_eq!(position, Some(1));
 }
 
 #[tokio::test]

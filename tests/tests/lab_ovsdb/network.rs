@@ -48,10 +48,10 @@ fn probe_detects_silent_network_outage() {
     let server = server(&cable);
     in_client_namespace(&cable, async || {
         let mut peer = Peer::synced(options(&server)).await;
-        let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
+        let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
         writer.wait_for_commits().await;
         cable.cut().unwrap();
-        peer.until(|peer| !peer.errors.is_empty()).await;
+        peer.wait_until(|peer| !peer.errors.is_empty()).await;
         assert!(
             matches!(*peer.errors[0], SessionError::Silent { .. }),
             "{:?}",
@@ -60,8 +60,8 @@ fn probe_detects_silent_network_outage() {
         cable.reconnect().unwrap();
         writer.wait_for_commits().await;
         let written = writer.stop().await;
-        writer::check(&mut peer, &written, options(&server)).await;
-        assert!(peer.synced >= 2);
+        writer::assert_consistent(&mut peer, &written, options(&server)).await;
+        assert!(peer.sync_count >= 2);
     });
 }
 
@@ -71,11 +71,11 @@ fn client_reconnects_after_reset_without_losing_rows() {
     let server = server(&cable);
     in_client_namespace(&cable, async || {
         let mut peer = Peer::synced(options(&server)).await;
-        let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
+        let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
         for round in 1..=3 {
             writer.wait_for_commits().await;
             cable.reset().unwrap();
-            peer.until(|peer| peer.synced > round).await;
+            peer.wait_until(|peer| peer.sync_count > round).await;
         }
         assert!(
             peer.errors.iter().any(
@@ -87,6 +87,6 @@ fn client_reconnects_after_reset_without_losing_rows() {
         );
         writer.wait_for_commits().await;
         let written = writer.stop().await;
-        writer::check(&mut peer, &written, options(&server)).await;
+        writer::assert_consistent(&mut peer, &written, options(&server)).await;
     });
 }

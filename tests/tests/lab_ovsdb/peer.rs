@@ -34,11 +34,11 @@ pub(crate) struct Peer {
     /// The table contents, reconstructed from the events received so far.
     pub(crate) rows: BTreeMap<Uuid, Row>,
     /// Number of `Synced` events received. There is one per connection.
-    pub(crate) synced: usize,
+    pub(crate) sync_count: usize,
     /// Errors from dropped connections and failed connection attempts.
     pub(crate) errors: Vec<Arc<SessionError>>,
     /// Sequence number of the last condition change acknowledged by the server.
-    pub(crate) conditions: u64,
+    pub(crate) acked_condition: u64,
 }
 
 impl Peer {
@@ -49,16 +49,16 @@ impl Peer {
             monitor,
             driver: tokio::spawn(driver.run()),
             rows: BTreeMap::new(),
-            synced: 0,
+            sync_count: 0,
             errors: Vec::new(),
-            conditions: 0,
+            acked_condition: 0,
         }
     }
 
     /// Connects and waits for the first snapshot.
     pub(crate) async fn synced(options: Options) -> Self {
         let mut peer = Self::connect(options);
-        peer.until(|peer| peer.synced > 0).await;
+        peer.wait_until(|peer| peer.sync_count > 0).await;
         peer
     }
 
@@ -70,11 +70,11 @@ impl Peer {
             .expect("driver exited")
         {
             Event::Synced(batch) => {
-                self.synced += 1;
+                self.sync_count += 1;
                 batch
             }
             Event::Changes(batch) => {
-                assert!(self.synced > 0, "changes before the first snapshot");
+                assert!(self.sync_count > 0, "changes before the first snapshot");
                 batch
             }
             Event::Disconnected { error } => {
@@ -82,7 +82,7 @@ impl Peer {
                 return Vec::new();
             }
         };
-        self.conditions = batch.conditions;
+        self.acked_condition = batch.conditions;
         for change in &batch.changes {
             assert_eq!(self.rows.get(&change.uuid), change.old.as_ref());
             match &change.new {
@@ -94,7 +94,7 @@ impl Peer {
     }
 
     /// Applies events until `condition` is true.
-    pub(crate) async fn until(&mut self, condition: impl Fn(&Self) -> bool) {
+    pub(crate) async fn wait_until(&mut self, condition: impl Fn(&Self) -> bool) {
         let wait = timeout(DEADLINE, async {
             while !condition(self) {
                 self.next_event().await;
@@ -121,7 +121,7 @@ impl Peer {
     }
 
     /// Inserts a datapath for bindings to refer to.
-    pub(crate) async fn datapath(&self) -> Uuid {
+    pub(crate) async fn insert_datapath(&self) -> Uuid {
         let insert = Operation::insert("Datapath_Binding").set("tunnel_key", tunnel_key());
         let commit = timeout(DEADLINE, async {
             loop {
@@ -141,7 +141,7 @@ impl Peer {
     }
 
     /// Inserts one binding for each port.
-    pub(crate) async fn bind(&self, datapath: Uuid, ports: &[&str]) -> Vec<Uuid> {
+    pub(crate) async fn insert_bindings(&self, datapath: Uuid, ports: &[&str]) -> Vec<Uuid> {
         let (uuids, inserts): (Vec<_>, Vec<_>) = ports
             .iter()
             .map(|port| binding(datapath, port, "10.0.0.1"))

@@ -13,11 +13,11 @@ use crate::peer::{DEADLINE, Peer, southbound};
 async fn server_restart_does_not_replay_cached_rows() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
-    let uuids = peer.bind(datapath, &["a", "b"]).await;
-    peer.until(|peer| peer.rows.len() == 2).await;
+    let datapath = peer.insert_datapath().await;
+    let uuids = peer.insert_bindings(datapath, &["a", "b"]).await;
+    peer.wait_until(|peer| peer.rows.len() == 2).await;
     server.kill().unwrap();
-    peer.until(|peer| !peer.errors.is_empty()).await;
+    peer.wait_until(|peer| !peer.errors.is_empty()).await;
     let error = peer
         .client
         .transact(&[Operation::comment("never sent")])
@@ -32,22 +32,22 @@ async fn server_restart_does_not_replay_cached_rows() {
 
     server.start_again().unwrap();
     // `next_event` checks that no cached row is reported as new.
-    peer.until(|peer| peer.synced == 2).await;
+    peer.wait_until(|peer| peer.sync_count == 2).await;
     assert_eq!(peer.rows.len(), 2);
     let delete = Operation::delete("MAC_Binding").by_uuid(uuids[0]);
     peer.client.transact(&[delete.into()]).await.unwrap();
-    peer.until(|peer| peer.rows.len() == 1).await;
+    peer.wait_until(|peer| peer.rows.len() == 1).await;
 }
 
 #[tokio::test]
 async fn reconnect_reports_only_changed_rows() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut reader = Peer::synced(southbound(&server)).await;
-    let datapath = reader.datapath().await;
-    let uuids = reader.bind(datapath, &["a", "b", "c"]).await;
-    reader.until(|peer| peer.rows.len() == 3).await;
+    let datapath = reader.insert_datapath().await;
+    let uuids = reader.insert_bindings(datapath, &["a", "b", "c"]).await;
+    reader.wait_until(|peer| peer.rows.len() == 3).await;
     server.kill().unwrap();
-    reader.until(|peer| !peer.errors.is_empty()).await;
+    reader.wait_until(|peer| !peer.errors.is_empty()).await;
     server.start_again().unwrap();
     let writer = Peer::synced(southbound(&server)).await;
     writer
@@ -62,8 +62,8 @@ async fn reconnect_reports_only_changed_rows() {
         .await
         .unwrap();
     reader
-        .until(|peer| {
-            peer.synced == 2
+        .wait_until(|peer| {
+            peer.sync_count == 2
                 && peer.rows.len() == 2
                 && &*peer.rows[&uuids[1]].string("mac").unwrap() == "02:00:00:00:00:02"
         })
@@ -89,7 +89,7 @@ async fn silent_server_times_out_after_two_probe_intervals() {
         let client = peer.client.clone();
         let transaction =
             tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
-        peer.until(|peer| !peer.errors.is_empty()).await;
+        peer.wait_until(|peer| !peer.errors.is_empty()).await;
         assert!(
             matches!(*peer.errors[0], SessionError::Silent { .. }),
             "{:?}",
@@ -106,7 +106,7 @@ async fn silent_server_times_out_after_two_probe_intervals() {
         );
         assert!(!error.changed_nothing());
         server.resume().unwrap();
-        peer.until(|peer| peer.synced == 2).await;
+        peer.wait_until(|peer| peer.sync_count == 2).await;
     }
 }
 
@@ -130,12 +130,12 @@ async fn unknown_database_is_reported() {
         database: "OVN_Northbound".into(),
         ..southbound(&server)
     });
-    peer.until(|peer| peer.errors.len() >= 2).await;
+    peer.wait_until(|peer| peer.errors.len() >= 2).await;
     let SessionError::Refused { database, .. } = &*peer.errors[0] else {
         panic!("{:?}", peer.errors);
     };
     assert_eq!(database, "OVN_Northbound");
-    assert_eq!(peer.synced, 0);
+    assert_eq!(peer.sync_count, 0);
 }
 
 #[tokio::test]
@@ -195,18 +195,22 @@ async fn set_remotes_switches_to_new_server() {
     let next = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&old_server)).await;
     let next_peer = Peer::synced(southbound(&next)).await;
-    peer.bind(peer.datapath().await, &["a", "b"]).await;
-    next_peer.bind(next_peer.datapath().await, &["c"]).await;
-    peer.until(|peer| peer.rows.len() == 2).await;
+    peer.insert_bindings(peer.insert_datapath().await, &["a", "b"])
+        .await;
+    next_peer
+        .insert_bindings(next_peer.insert_datapath().await, &["c"])
+        .await;
+    peer.wait_until(|peer| peer.rows.len() == 2).await;
     peer.client.set_remotes(vec![next.remote()]);
-    peer.until(|peer| peer.rows.len() == 1).await;
+    peer.wait_until(|peer| peer.rows.len() == 1).await;
     assert_eq!(peer.joined_values("logical_port"), "c");
     assert!(matches!(*peer.errors[0], SessionError::RemotesChanged));
     // Setting the same remotes again does not trigger a reconnect.
     peer.client.set_remotes(vec![next.remote()]);
-    peer.bind(peer.datapath().await, &["d"]).await;
-    peer.until(|peer| peer.rows.len() == 2).await;
-    assert_eq!((peer.synced, peer.errors.len()), (2, 1));
+    peer.insert_bindings(peer.insert_datapath().await, &["d"])
+        .await;
+    peer.wait_until(|peer| peer.rows.len() == 2).await;
+    assert_eq!((peer.sync_count, peer.errors.len()), (2, 1));
 }
 
 #[tokio::test]
@@ -224,6 +228,6 @@ async fn set_remotes_interrupts_stalled_connection_attempt() {
     });
     let _connection = timeout(DEADLINE, silent.accept()).await.unwrap().unwrap();
     peer.client.set_remotes(vec![next.remote()]);
-    peer.until(|peer| peer.synced == 1).await;
+    peer.wait_until(|peer| peer.sync_count == 1).await;
     assert!(peer.errors.is_empty(), "{:?}", peer.errors);
 }

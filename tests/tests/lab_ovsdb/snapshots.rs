@@ -27,8 +27,8 @@ fn cause(error: &SnapshotError) -> &SessionError {
 async fn snapshot_reads_every_requested_table() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
-    let uuids = peer.bind(datapath, &["a"]).await;
+    let datapath = peer.insert_datapath().await;
+    let uuids = peer.insert_bindings(datapath, &["a"]).await;
     let request = MonitorRequest::new()
         .table(bindings())
         .table(TableRequest::new("Chassis", ["name"]).optional_column("no_such_column"));

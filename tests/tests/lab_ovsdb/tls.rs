@@ -57,8 +57,8 @@ fn by_name(server: &DatabaseServer) -> Remote {
 
 async fn first_error(options: Options) -> (TlsError, String) {
     let mut peer = Peer::connect(options);
-    peer.until(|peer| !peer.errors.is_empty()).await;
-    assert_eq!(peer.synced, 0);
+    peer.wait_until(|peer| !peer.errors.is_empty()).await;
+    assert_eq!(peer.sync_count, 0);
     peer.driver.abort();
     let _aborted = (&mut peer.driver).await;
     let error = peer.errors.remove(0);
@@ -98,10 +98,10 @@ async fn all_key_formats_are_supported() {
             ..options(&server, &client_files)
         })
         .await;
-        let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
+        let mut writer = Writer::start(peer.client.clone(), peer.insert_datapath().await);
         writer.wait_for_commits().await;
         let written = writer.stop().await;
-        writer::check(&mut peer, &written, options(&server, &client_files)).await;
+        writer::assert_consistent(&mut peer, &written, options(&server, &client_files)).await;
         assert_eq!(peer.errors.len(), 0, "{key:?}: {:?}", peer.errors);
     }
 }
@@ -110,6 +110,8 @@ async fn all_key_formats_are_supported() {
 async fn server_name_is_verified_against_names_of_same_kind() {
     let authority = Authority::new("authority").unwrap();
     let client_files = issue_valid(&authority, "client");
+
+    // The two booleans say whether the certificate is accepted by address and by host name.
     let case = |common_name, alt_names, by_address, by_name| NameCase {
         common_name,
         alt_names,
@@ -244,7 +246,7 @@ async fn plaintext_server_and_missing_tls_files_are_reported() {
         tls: None,
         ..plain.clone()
     });
-    peer.until(|peer| !peer.errors.is_empty()).await;
+    peer.wait_until(|peer| !peer.errors.is_empty()).await;
     assert!(
         matches!(
             *peer.errors[0],
@@ -332,17 +334,17 @@ async fn client_connects_once_expired_certificates_are_renewed() {
             _ => false,
         })
     };
-    peer.until(|peer| has_error(peer, |error| matches!(error, TlsError::Expired(_))))
+    peer.wait_until(|peer| has_error(peer, |error| matches!(error, TlsError::Expired(_))))
         .await;
     issue("server", Validity::Valid);
 
     // The server reloads its files only periodically, so a restart is quicker.
     server.kill().unwrap();
     server.start_again().unwrap();
-    peer.until(|peer| has_error(peer, is_refused)).await;
-    assert_eq!(peer.synced, 0);
+    peer.wait_until(|peer| has_error(peer, is_refused)).await;
+    assert_eq!(peer.sync_count, 0);
     issue("client", Validity::Valid);
-    peer.until(|peer| peer.synced == 1).await;
+    peer.wait_until(|peer| peer.sync_count == 1).await;
     peer.client
         .transact(&[Operation::comment("trusted")])
         .await
@@ -378,7 +380,7 @@ async fn ovs_pki_certificates_are_accepted() {
     let server = serve(&server_files);
     let mut peer = Peer::synced(options(&server, &client_files)).await;
     assert_eq!(peer.errors.len(), 0, "{:?}", peer.errors);
-    let datapath = peer.datapath().await;
-    peer.bind(datapath, &["a"]).await;
-    peer.until(|peer| peer.rows.len() == 1).await;
+    let datapath = peer.insert_datapath().await;
+    peer.insert_bindings(datapath, &["a"]).await;
+    peer.wait_until(|peer| peer.rows.len() == 1).await;
 }

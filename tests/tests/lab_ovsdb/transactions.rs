@@ -13,7 +13,7 @@ use crate::peer::{DEADLINE, Peer, binding, southbound};
 async fn updates_are_queued_before_transaction_reply() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
+    let datapath = peer.insert_datapath().await;
     let (uuid, insert) = binding(datapath, "rtoe-GR_a", "10.0.0.1");
     let results = peer.client.transact(&[insert]).await.unwrap();
     assert_eq!(results, [OperationResult::Inserted(uuid)]);
@@ -38,9 +38,9 @@ async fn tcp_client_receives_updates_mutations_and_deletions() {
         ..southbound(&server)
     })
     .await;
-    let datapath = writer.datapath().await;
-    let uuid = writer.bind(datapath, &["rtoe-GR_a"]).await[0];
-    reader.until(|peer| peer.rows.len() == 1).await;
+    let datapath = writer.insert_datapath().await;
+    let uuid = writer.insert_bindings(datapath, &["rtoe-GR_a"]).await[0];
+    reader.wait_until(|peer| peer.rows.len() == 1).await;
     let results = writer
         .client
         .transact(&[
@@ -60,7 +60,7 @@ async fn tcp_client_receives_updates_mutations_and_deletions() {
         [OperationResult::Count(1), OperationResult::Count(1)]
     );
     reader
-        .until(|peer| {
+        .wait_until(|peer| {
             peer.rows.get(&uuid).is_some_and(|row| {
                 &*row.string("mac").unwrap() == "02:00:00:00:00:02"
                     && row.integer("timestamp").unwrap() == 1_700_000_000_005
@@ -69,15 +69,15 @@ async fn tcp_client_receives_updates_mutations_and_deletions() {
         .await;
     let delete = Operation::delete("MAC_Binding").by_uuid(uuid);
     writer.client.transact(&[delete.into()]).await.unwrap();
-    reader.until(|peer| peer.rows.is_empty()).await;
+    reader.wait_until(|peer| peer.rows.is_empty()).await;
 }
 
 #[tokio::test]
 async fn select_and_wait_operate_on_matching_rows() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
-    let uuids = peer.bind(datapath, &["a", "b"]).await;
+    let datapath = peer.insert_datapath().await;
+    let uuids = peer.insert_bindings(datapath, &["a", "b"]).await;
     let newer = Clause::new("timestamp", Function::GreaterOrEqual, 1);
     let results = peer
         .client
@@ -122,8 +122,8 @@ async fn select_and_wait_operate_on_matching_rows() {
 async fn index_violation_rolls_back_and_reports_both_rows() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
-    let existing = peer.bind(datapath, &["rtoe-GR_a"]).await[0];
+    let datapath = peer.insert_datapath().await;
+    let existing = peer.insert_bindings(datapath, &["rtoe-GR_a"]).await[0];
     let (good, insert) = binding(datapath, "rtoe-GR_b", "10.0.0.1");
     let (bad, duplicate) = binding(datapath, "rtoe-GR_a", "10.0.0.1");
     let error = peer
@@ -148,7 +148,7 @@ async fn index_violation_rolls_back_and_reports_both_rows() {
     let details = cause.details.as_deref().unwrap();
     let is_mentioned = [existing, bad, good].map(|row| details.contains(&row.to_string()));
     assert_eq!(is_mentioned, [true, true, false], "{details}");
-    peer.until(|peer| !peer.rows.is_empty()).await;
+    peer.wait_until(|peer| !peer.rows.is_empty()).await;
     assert_eq!(peer.joined_values("logical_port"), "rtoe-GR_a");
 }
 
@@ -169,7 +169,7 @@ async fn dangling_reference_error_identifies_row() {
 async fn duplicate_uuid_is_reported() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
+    let datapath = peer.insert_datapath().await;
     let (_, insert) = binding(datapath, "rtoe-GR_a", "10.0.0.1");
     peer.client
         .transact(std::slice::from_ref(&insert))
@@ -186,8 +186,8 @@ async fn duplicate_uuid_is_reported() {
 async fn pipelined_transactions_execute_in_order() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
-    let datapath = peer.datapath().await;
-    let uuid = peer.bind(datapath, &["a"]).await[0];
+    let datapath = peer.insert_datapath().await;
+    let uuid = peer.insert_bindings(datapath, &["a"]).await[0];
 
     // Spawn more transactions than the in-flight limit allows. Each task queues its transaction
     // when it is first polled.
@@ -233,7 +233,7 @@ async fn malformed_operation_does_not_close_connection() {
             .unwrap_err();
         assert!(error.changed_nothing(), "{operation:?}: {error:?}");
     }
-    peer.datapath().await;
+    peer.insert_datapath().await;
 }
 
 #[tokio::test]
@@ -246,7 +246,7 @@ async fn dedicated_writer_uses_separate_connection() {
     .await;
 
     for round in 1..=2_usize {
-        let datapath = peer.datapath().await;
+        let datapath = peer.insert_datapath().await;
         let (good, insert) = binding(datapath, &round.to_string(), "10.0.0.1");
         // Send a request on the monitor connection whose ID collides with a transaction's.
         let condition = Clause::new("logical_port", Function::NotEqual, format!("-{round}"));
@@ -258,11 +258,11 @@ async fn dedicated_writer_uses_separate_connection() {
         assert_eq!(results.unwrap(), [OperationResult::Inserted(good)]);
         let error = peer.client.transact(&[insert]).await.unwrap_err();
         assert!(matches!(error, TransactError::Aborted(_)), "{error:?}");
-        peer.until(|peer| peer.rows.len() == round && peer.conditions >= number)
+        peer.wait_until(|peer| peer.rows.len() == round && peer.acked_condition >= number)
             .await;
         server.kill().unwrap();
-        peer.until(|peer| peer.errors.len() >= round).await;
+        peer.wait_until(|peer| peer.errors.len() >= round).await;
         server.start_again().unwrap();
-        peer.until(|peer| peer.synced > round).await;
+        peer.wait_until(|peer| peer.sync_count > round).await;
     }
 }

@@ -53,7 +53,7 @@ fn schema() -> (serde_json::Value, Vec<String>) {
 }
 
 /// Picks a random value from a small pool that includes the type's default.
-fn atom(kind: &str, random: &mut fastrand::Rng) -> neighsteer::ovsdb::Atom {
+fn random_atom(kind: &str, random: &mut fastrand::Rng) -> neighsteer::ovsdb::Atom {
     let number = random.i64(-2..3);
     match kind {
         "integer" => number.into(),
@@ -68,18 +68,21 @@ fn uuid(number: u128) -> uuid::Uuid {
     uuid::Uuid::from_u128(number)
 }
 
-fn datum(column: &str, random: &mut fastrand::Rng) -> Datum {
+fn random_datum(column: &str, random: &mut fastrand::Rng) -> Datum {
     let mut parts = column.split('_');
     let key = parts.next().unwrap();
     let second = parts.next().unwrap();
     match (second, parts.next()) {
-        ("one", None) => Datum::Scalar(atom(key, random)),
-        ("optional", None) => Datum::set((0..random.usize(..2)).map(|_| atom(key, random))),
-        ("set", None) => Datum::set((0..random.usize(..4)).map(|_| atom(key, random))),
-        (_, None) => Datum::set((0..random.usize(1..4)).map(|_| atom(key, random))),
+        ("one", None) => Datum::Scalar(random_atom(key, random)),
+        ("optional", None) => Datum::set((0..random.usize(..2)).map(|_| random_atom(key, random))),
+        ("set", None) => Datum::set((0..random.usize(..4)).map(|_| random_atom(key, random))),
+        (_, None) => Datum::set((0..random.usize(1..4)).map(|_| random_atom(key, random))),
         (value, Some(shape)) => {
             let bound = if shape == "pair" { 2 } else { 4 };
-            Datum::map((0..random.usize(..bound)).map(|_| (atom(key, random), atom(value, random))))
+            Datum::map(
+                (0..random.usize(..bound))
+                    .map(|_| (random_atom(key, random), random_atom(value, random))),
+            )
         }
     }
 }
@@ -104,14 +107,15 @@ async fn cache_matches_database_after_random_changes() {
         if round == 40 {
             server.kill().unwrap();
             server.start_again().unwrap();
-            peer.until(|peer| peer.synced == 2).await;
+            peer.wait_until(|peer| peer.sync_count == 2).await;
         }
+
         let mut operations: Vec<Operation> = Vec::new();
         for _ in 0..random.usize(1..8) {
             let row: Vec<(String, Datum)> = (0..random.usize(..12))
                 .map(|_| {
                     let column = columns[random.usize(..columns.len())].clone();
-                    let value = datum(&column, &mut random);
+                    let value = random_datum(&column, &mut random);
                     (column, value)
                 })
                 .collect();
@@ -141,6 +145,7 @@ async fn cache_matches_database_after_random_changes() {
             }
         }
         peer.client.transact(&operations).await.unwrap();
+
         let snapshot = Snapshot::fetch(&[server.remote()], "Types", request.clone(), DEADLINE)
             .await
             .unwrap();

@@ -76,7 +76,7 @@ impl Writer {
 
 /// Asserts that the database contains every committed row and none of the rejected ones, and that
 /// `peer` converges on the same rows.
-pub(crate) async fn check(peer: &mut Peer, written: &Written, options: Options) {
+pub(crate) async fn assert_consistent(peer: &mut Peer, written: &Written, options: Options) {
     let fetch_rows = timeout(DEADLINE, async {
         // Commit a final marker row. Any snapshot that contains it also contains all earlier
         // commits.
@@ -108,7 +108,7 @@ pub(crate) async fn check(peer: &mut Peer, written: &Written, options: Options) 
     let rows = fetch_rows
         .await
         .expect("timed out waiting for the marker row");
-    peer.until(|peer| peer.rows == rows).await;
+    peer.wait_until(|peer| peer.rows == rows).await;
     for uuid in &written.committed {
         assert!(rows.contains_key(uuid), "committed row is missing");
     }

@@ -100,7 +100,10 @@ impl<T> First<T> {
 
 impl<T> Default for First<T> {
     fn default() -> Self {
-        [].into_iter().collect()
+        Self {
+            kept: Vec::new(),
+            left_out: 0,
+        }
     }
 }
 

@@ -128,10 +128,11 @@ impl Wanted {
     /// Returns `true` if `neighbor` matches. A MAC is matched against both the claims and the
     /// source's binding.
     pub fn is<T, Networks>(self, neighbor: &Neighbor<T, Networks>) -> bool {
-        let mut claims = neighbor.claims.iter();
         match self {
             Self::Address(address) => neighbor.address == address,
-            Self::Mac(mac) => neighbor.source == Some(mac) || claims.any(|claim| claim.mac == mac),
+            Self::Mac(mac) => {
+                neighbor.source == Some(mac) || neighbor.claims.iter().any(|claim| claim.mac == mac)
+            }
         }
     }
 }

@@ -90,7 +90,7 @@ pub(crate) enum Command {
     #[command(alias = "neighbours")]
     Neighbors {
         /// An IP address, or a MAC to show its addresses
-        #[arg(value_name = "ADDRESS|MAC", value_parser = wanted)]
+        #[arg(value_name = "ADDRESS|MAC", value_parser = parse_address_or_mac)]
         wanted: Wanted,
     },
     /// Say why a pod cannot reach an address
@@ -150,7 +150,7 @@ impl Bridges {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Why {
     /// The pod; its namespace defaults to -n, or else to the context's namespace
-    #[arg(value_name = "[NAMESPACE/]POD", value_parser = pod)]
+    #[arg(value_name = "[NAMESPACE/]POD", value_parser = parse_pod)]
     pub(crate) pod: String,
     /// The address that the pod cannot reach
     pub(crate) address: IpAddr,
@@ -167,11 +167,11 @@ pub(crate) struct Why {
 #[command(next_help_heading = "Agents")]
 pub(crate) struct Selection {
     /// The agents' namespace, or for `why` the pod's
-    #[arg(short, long, global = true, value_parser = name)]
+    #[arg(short, long, global = true, value_parser = parse_name)]
     pub(crate) namespace: Option<String>,
     /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, that of the
     /// context, or neighsteer]
-    #[arg(long, global = true, hide_short_help = true, value_name = "NAMESPACE", value_parser = name)]
+    #[arg(long, global = true, hide_short_help = true, value_name = "NAMESPACE", value_parser = parse_name)]
     pub(crate) agent_namespace: Option<String>,
     /// The labels of the agents' pods
     #[arg(
@@ -183,7 +183,7 @@ pub(crate) struct Selection {
     )]
     pub(crate) selector: String,
     /// Only these nodes. Repeatable
-    #[arg(long = "node", global = true, value_name = "NAME", value_delimiter = ',', value_parser = name)]
+    #[arg(long = "node", global = true, value_name = "NAME", value_delimiter = ',', value_parser = parse_name)]
     pub(crate) nodes: Vec<String>,
     /// Only nodes with these labels
     #[arg(long, global = true, value_name = "SELECTOR")]
@@ -193,11 +193,11 @@ pub(crate) struct Selection {
     pub(crate) parallel: u16,
     /// The timeout for one node, such as 500ms, 20s or 2m [default: 15s for status, incidents and
     /// neighbours, else 1m]
-    #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) request_timeout: Option<Duration>,
     /// The deadline for all nodes [default: --request-timeout for each round of --parallel nodes,
     /// at least four]
-    #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -290,7 +290,10 @@ impl Access {
     /// Treats empty flag values as unset, like kubectl does. Unset variables in scripts produce
     /// such values.
     pub(crate) fn unset_empty(&mut self) {
-        self.kubeconfig.take_if(|path| path.as_os_str().is_empty());
+        self.kubeconfig = self
+            .kubeconfig
+            .take()
+            .filter(|path| !path.as_os_str().is_empty());
         for flag in [
             &mut self.context,
             &mut self.cluster,
@@ -306,7 +309,9 @@ impl Access {
             &mut self.client_certificate,
             &mut self.client_key,
         ] {
-            flag.take_if(|text| text.is_empty());
+            if flag.as_deref() == Some("") {
+                *flag = None;
+            }
         }
     }
 }
@@ -324,30 +329,30 @@ pub(crate) fn is_name(text: &str) -> bool {
         && text.chars().all(|c| is_alphanumeric(c) || ".-".contains(c))
 }
 
-fn name(text: &str) -> Result<String, &'static str> {
+fn parse_name(text: &str) -> Result<String, &'static str> {
     if !is_name(text) {
         return Err("a name in Kubernetes has lower-case letters, digits, '-' and '.'");
     }
     Ok(text.to_owned())
 }
 
-fn pod(text: &str) -> Result<String, &'static str> {
+fn parse_pod(text: &str) -> Result<String, &'static str> {
     for part in text.splitn(2, '/') {
-        name(part)?;
+        parse_name(part)?;
     }
     Ok(text.to_owned())
 }
 
-fn wanted(text: &str) -> Result<Wanted, &'static str> {
-    let address = text.parse().map(Wanted::Address);
-    address
+fn parse_address_or_mac(text: &str) -> Result<Wanted, &'static str> {
+    text.parse()
+        .map(Wanted::Address)
         .or_else(|_| text.parse::<Mac>().map(Wanted::Mac))
         .map_err(|_| "this is neither an IP address nor a MAC address")
 }
 
 /// Parses a duration up to [`MAX_TIMEOUT`], treating a bare number as seconds. Zero means "no
 /// timeout" in kubectl, so it maps to the maximum.
-fn duration(text: &str) -> Result<Duration, &'static str> {
+fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     let seconds = text.parse().map(Duration::from_secs).ok();
     let with_units = || Duration::try_from(text.parse::<SignedDuration>().ok()?).ok();
     match seconds.or_else(with_units) {
@@ -369,10 +374,10 @@ mod tests {
             ("1m30s", 90_000),
             ("0", 86_400_000),
         ] {
-            assert_eq!(duration(text), Ok(Duration::from_millis(ms)));
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)));
         }
         for text in ["", "-1s", "s", "1d", "25h", "18446744073709551615h"] {
-            assert!(duration(text).is_err(), "{text}");
+            assert!(parse_duration(text).is_err(), "{text}");
         }
     }
 
@@ -390,9 +395,9 @@ mod tests {
 
     #[test]
     fn pod_parser_rejects_paths_and_flags() {
-        assert!(pod("shop/web-0").is_ok() && pod("web-0").is_ok());
+        assert!(parse_pod("shop/web-0").is_ok() && parse_pod("web-0").is_ok());
         for text in ["", "a/", "/a", "a/b/c", "../a", "a/..", "--help", "a?b"] {
-            assert!(pod(text).is_err(), "{text}");
+            assert!(parse_pod(text).is_err(), "{text}");
         }
     }
 }

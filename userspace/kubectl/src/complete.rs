@@ -35,7 +35,7 @@ pub(crate) async fn run(words: &[String]) {
     let (word, before) = words
         .split_last()
         .map_or(("", words), |(word, before)| (&**word, before));
-    let line = Line::read(&root, before);
+    let line = Line::scan(&root, before);
     let pending_argument = match (line.open_flag, line.flag(word)) {
         (Some(flag), _) => Some((flag, word)),
         (None, Some((flag, Some(value)))) => Some((flag, value)),
@@ -46,24 +46,28 @@ pub(crate) async fn run(words: &[String]) {
             .nth(line.positionals)
             .map(|argument| (argument, word)),
     };
-    let (candidates, start) = match pending_argument {
-        Some((argument, start)) => {
-            let values = timeout(TIMEOUT, values(argument, start, &line.globals)).await;
-            (values.ok().flatten().unwrap_or_default(), start)
+    let (candidates, partial_word) = match pending_argument {
+        Some((argument, partial_word)) => {
+            let values = timeout(
+                TIMEOUT,
+                value_candidates(argument, partial_word, &line.globals),
+            )
+            .await;
+            (values.ok().flatten().unwrap_or_default(), partial_word)
         }
-        None => (names(line.command, word.starts_with('-')), word),
+        None => (name_candidates(line.command, word.starts_with('-')), word),
     };
 
-    let kinds = pending_argument.and_then(|(argument, _)| argument.get_value_names());
+    let value_names = pending_argument.and_then(|(argument, _)| argument.get_value_names());
     let is_path = |kind: &clap::builder::Str| ["FILE", "FOLDER", "PATH"].contains(&kind.as_str());
-    let directive = if kinds.is_some_and(|kinds| kinds.iter().any(is_path)) {
+    let directive = if value_names.is_some_and(|value_names| value_names.iter().any(is_path)) {
         FILES
     } else {
         NO_FILES
     };
     let mut lines: Vec<_> = candidates
         .into_iter()
-        .filter(|text| text.starts_with(start))
+        .filter(|text| text.starts_with(partial_word))
         .collect();
     lines.push(format!(":{directive}\n"));
     // Ignore write errors, as the shell may have stopped reading.
@@ -71,9 +75,9 @@ pub(crate) async fn run(words: &[String]) {
 }
 
 /// Returns flag or subcommand candidates, each followed by a tab and its help text.
-fn names(command: &Command, wants_flags: bool) -> Vec<String> {
+fn name_candidates(command: &Command, wants_flags: bool) -> Vec<String> {
     if wants_flags {
-        let flags = command
+        return command
             .get_arguments()
             .filter(|flag| !flag.is_hide_set())
             .filter_map(|flag| {
@@ -83,8 +87,8 @@ fn names(command: &Command, wants_flags: bool) -> Vec<String> {
                     flag.get_long()?,
                     help.unwrap_or_default()
                 ))
-            });
-        return flags.collect();
+            })
+            .collect();
     }
     command
         .get_subcommands()
@@ -96,27 +100,31 @@ fn names(command: &Command, wants_flags: bool) -> Vec<String> {
 }
 
 /// Returns candidate values for an argument, or `None` if the kubeconfig or cluster lookup fails.
-/// `start` is only used to extract a pod's `NAMESPACE/` prefix, not to filter the results.
-async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<String>> {
+/// `partial_word` is only used to extract a pod's `NAMESPACE/` prefix, not to filter the results.
+async fn value_candidates(
+    argument: &Arg,
+    partial_word: &str,
+    globals: &[String],
+) -> Option<Vec<String>> {
     let words = ["", "status"]
         .into_iter()
         .chain(globals.iter().map(String::as_str));
     let mut args = Args::try_parse_from(words).ok()?;
     args.access.unset_empty();
-    let file = || kubeconfig::read(&args.access).ok();
+    let read_kubeconfig = || kubeconfig::read(&args.access).ok();
     let api = || Api::new(&args.access, TIMEOUT).ok();
     let names: Vec<String> = match argument.get_id().as_str() {
-        "context" => file()?
+        "context" => read_kubeconfig()?
             .contexts
             .into_iter()
             .map(|entry| entry.name)
             .collect::<Vec<_>>(),
-        "cluster" => file()?
+        "cluster" => read_kubeconfig()?
             .clusters
             .into_iter()
             .map(|entry| entry.name)
             .collect::<Vec<_>>(),
-        "user" => file()?
+        "user" => read_kubeconfig()?
             .auth_infos
             .into_iter()
             .map(|entry| entry.name)
@@ -125,7 +133,7 @@ async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<S
         "namespace" | "agent_namespace" => list(&api()?, "/api/v1/namespaces").await?,
         "pod" => {
             let api = api()?;
-            let typed_namespace = start.split_once('/').map(|(namespace, _)| namespace);
+            let typed_namespace = partial_word.split_once('/').map(|(namespace, _)| namespace);
             let namespace = typed_namespace
                 .or(args.pod_namespace())
                 .unwrap_or(api.default_namespace());
@@ -163,10 +171,11 @@ async fn list(api: &Api, path: &str) -> Option<Vec<String>> {
         only_metadata: true,
     };
     let mut names = Vec::new();
-    let request = api.list(query, |object: Object| {
+    api.list(query, |object: Object| {
         names.push(object.metadata.name.to_string());
-    });
-    request.await.ok()?;
+    })
+    .await
+    .ok()?;
     // Some shells evaluate candidates, so drop anything that isn't a plain name.
     names.retain(|name| is_name(name));
     Some(names)

@@ -45,8 +45,10 @@ pub fn run_of(commit: Option<&str>) -> ExitCode {
             _ => commands::run(&parse(commit, &words), commit).await,
         }
     };
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_all().build().map_err(anyhow::Error::from);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(anyhow::Error::from);
     let result = runtime.and_then(|runtime| {
         let result = runtime.block_on(command);
         // Don't let a hung DNS lookup keep the process alive past the deadline.
@@ -67,7 +69,7 @@ fn parse(commit: Option<&str>, words: &[String]) -> args::Args {
     let mut arguments: Vec<_> = std::env::args_os().collect();
     // If a repeatable flag appears on both sides of the subcommand, clap drops the earlier values.
     // Work around this by moving the subcommand to the front.
-    let line = line::Line::read(&root, words);
+    let line = line::Line::scan(&root, words);
     if let Some(index) = line.command_index
         && words.get(..index) == line.globals.get(..index)
         && let Some(start) = arguments.get_mut(1..=index + 1)

@@ -17,7 +17,7 @@ pub(crate) struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    pub(crate) fn read(root: &'a Command, words: &[String]) -> Self {
+    pub(crate) fn scan(root: &'a Command, words: &[String]) -> Self {
         let mut line = Self {
             command: root,
             command_index: None,

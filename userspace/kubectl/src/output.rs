@@ -39,8 +39,9 @@ pub(crate) fn print(
         Some(Format::Json) => json(report, coverage)?,
         Some(Format::Yaml) => serde_saphyr::to_string(&Document { report, coverage })?,
         Some(Format::Wide) | None => {
-            let mut lines = report.lines(coverage, format.is_some());
-            lines.extend(coverage.lines(format.is_some()));
+            let is_wide = format == Some(Format::Wide);
+            let mut lines = report.lines(coverage, is_wide);
+            lines.extend(coverage.lines(is_wide));
             lines.join("\n") + "\n"
         }
     };

@@ -111,7 +111,8 @@ fn audit_and_doctor_detect_dpu_mode_from_running_agent() {
             Err(plain)
         }
     });
-    let checks = rig.query_json(&["doctor"]).0.to_string();
+    let (checks, _) = rig.query_json(&["doctor"]);
+    let checks = checks.to_string();
     assert!(
         checks.contains("steers and mirrors") && checks.contains("dpu: IPv4"),
         "{checks}"

@@ -15,6 +15,8 @@ use super::support::{
 use crate::rig::{Rig, STEER, eventually, now_ms};
 
 const REPRESENTOR: &str = "pf0hpf";
+const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
+const ARP_REPLY: [u8; 2] = [0, 2];
 
 /// Asserts that the gateway's ARP replies reach the host, using both `arping` and hand-built
 /// requests.
@@ -28,8 +30,9 @@ fn assert_host_receives_replies(rig: &Rig) {
     let capture = rig.lab.capture(&host, HOST_INTERFACE).unwrap();
     let is_reply = |frame: &[u8]| {
         // An ARP reply from the gateway to the host.
-        frame.get(..14) == Some(&[&BRIDGE_MAC.0[..], &GATEWAY_MAC.0, &[8, 6]].concat())
-            && frame.get(20..22) == Some(&[0, 2])
+        let ethernet_header = [&BRIDGE_MAC.0[..], &GATEWAY_MAC.0, &ETHERTYPE_ARP].concat();
+        let opcode = frame.get(20..22);
+        frame.starts_with(&ethernet_header) && opcode == Some(&ARP_REPLY)
     };
     eventually("the gateway's answer to the host", || {
         let request = [who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4)];
@@ -57,6 +60,7 @@ fn steered_replies_reach_host_behind_representor() {
     let ingress = &status["groups"][0]["external_ingress_ports"];
     assert_eq!(ingress, &serde_json::json!([rig.lab.uplink()]));
     wait_for_fdb_entry(&rig, REPRESENTOR);
+
     let flows = rig.our_flows();
     assert!(
         flows.iter().all(|flow| flow.contains(",arp")),
@@ -103,12 +107,14 @@ fn recreated_representor_is_tracked_without_polling() {
     wait_until_steered(&rig, REPRESENTOR);
     wait_for_fdb_entry(&rig, REPRESENTOR);
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
+
     rig.lab.remove_representor(REPRESENTOR).unwrap();
     wait_for_attachments(&rig, &[&rig.lab.uplink()]);
     // ovs-vswitchd keeps the port with a dead socket until the port is recreated.
     rig.lab.vsctl(["del-port", "br-ex", REPRESENTOR]).unwrap();
     wait_until_skipped(&rig);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
+
     rig.lab.make_representor(REPRESENTOR).unwrap();
     rig.lab.vsctl(["add-port", "br-ex", REPRESENTOR]).unwrap();
     wait_until_steered(&rig, REPRESENTOR);
@@ -159,6 +165,7 @@ fn renamed_representor_is_tracked_and_keeps_its_counters() {
     wait_for_attachments(&rig, &[&rig.lab.uplink(), "hostport"]);
     assert_host_receives_replies(&rig);
     let before = host_request_count(&rig, "hostport");
+
     rig.lab.rename_representor("hostport", "host0").unwrap();
     wait_until_steered(&rig, "host0");
     wait_for_fdb_entry(&rig, "host0");
@@ -166,6 +173,7 @@ fn renamed_representor_is_tracked_and_keeps_its_counters() {
     assert_host_receives_replies(&rig);
     let after = host_request_count(&rig, "host0");
     assert!(after > before, "before: {before}, after: {after}");
+
     rig.lab.rename_representor("host0", "hostport").unwrap();
     wait_until_steered(&rig, "hostport");
     wait_for_fdb_entry(&rig, "hostport");

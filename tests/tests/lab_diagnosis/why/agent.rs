@@ -5,35 +5,35 @@ use std::{process::Stdio, thread, time::Duration};
 
 use neighsteer_tests::lab::{BRIDGE_MAC, FlowSet, Network};
 
-use super::{MAC_A, add_flow, expect, node, ping, run_why, why};
+use super::{MAC_A, add_flow, expect_output, expect_ping, expect_why, run_why, start_node};
 use crate::rig::{Rig, now_ms};
 
 /// Runs a command with the agent's state directory.
-fn with_state(rig: &Rig, mut command: std::process::Command) -> std::process::Output {
+fn run_with_state_dir(rig: &Rig, mut command: std::process::Command) -> std::process::Output {
     command.arg("--state-dir").arg(rig.lab.state_directory());
     command.output().unwrap()
 }
 
 #[test]
 fn why_reflects_agent_state_incidents_and_probe_effects() {
-    let rig = node();
+    let rig = start_node();
     let default = rig.lab.openflow_ports().unwrap()[&Network::DEFAULT.patch_port()];
     let to_default =
         format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default},NORMAL");
     let mut observer = rig.agent(&[]);
     add_flow(&rig, &to_default);
-    why(&rig, "tenant-1 172.18.0.1", 1, &["the agent only observes"]);
+    expect_why(&rig, "tenant-1 172.18.0.1", 1, &["the agent only observes"]);
 
     // Only the source has the row now.
-    expect(0, &["missing and stale rows are no fault"], || {
-        with_state(&rig, rig.command(&["bindings"]))
+    expect_output(0, &["missing and stale rows are no fault"], || {
+        run_with_state_dir(&rig, rig.command(&["bindings"]))
     });
     observer.terminate(super::TIMEOUT).unwrap();
 
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&crate::rig::STEER);
     let mut host = 20;
-    expect(
+    expect_output(
         0,
         &[
             "after a request of its own",
@@ -46,13 +46,13 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
             run_why(&rig, &format!("tenant-1 {address}"))
         },
     );
-    ping(&rig, 1, &format!("172.18.0.{host}"), true);
-    expect(0, &["the agent last saw it at"], || {
+    expect_ping(&rig, 1, &format!("172.18.0.{host}"), true);
+    expect_output(0, &["the agent last saw it at"], || {
         run_why(&rig, "default 172.18.0.1");
         run_why(&rig, "tenant-1 172.18.0.1 --passive")
     });
-    expect(1, &["no host answers", "no-answer is open"], || {
-        ping(&rig, 1, "172.18.0.77", false);
+    expect_output(1, &["no host answers", "no-answer is open"], || {
+        expect_ping(&rig, 1, "172.18.0.77", false);
         run_why(&rig, "tenant-1 172.18.0.77")
     });
 
@@ -63,7 +63,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
     rig.lab
         .add_external_host("172.18.0.8".parse().unwrap())
         .unwrap();
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.8",
         1,
@@ -74,13 +74,13 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
         .add_external_host("172.18.0.7".parse().unwrap())
         .unwrap();
     assert!(
-        with_state(&rig, rig.lab.neighsteer(&["pause"]).unwrap())
+        run_with_state_dir(&rig, rig.lab.neighsteer(&["pause"]).unwrap())
             .status
             .success()
     );
 
     add_flow(&rig, &to_default);
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.7",
         1,
@@ -92,8 +92,8 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
 fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     let rig = Rig::start(1, &[1]);
     let mut agent = rig.steering_agent_with(&["--steer", crate::rig::LONG_GRACE]);
-    expect(0, &["no findings"], || {
-        ping(&rig, 1, "172.18.0.2", false);
+    expect_output(0, &["no findings"], || {
+        expect_ping(&rig, 1, "172.18.0.2", false);
         rig.run(&["audit"])
     });
 
@@ -101,9 +101,9 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     // it does not replace our flows.
     rig.lab.pause_manager().unwrap();
     let holder = neighsteer_tests::rig::LockHolder::start(&rig, "steal");
-    expect(0, &["no findings"], || {
+    expect_output(0, &["no findings"], || {
         // `audit` traces a reply from this address.
-        ping(&rig, 1, "172.18.0.2", false);
+        expect_ping(&rig, 1, "172.18.0.2", false);
         let mut output = rig.run(&["audit"]);
         let flows = rig.lab.flows("br-ex").unwrap();
         let has_learnt_flow = flows
@@ -123,7 +123,7 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
             .unwrap();
     };
     let mut host = 20;
-    expect(0, &[], || {
+    expect_output(0, &[], || {
         host += 1;
         let ip = format!("172.18.0.{host}");
         learn(0, &ip);
@@ -138,7 +138,7 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
         bindings.wait_with_output().unwrap()
     });
     learn(0, "172.18.0.19");
-    expect(1, &["missing: 172.18.0.19"], || rig.run(&["bindings"]));
+    expect_output(1, &["missing: 172.18.0.19"], || rig.run(&["bindings"]));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn audit_reports_steering_flows_without_lease_holder() {
     rig.wait_for_lease(false);
     assert_eq!(lease(), Some(false));
     let expected = ["no agent holds the resolver's lease"];
-    expect(0, &expected, || rig.run(&["audit"]));
+    expect_output(0, &expected, || rig.run(&["audit"]));
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn audit_reports_fan_out_and_fallback_flows_after_crash() {
     );
     rig.steering_agent().kill().unwrap();
     let expected = ["fan-out to 2", "are neighsteer's fallback flows"];
-    expect(1, &expected, || rig.run(&["audit"]));
+    expect_output(1, &expected, || rig.run(&["audit"]));
 }
 
 #[test]
@@ -182,10 +182,10 @@ fn why_checks_that_agent_requests_reach_uplink() {
         "trace --arp-request --from 172.18.0.3/{BRIDGE_MAC} --to 172.18.0.9 --in-port {}",
         Network(1).patch_port()
     );
-    expect(0, &["to the agent alone"], || {
+    expect_output(0, &["to the agent alone"], || {
         rig.run(&request.split(' ').collect::<Vec<_>>())
     });
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.9 --passive",
         0,
@@ -196,7 +196,7 @@ fn why_checks_that_agent_requests_reach_uplink() {
     rig.lab
         .ofctl_on("br-ex", &["mod-port"], &[&uplink, "no-flood"])
         .unwrap();
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.9 --passive",
         1,
@@ -210,11 +210,11 @@ fn fan_out_fails_audit_unless_agent_is_observing() {
     rig.lab
         .set_flows(neighsteer_tests::lab::FlowSet::Legacy)
         .unwrap();
-    expect(1, &["fan-out"], || rig.run(&["audit"]));
+    expect_output(1, &["fan-out"], || rig.run(&["audit"]));
     let _agent = rig.agent(&[]);
     let state = rig.lab.state_directory().display().to_string();
     let audit = || rig.run(&["audit", "--state-dir", &state]);
-    expect(0, &["fan-out", "\nthe agent does not steer"], audit);
+    expect_output(0, &["fan-out", "\nthe agent does not steer"], audit);
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn why_reports_a_missing_lease_only_while_no_agent_holds_it() {
     rig.lab.pause_manager().unwrap();
     let addresses = ["172.18.0.1", "fd00:18::1"];
     for address in addresses {
-        expect(0, &["nothing is wrong"], || {
+        expect_output(0, &["nothing is wrong"], || {
             let mut output = run_why(&rig, &format!("tenant-1 {address}"));
             // A stalled agent loses its lease for a moment.
             if String::from_utf8_lossy(&output.stdout).contains("lease") {
@@ -239,6 +239,6 @@ fn why_reports_a_missing_lease_only_while_no_agent_holds_it() {
             "no agent holds the resolver's lease on br-ex",
             "no agent answers",
         ];
-        why(&rig, &format!("tenant-1 {address}"), 0, &expected_lines);
+        expect_why(&rig, &format!("tenant-1 {address}"), 0, &expected_lines);
     }
 }

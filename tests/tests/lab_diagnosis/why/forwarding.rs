@@ -7,11 +7,11 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, Network},
 };
 
-use super::{add_flow, expect, node, ping, run_checked, run_why};
+use super::{add_flow, expect_output, expect_ping, run_checked, run_why, start_node};
 
 #[test]
 fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
-    let mut rig = node();
+    let mut rig = start_node();
     let localnet = rig.lab.add_secondary_localnet("phys").unwrap().patch_port();
     let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let mark = Network::DEFAULT.conntrack_mark();
@@ -42,15 +42,15 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
             "WRONG    forwarding  the FDB of br-ex had {mac} on the localnet port {localnet}"
         );
         let repair_message = format!("moved the FDB entry of {mac} from {localnet} to {uplink}");
-        expect(1, &[&stale_message, &repair_message], || {
-            ping(&rig, 0, &address, true);
+        expect_output(1, &[&stale_message, &repair_message], || {
+            expect_ping(&rig, 0, &address, true);
             rig.lab
                 .send(&pod, "eth0", &last_frame, Duration::ZERO)
                 .unwrap();
             run_why(&rig, &format!("default {address}"))
         });
-        ping(&rig, 0, &address, true);
-        expect(0, &["nothing is wrong"], || {
+        expect_ping(&rig, 0, &address, true);
+        expect_output(0, &["nothing is wrong"], || {
             run_why(&rig, &format!("default {address}"))
         });
     }
@@ -58,7 +58,7 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
 
 #[test]
 fn flow_without_normal_is_reported_even_if_router_bypasses_fdb() {
-    let rig = node();
+    let rig = start_node();
     // Unlike the default network, a UDN sends straight to the uplink.
     let udn = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     let peer = rig.lab.add_peer_node(1).unwrap();
@@ -66,7 +66,7 @@ fn flow_without_normal_is_reported_even_if_router_bypasses_fdb() {
         let flow = format!("priority=200,{protocol},dl_dst={BRIDGE_MAC} actions=output:");
         add_flow(&rig, &format!("cookie=0x7,{flow}{udn},LOCAL"));
         let flow_message = format!("lacks NORMAL (cookie=0x7, table=0, {flow}patch-");
-        expect(0, &["br-ex floods the packets for", &flow_message], || {
+        expect_output(0, &["br-ex floods the packets for", &flow_message], || {
             rig.lab.flush_fdb().unwrap();
             run_why(&rig, &format!("tenant-1 {address}"))
         });

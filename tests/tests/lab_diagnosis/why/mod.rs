@@ -36,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Starts a node with OVN-Kubernetes' fan-out flows, two UDNs, and pods in the default network and
 /// the first UDN.
-fn node() -> Rig {
+fn start_node() -> Rig {
     let rig = Rig::build(Lab::builder(), 2, &[0, 1]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     rig
@@ -44,7 +44,7 @@ fn node() -> Rig {
 
 /// Reruns a command until it exits with `code` and prints every string in `expected`. Retrying is
 /// necessary because a stalled daemon can miss a probe.
-fn expect(code: i32, expected: &[&str], mut run: impl FnMut() -> Output) {
+fn expect_output(code: i32, expected: &[&str], mut run: impl FnMut() -> Output) {
     wait_until(
         TIMEOUT,
         format!("exit code {code} with {expected:?}"),
@@ -70,12 +70,12 @@ fn run_why(rig: &Rig, arguments: &str) -> Output {
     rig.run(&command)
 }
 
-fn why(rig: &Rig, arguments: &str, code: i32, expected: &[&str]) {
-    expect(code, expected, || run_why(rig, arguments));
+fn expect_why(rig: &Rig, arguments: &str, code: i32, expected: &[&str]) {
+    expect_output(code, expected, || run_why(rig, arguments));
 }
 
 /// Pings `address` from a pod until the outcome matches `is_answered`.
-fn ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
+fn expect_ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
     let ping = || {
         let timeout = Duration::from_secs(1);
         rig.lab
@@ -111,6 +111,7 @@ fn add_flow(rig: &Rig, flow: &str) {
 }
 
 fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
+    // Insert an 802.1Q tag after the two MAC addresses.
     frame.splice(12..12, [0x81, 0, 0, vlan]);
     frame
 }

@@ -11,7 +11,9 @@ use std::{
 
 use neighsteer_tests::lab::{Network, POD_IPV4, POD_IPV6, PeerNode};
 
-use super::{MAC_A, add_flow, expect, nbctl, node, ping, run_checked, why};
+use super::{
+    MAC_A, add_flow, expect_output, expect_ping, expect_why, nbctl, run_checked, start_node,
+};
 use crate::rig::{Rig, now_ms};
 
 const REMOTE: [&str; 2] = ["192.0.2.1", "2001:db8::1"];
@@ -45,7 +47,9 @@ impl BfdPeer {
                 continue;
             };
             // The top two bits of byte 1 are the session state.
-            packet[1] = if packet[1] >> 6 == DOWN { INIT } else { UP } << 6;
+            let peer_state = packet[1] >> 6;
+            let our_state = if peer_state == DOWN { INIT } else { UP };
+            packet[1] = our_state << 6;
             // Reuse the sender's discriminator as our own.
             packet.copy_within(4..8, 8);
             sender.set_port(BFD_PORT);
@@ -82,7 +86,7 @@ fn query_agent(rig: &Rig, arguments: &[&str]) -> Output {
 
 #[test]
 fn why_and_incidents_use_bfd_state_of_external_gateways() {
-    let rig = node();
+    let rig = start_node();
     let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
     for udp in ["udp", "udp6"] {
@@ -102,7 +106,7 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
     let second = peers[1].addresses();
     let families = || (0..2).map(|family| (REMOTE[family], first[family], second[family]));
     for (remote, first, second) in families() {
-        why(
+        expect_why(
             &rig,
             &format!("lab/pod {remote}"),
             0,
@@ -117,19 +121,12 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
         "addr flush scope global",
     );
     for (remote, first, second) in families() {
-        let expected = [
-            format!("through {second} on"),
-            format!("BFD to {first} is down"),
-        ];
-        why(
-            &rig,
-            &format!("lab/pod {remote}"),
-            0,
-            &[&expected[0], &expected[1]],
-        );
-        ping(&rig, 0, remote, true);
+        let route = format!("through {second} on");
+        let bfd_down = format!("BFD to {first} is down");
+        expect_why(&rig, &format!("lab/pod {remote}"), 0, &[&route, &bfd_down]);
+        expect_ping(&rig, 0, remote, true);
     }
-    why(
+    expect_why(
         &rig,
         "default 192.0.2.1",
         0,
@@ -139,18 +136,16 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
     // Stop BFD on the second gateway, which still answers ARP and NDP.
     drop(second_daemon);
     for (remote, first, second) in families() {
-        let cause = [
-            format!("BFD to {first}, {second} is down"),
-            "OVN has taken out the route from".to_owned(),
-        ];
-        why(
+        let bfd_down = format!("BFD to {first}, {second} is down");
+        let route_removed = "OVN has taken out the route from";
+        expect_why(
             &rig,
             &format!("lab/pod {remote}"),
             1,
-            &[&cause[1], "Instead, GR_"],
+            &[route_removed, "Instead, GR_"],
         );
-        ping(&rig, 0, remote, false);
-        expect(1, &["bfd-down", &cause[0], &cause[1]], || {
+        expect_ping(&rig, 0, remote, false);
+        expect_output(1, &["bfd-down", &bfd_down, route_removed], || {
             query_agent(&rig, &["incidents"])
         });
     }
@@ -158,7 +153,7 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
 
 #[test]
 fn stale_ecmp_route_and_ignored_policy_are_reported() {
-    let rig = node();
+    let rig = start_node();
     let [dead_gateway, live_gateway] = external_gateways(&rig, "--ecmp");
     let dead = dead_gateway.addresses();
     let others = live_gateway.addresses();
@@ -167,7 +162,7 @@ fn stale_ecmp_route_and_ignored_policy_are_reported() {
         let ecmp_message = format!(
             "ECMP sends some connections to {dead}, and the others to {other}; without BFD"
         );
-        why(
+        expect_why(
             &rig,
             &format!("lab/pod {remote}"),
             1,
@@ -189,8 +184,8 @@ fn stale_ecmp_route_and_ignored_policy_are_reported() {
             &format!("lr-policy-add {router} 10 {field}.dst=={remote} reroute {hop}"),
         );
         let policy_message = format!("northd ignores the next hop {hop} of the reroute policy");
-        why(&rig, &format!("tenant-1 {remote}"), 0, &[&policy_message]);
-        ping(&rig, 1, remote, true);
+        expect_why(&rig, &format!("tenant-1 {remote}"), 0, &[&policy_message]);
+        expect_ping(&rig, 1, remote, true);
     }
 }
 
@@ -211,13 +206,13 @@ fn assert_only_dead_router_raises_incident(rig: &Rig, node: [&str; 2], flags: &[
         nbctl(rig, &format!("lr-route-add {router} {address} {via}"));
     }
     let _agent = rig.agent(flags);
-    expect(
+    expect_output(
         1,
         &["the next hop 172.18.0.78", "the next hop fd00:18::78"],
         || {
             thread::scope(|scope| {
                 for (address, _) in &routes {
-                    scope.spawn(|| ping(rig, 0, address, false));
+                    scope.spawn(|| expect_ping(rig, 0, address, false));
                 }
             });
             let output = query_agent(rig, &["incidents"]);
@@ -231,7 +226,7 @@ fn assert_only_dead_router_raises_incident(rig: &Rig, node: [&str; 2], flags: &[
         rig.lab
             .insert_mac_binding(Network::DEFAULT, address, &MAC_A.to_string(), now_ms())
             .unwrap();
-        expect(0, &["  node\n"], || {
+        expect_output(0, &["  node\n"], || {
             query_agent(rig, &["neighbors", address])
         });
     }
@@ -239,7 +234,7 @@ fn assert_only_dead_router_raises_incident(rig: &Rig, node: [&str; 2], flags: &[
 
 #[test]
 fn dead_node_known_from_databases_raises_no_incident() {
-    let rig = node();
+    let rig = start_node();
     nbctl(
         &rig,
         "create address_set name=nodes addresses=\"fd00:18::77\" external_ids:\"k8s.ovn.org/name\"=node-ips \
@@ -254,7 +249,7 @@ fn dead_node_known_from_databases_raises_no_incident() {
 
 #[test]
 fn dead_node_known_from_node_object_raises_no_incident() {
-    let rig = node();
+    let rig = start_node();
     let manifests = rig.lab.manifests().unwrap();
     let peer = rig.lab.add_peer_node(7).unwrap();
     manifests.put(&peer).unwrap();

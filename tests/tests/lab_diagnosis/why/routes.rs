@@ -3,11 +3,11 @@
 
 use neighsteer_tests::lab::{NODE, Network};
 
-use super::{add_flow, nbctl, node, ping, run_checked, why};
+use super::{add_flow, expect_ping, expect_why, nbctl, run_checked, start_node};
 
 #[test]
 fn why_follows_routing_and_identifies_cluster_addresses() {
-    let rig = node();
+    let rig = start_node();
     let router = Network(1).gateway_router();
     run_checked(
         rig.lab.external_netns().command("ip"),
@@ -18,9 +18,9 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         "through 172.18.0.1 on br-ex",
         "beyond it is not checked",
     ];
-    why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
-    ping(&rig, 1, "192.0.2.1", true);
-    why(
+    expect_why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
+    expect_ping(&rig, 1, "192.0.2.1", true);
+    expect_why(
         &rig,
         "default 2001:db8::1",
         0,
@@ -31,20 +31,20 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         &rig,
         &format!("lr-route-add {router} 192.0.2.0/24 172.18.0.77"),
     );
-    why(
+    expect_why(
         &rig,
         "tenant-1 192.0.2.1",
         1,
         &["no host answers for 172.18.0.77"],
     );
-    ping(&rig, 1, "192.0.2.1", false);
+    expect_ping(&rig, 1, "192.0.2.1", false);
 
     nbctl(
         &rig,
         &format!("lr-policy-add {router} 10 ip4.dst==192.0.2.1 reroute 172.18.0.1"),
     );
-    why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
-    ping(&rig, 1, "192.0.2.1", true);
+    expect_why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
+    expect_ping(&rig, 1, "192.0.2.1", true);
 
     let port = Network(1).pod_port();
     let network = Network(1).name();
@@ -56,16 +56,16 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         &rig,
         &format!("lr-policy-add {router} 20 ip4.src==10.100.0.2 drop"),
     );
-    why(
+    expect_why(
         &rig,
         "lab/pod 192.0.2.1",
         1,
         &["by the drop policy `ip4.src==10.100.0.2` at priority 20"],
     );
-    ping(&rig, 1, "192.0.2.1", false);
+    expect_ping(&rig, 1, "192.0.2.1", false);
 
     nbctl(&rig, &format!("lr-policy-add {router} 30 tcp.dst==80 drop"));
-    why(
+    expect_why(
         &rig,
         "lab 192.0.2.1",
         2,
@@ -74,14 +74,14 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
 
     nbctl(&rig, &format!("lr-policy-del {router}"));
     nbctl(&rig, &format!("lr-route-del {router} ::/0"));
-    why(
+    expect_why(
         &rig,
         "tenant-1 2001:db8::1",
         1,
         &["has no route to 2001:db8::1"],
     );
 
-    why(
+    expect_why(
         &rig,
         "tenant-1 10.100.0.7",
         2,
@@ -96,15 +96,15 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         "lb-add web 10.96.0.9:80 10.100.0.2:80 -- set load_balancer web \
          external_ids:k8s.ovn.org/owner=shop/web",
     );
-    why(&rig, "tenant-1 10.96.0.9", 2, &["the Service shop/web"]);
-    why(&rig, "default 172.18.0.3", 0, &["this node's own address"]);
-    ping(&rig, 0, "172.18.0.3", true);
+    expect_why(&rig, "tenant-1 10.96.0.9", 2, &["the Service shop/web"]);
+    expect_why(&rig, "default 172.18.0.3", 0, &["this node's own address"]);
+    expect_ping(&rig, 0, "172.18.0.3", true);
 
     run_checked(
         rig.lab.node_netns().command("ip"),
         "addr add 172.18.0.60/32 dev br-ex",
     );
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.60",
         2,
@@ -115,7 +115,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         &rig,
         &format!("lr-nat-add GR_{NODE} snat 172.18.0.62 10.100.0.99"),
     );
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.62",
         2,
@@ -133,7 +133,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         "shop_blue-net",
         &router,
     ] {
-        why(
+        expect_why(
             &rig,
             &format!("{name} 172.18.0.1"),
             0,
@@ -157,14 +157,14 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         &rig,
         &format!("lr-policy-add {router} 10 ip4.src==10.100.0.0/16 reroute 10.100.0.9"),
     );
-    why(
+    expect_why(
         &rig,
         "shop 172.18.0.1",
         2,
         &["gateway mode local", "172.18.0.1 answers from"],
     );
-    ping(&rig, 1, "172.18.0.1", false);
-    why(
+    expect_ping(&rig, 1, "172.18.0.1", false);
+    expect_why(
         &rig,
         "shop 172.18.0.77",
         1,
@@ -173,7 +173,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
 
     // Simulate a new network whose flows ovnkube-node has not written yet.
     add_flow(&rig, "priority=101,ip,nw_src=169.254.0.13,actions=NORMAL");
-    why(
+    expect_why(
         &rig,
         "tenant-2 172.18.0.1",
         1,

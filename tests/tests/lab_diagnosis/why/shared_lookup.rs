@@ -9,20 +9,20 @@ use neighsteer_tests::{
     monitoring::http_get,
 };
 
-use super::{MAC_B, expect, ping, why};
+use super::{MAC_B, expect_output, expect_ping, expect_why};
 use crate::rig::{Rig, STEER};
 
 const HOST: &str = "172.18.0.9";
 
 /// Starts a steered node on which only the source has a row for [`HOST`].
-fn node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
+fn start_node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
     let rig = Rig::build(Lab::builder().release(Release::Master), 2, &[0, 1]);
     let agent = rig.steering_agent_with(&[&STEER, flags].concat());
     rig.wait_until_status(state, |status| {
         status["shared_lookup"]["br-ex"]["state"] == state
     });
     rig.lab.add_external_host(HOST.parse().unwrap()).unwrap();
-    ping(&rig, 0, HOST, true);
+    expect_ping(&rig, 0, HOST, true);
     rig.wait_for_bindings(HOST.parse().unwrap(), &[0]);
     (rig, agent)
 }
@@ -30,32 +30,32 @@ fn node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
 /// Checks the output on the live node, then repeats `why` and `bindings` against a bundle. `lookup`
 /// is expected from `status` and `doctor`, `binding` from `why`, and `rows` from `bindings`.
 fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
-    expect(0, &[lookup], || {
+    expect_output(0, &[lookup], || {
         rig.query(&["status", "--details"]).output().unwrap()
     });
     let check = format!("ok      shared lookup on br-ex: {lookup}");
-    expect(0, &[&check], || rig.run(&["doctor", STEER[0], STEER[1]]));
-    expect(0, &["no findings"], || rig.run(&["audit"]));
-    why(rig, &format!("tenant-1 {HOST}"), 0, &[binding]);
+    expect_output(0, &[&check], || rig.run(&["doctor", STEER[0], STEER[1]]));
+    expect_output(0, &["no findings"], || rig.run(&["audit"]));
+    expect_why(rig, &format!("tenant-1 {HOST}"), 0, &[binding]);
     let state = rig.lab.state_directory().display().to_string();
-    expect(0, &[rows], || rig.run(&["bindings", "--state-dir", &state]));
+    expect_output(0, &[rows], || rig.run(&["bindings", "--state-dir", &state]));
 
     let file = rig.lab.directory().join("bundle.tar.gz");
     let file = file.to_str().unwrap();
-    expect(0, &[], || rig.run(&["bundle", file]));
+    expect_output(0, &[], || rig.run(&["bundle", file]));
     for (arguments, text) in [
         (&["why", "tenant-1", HOST][..], binding),
         (&["bindings"], rows),
     ] {
         let mut command = rig.lab.neighsteer(arguments).unwrap();
         command.args(["--from", file]);
-        expect(0, &[text], || command.output().unwrap());
+        expect_output(0, &[text], || command.output().unwrap());
     }
 }
 
 #[test]
 fn followers_share_source_binding_even_when_stale() {
-    let (rig, _agent) = node(&[], "active");
+    let (rig, _agent) = start_node(&[], "active");
     let binding = "(shared lookup of the source's MAC_Binding)";
     expect_reports(
         &rig,
@@ -71,32 +71,33 @@ fn followers_share_source_binding_even_when_stale() {
         .unwrap();
     rig.source_learns(moved_ip);
     rig.lab.sync().unwrap();
-    ping(&rig, 1, moved_ip, false);
+    expect_ping(&rig, 1, moved_ip, false);
     let expected = [binding, "the probe has corrected the row"];
-    why(&rig, &format!("tenant-1 {moved_ip}"), 1, &expected);
-    ping(&rig, 1, moved_ip, true);
+    expect_why(&rig, &format!("tenant-1 {moved_ip}"), 1, &expected);
+    expect_ping(&rig, 1, moved_ip, true);
 }
 
 #[test]
 fn disabled_lookup_reports_only_rows_without_warning() {
-    let (rig, _agent) = node(&["--no-shared-lookup"], "off");
+    let (rig, _agent) = start_node(&["--no-shared-lookup"], "off");
     expect_reports(
         &rig,
         "the shared lookup is off",
         "had no MAC",
         "2 not requested",
     );
-    assert_eq!(rig.query_json(&["neighbors", HOST]).0[0]["routers"], 1);
+    let (neighbours, _) = rig.query_json(&["neighbors", HOST]);
+    assert_eq!(neighbours[0]["routers"], 1);
 }
 
 #[test]
 fn followers_keeping_mac_after_stray_frame_is_not_a_fault() {
-    let (rig, _agent) = node(&[], "active");
-    ping(&rig, 0, &GATEWAY_IPV4.to_string(), true);
+    let (rig, _agent) = start_node(&[], "active");
+    expect_ping(&rig, 0, &GATEWAY_IPV4.to_string(), true);
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
     let stray = [who_has(MAC_B, GATEWAY_IPV4, NODE_IPV4)];
     let state = rig.lab.state_directory().display().to_string();
-    expect(0, &["several MACs answer"], || {
+    expect_output(0, &["several MACs answer"], || {
         // Resend on each attempt: about 5 s after the ping, the gateway sends a request that
         // restores the correct MAC on the source.
         rig.lab.send_from_outside(&stray, Duration::ZERO).unwrap();
@@ -107,7 +108,7 @@ fn followers_keeping_mac_after_stray_frame_is_not_a_fault() {
 #[test]
 fn unavailable_lookup_warns_and_zeroes_metric() {
     let port = "127.0.0.1:9410";
-    let (mut rig, _agent) = node(&["--http", port], "active");
+    let (mut rig, _agent) = start_node(&["--http", port], "active");
     let assert_metric = |rig: &Rig, value: u8| {
         let metrics = http_get(rig.lab.node_netns(), port, "/metrics").unwrap();
         let line = format!("neighsteer_shared_lookup_active{{bridge=\"br-ex\"}} {value}");
@@ -117,7 +118,8 @@ fn unavailable_lookup_warns_and_zeroes_metric() {
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
     let expected = ["warning shared lookup on br-ex", "may wait a second"];
-    expect(1, &expected, || rig.run(&["doctor", STEER[0], STEER[1]]));
+    expect_output(1, &expected, || rig.run(&["doctor", STEER[0], STEER[1]]));
     assert_metric(&rig, 0);
-    assert_eq!(rig.query_json(&["neighbors", HOST]).0[0]["routers"], 1);
+    let (neighbours, _) = rig.query_json(&["neighbors", HOST]);
+    assert_eq!(neighbours[0]["routers"], 1);
 }

@@ -22,7 +22,7 @@ use nix::{
     unistd::{Pid, read},
 };
 
-use super::{MAC_A, MAC_B, node, ping, run_checked, run_why, why};
+use super::{MAC_A, MAC_B, expect_ping, expect_why, run_checked, run_why, start_node};
 use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
 /// Returns the router ports whose row for `address` has a MAC other than `mac`.
@@ -41,7 +41,7 @@ fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
     let mac = server.mac().to_string();
     for (address, delay_ms) in server.addresses().into_iter().zip([600, 20]) {
         for id in 0..2 {
-            ping(rig, id, &address.to_string(), true);
+            expect_ping(rig, id, &address.to_string(), true);
         }
         wait_for_refill();
         let firewall = [(MAC_B, address)];
@@ -49,7 +49,11 @@ fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(rig, &format!("tenant-1 {address}"));
             let text = String::from_utf8(output.stdout).unwrap();
-            assert_eq!(ports_with_other_mac(rig, address, &mac), [""; 0], "{text}");
+            assert_eq!(
+                ports_with_other_mac(rig, address, &mac),
+                Vec::<String>::new(),
+                "{text}"
+            );
             for id in 0..2 {
                 rig.ping(Network(id), address);
             }
@@ -72,7 +76,7 @@ fn routers_keep_working_mac_despite_late_firewall_reply() {
 
 #[test]
 fn steered_routers_keep_working_mac_despite_late_firewall_reply() {
-    let rig = node();
+    let rig = start_node();
     let _agent = rig.steering_agent();
     assert_late_firewall_does_not_steal_traffic(&rig);
 }
@@ -85,7 +89,7 @@ fn count_probe_broadcasts(
     address: IpAddr,
     on_broadcast: impl Fn(usize, Vec<u8>) + Sync,
 ) -> usize {
-    ping(rig, 1, &address.to_string(), true);
+    expect_ping(rig, 1, &address.to_string(), true);
     rig.wait_for_bindings(address, &[0, 1, 2]);
 
     let open = || packet_socket(EXTERNAL_INTERFACE).unwrap();
@@ -116,7 +120,7 @@ fn count_probe_broadcasts(
 
 #[test]
 fn two_broadcasts_are_enough_to_find_a_slow_firewall() {
-    let rig = node();
+    let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     // Retry, because an ovs-vswitchd stall can cause an extra request.
@@ -131,7 +135,7 @@ fn two_broadcasts_are_enough_to_find_a_slow_firewall() {
 /// OVN, the host and the agent can all send unrelated unicast probes while `why` is running.
 #[test]
 fn unrelated_unanswered_probe_does_not_hide_firewall() {
-    let rig = node();
+    let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     let open = || PacketSocket::open("br-ex").unwrap();
@@ -146,7 +150,7 @@ fn unrelated_unanswered_probe_does_not_hide_firewall() {
 
 #[test]
 fn host_neighbour_entry_survives_late_firewall_reply() {
-    let rig = node();
+    let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac();
     let ip = || rig.lab.node_netns().command("ip");
@@ -168,7 +172,7 @@ fn host_neighbour_entry_survives_late_firewall_reply() {
 
 #[test]
 fn host_neighbour_entry_survives_when_routers_use_firewall_mac() {
-    let rig = node();
+    let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac();
     let ip = || rig.lab.node_netns().command("ip");
@@ -203,10 +207,10 @@ fn host_neighbour_entry_survives_when_routers_use_firewall_mac() {
 
 #[test]
 fn concurrent_probes_detect_firewall_and_preserve_bindings() {
-    let rig = node();
+    let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
-    ping(&rig, 1, &address.to_string(), true);
+    expect_ping(&rig, 1, &address.to_string(), true);
     rig.wait_for_bindings(address, &[0, 1, 2]);
     let firewall = [(MAC_B, address)];
     let delay = Duration::from_millis(300);
@@ -222,15 +226,18 @@ fn concurrent_probes_detect_firewall_and_preserve_bindings() {
         assert!(text.contains("2 hosts answer"), "{text}");
         assert!(text.contains(&format!("went to {mac} alone")), "{text}");
     }
-    assert_eq!(ports_with_other_mac(&rig, address, &mac), [""; 0]);
+    assert_eq!(
+        ports_with_other_mac(&rig, address, &mac),
+        Vec::<String>::new()
+    );
 }
 
 #[test]
 fn interrupted_probe_preserves_bindings() {
-    let rig = node();
+    let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
-    ping(&rig, 1, &address.to_string(), true);
+    expect_ping(&rig, 1, &address.to_string(), true);
     rig.wait_for_bindings(address, &[0, 1, 2]);
 
     for signal in [Signal::SIGINT, Signal::SIGHUP] {
@@ -246,10 +253,12 @@ fn interrupted_probe_preserves_bindings() {
             let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
             let why = command.stderr(Stdio::piped()).spawn().unwrap();
             let deadline = Instant::now() + TIMEOUT;
-            while !is_request(
-                &listener.next_either_way(deadline).unwrap().unwrap().2,
-                address,
-            ) {}
+            loop {
+                let (_, _, frame) = listener.next_either_way(deadline).unwrap().unwrap();
+                if is_request(&frame, address) {
+                    break;
+                }
+            }
             kill(Pid::from_raw(why.id().cast_signed()), signal).unwrap();
             why.wait_with_output().unwrap()
         })
@@ -259,26 +268,26 @@ fn interrupted_probe_preserves_bindings() {
         assert_eq!(output.status.code(), Some(2));
         assert_eq!(
             ports_with_other_mac(&rig, address, &server.mac().to_string()),
-            [""; 0]
+            Vec::<String>::new()
         );
     }
 }
 
 #[test]
 fn why_reports_unicast_only_host_and_every_changed_row() {
-    let rig = node();
+    let rig = start_node();
     let mut host = rig.lab.add_peer_node(1).unwrap();
     let [ipv4, ipv6] = host.addresses();
     for address in [ipv4, ipv6] {
-        ping(&rig, 1, &address.to_string(), true);
+        expect_ping(&rig, 1, &address.to_string(), true);
         rig.wait_for_bindings(address, &[0, 1, 2]);
     }
 
     let without_multicast = "-6 route flush table local type multicast";
     run_checked(host.namespace().command("ip"), without_multicast);
     let expected = ["answers unicast only", "MLD snooping"];
-    why(&rig, &format!("tenant-1 {ipv6}"), 1, &expected);
-    ping(&rig, 1, &ipv6.to_string(), true);
+    expect_why(&rig, &format!("tenant-1 {ipv6}"), 1, &expected);
+    expect_ping(&rig, 1, &ipv6.to_string(), true);
 
     host.set_mac(MAC_B).unwrap();
     let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {ipv4}")).stdout).unwrap();
@@ -299,7 +308,7 @@ fn why_reports_unicast_only_host_and_every_changed_row() {
 
 #[test]
 fn probe_preserves_bindings_while_ovn_controller_is_busy() {
-    let rig = node();
+    let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
     count_probe_broadcasts(&rig, address, |number, _| {
@@ -317,6 +326,6 @@ fn probe_preserves_bindings_while_ovn_controller_is_busy() {
     rig.lab.sync().unwrap();
     assert_eq!(
         ports_with_other_mac(&rig, address, &server.mac().to_string()),
-        [""; 0]
+        Vec::<String>::new()
     );
 }

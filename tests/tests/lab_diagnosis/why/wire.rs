@@ -11,7 +11,8 @@ use neighsteer_tests::{
 };
 
 use super::{
-    MAC_A, MAC_B, add_flow, expect, nbctl, node, ping, run_checked, run_why, tagged, why, with_host,
+    MAC_A, MAC_B, add_flow, expect_output, expect_ping, expect_why, nbctl, run_checked, run_why,
+    start_node, tagged, with_host,
 };
 use crate::rig::now_ms;
 
@@ -19,7 +20,7 @@ const HOST: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 
 #[test]
 fn why_requires_valid_reply_from_exactly_one_host() {
-    let rig = node();
+    let rig = start_node();
     let reply = |mac| arp_reply(mac, HOST, BRIDGE_MAC, NODE_IPV4);
     for (frames, message) in [
         (
@@ -36,8 +37,8 @@ fn why_requires_valid_reply_from_exactly_one_host() {
         ),
     ] {
         with_host(&rig, (HOST, 0), &frames, || {
-            why(&rig, "tenant-1 172.18.0.9", 1, &[message]);
-            ping(&rig, 1, "172.18.0.9", false);
+            expect_why(&rig, "tenant-1 172.18.0.9", 1, &[message]);
+            expect_ping(&rig, 1, "172.18.0.9", false);
         });
         assert!(
             rig.lab.mac_bindings(HOST.into()).unwrap().is_empty(),
@@ -49,7 +50,7 @@ fn why_requires_valid_reply_from_exactly_one_host() {
     // announcement.
     for second in [reply(MAC_B), arp_announcement(MAC_B, HOST)] {
         with_host(&rig, (HOST, 0), &[reply(MAC_A), second], || {
-            why(
+            expect_why(
                 &rig,
                 "tenant-1 172.18.0.9",
                 1,
@@ -67,26 +68,26 @@ fn why_requires_valid_reply_from_exactly_one_host() {
             "the probe has corrected the row",
             "probe has changed the binding of",
         ];
-        expect(1, &expected, || {
+        expect_output(1, &expected, || {
             // Change the host's MAC without announcing it.
-            ping(&rig, 1, &address, true);
+            expect_ping(&rig, 1, &address, true);
             number += 1;
             peer.set_mac(Mac([0x52, 0, 0, 0, 1, number])).unwrap();
             run_why(&rig, &format!("tenant-1 {address}"))
         });
-        why(
+        expect_why(
             &rig,
             &format!("tenant-1 {address}"),
             0,
             &["nothing is wrong"],
         );
-        ping(&rig, 1, &address, true);
+        expect_ping(&rig, 1, &address, true);
     }
 }
 
 #[test]
 fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
-    let mut rig = node();
+    let mut rig = start_node();
     let with_capabilities = |capabilities: &[String]| {
         let granted: String = capabilities
             .iter()
@@ -105,16 +106,16 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     };
 
     let mut capabilities = Pod::steering().capabilities();
-    expect(0, &["172.18.0.1 answers from"], || {
+    expect_output(0, &["172.18.0.1 answers from"], || {
         with_capabilities(&capabilities)
     });
     capabilities.retain(|capability| capability != "net_raw");
-    expect(
+    expect_output(
         2,
         &["unknown  wire", "lacks the capability NET_RAW"],
         || with_capabilities(&capabilities),
     );
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.1 --passive",
         0,
@@ -134,7 +135,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     );
     let peer = rig.lab.add_peer_node(1).unwrap();
     let address = peer.ipv4();
-    expect(
+    expect_output(
         1,
         &[
             "floods every packet",
@@ -145,26 +146,26 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
             run_why(&rig, &format!("default {address}"))
         },
     );
-    why(
+    expect_why(
         &rig,
         &format!("tenant-1 {address}"),
         1,
         &["leaves this router out", "start the agent"],
     );
-    ping(&rig, 1, &address.to_string(), false);
+    expect_ping(&rig, 1, &address.to_string(), false);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
 
     add_flow(
         &rig,
         &format!("priority=200,arp,in_port={udn},actions=drop"),
     );
-    expect(1, &["ARP requests of GR_"], || {
+    expect_output(1, &["ARP requests of GR_"], || {
         rig.lab.clear_mac_bindings().unwrap();
         run_why(&rig, &format!("tenant-1 {address}"))
     });
 
     add_flow(&rig, "priority=200,arp,in_port=LOCAL,actions=drop");
-    why(
+    expect_why(
         &rig,
         &format!("default {address}"),
         2,
@@ -177,40 +178,40 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     let pod = rig.lab.pod_netns(Network(u16::MAX));
     run_checked(pod.command("ip"), "addr add 172.18.0.129/16 dev eth0");
     run_checked(pod.command("ip"), "link set eth0 up");
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.129",
         1,
         &["but 172.18.0.129 is behind patch-cluster_udn_phys"],
     );
-    ping(&rig, 1, "172.18.0.129", false);
+    expect_ping(&rig, 1, "172.18.0.129", false);
 
     rig.lab.add_external_host(HOST.into()).unwrap();
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.9",
         1,
         &["ovn-controller is not running"],
     );
-    ping(&rig, 1, "172.18.0.9", false);
+    expect_ping(&rig, 1, "172.18.0.9", false);
 
     rig.lab
         .insert_mac_binding(Network(1), "172.18.0.9", &MAC_B.to_string(), now_ms())
         .unwrap();
-    why(
+    expect_why(
         &rig,
         "tenant-1 172.18.0.9",
         1,
         &["to do: run the agent with --heal"],
     );
     run_checked(rig.lab.external_netns().command("ip"), "link set ext0 down");
-    why(&rig, "tenant-1 172.18.0.1", 1, &["has no carrier"]);
+    expect_why(&rig, "tenant-1 172.18.0.1", 1, &["has no carrier"]);
 }
 
 #[test]
 fn probe_on_gateway_vlan_is_tagged_like_host_requests() {
-    let rig = node();
+    let rig = start_node();
     for network in rig.lab.networks() {
         nbctl(
             &rig,
@@ -226,7 +227,7 @@ fn probe_on_gateway_vlan_is_tagged_like_host_requests() {
         // Try the bridge's internal port both as a trunk and as an access port.
         for tag in ["tag=[]", "tag=100"] {
             rig.lab.vsctl(["set", "port", "br-ex", tag]).unwrap();
-            why(
+            expect_why(
                 &rig,
                 "tenant-1 172.18.0.9",
                 0,
@@ -236,7 +237,7 @@ fn probe_on_gateway_vlan_is_tagged_like_host_requests() {
     });
     let untagged = arp_reply(MAC_A, HOST, BRIDGE_MAC, NODE_IPV4);
     with_host(&rig, (HOST, 100), &[untagged], || {
-        why(
+        expect_why(
             &rig,
             "tenant-1 172.18.0.9",
             1,
@@ -247,11 +248,11 @@ fn probe_on_gateway_vlan_is_tagged_like_host_requests() {
 
 #[test]
 fn reply_dropped_in_br_int_does_not_suggest_steering() {
-    let rig = node();
+    let rig = start_node();
     let peer = rig.lab.add_peer_node(1).unwrap();
     let address = peer.ipv4();
     let flow = "priority=60000,arp,arp_op=2,actions=drop";
     rig.lab.ofctl_on("br-int", &["add-flow"], &[flow]).unwrap();
     let expected = ["do not reach", "lost behind the patch port"];
-    why(&rig, &format!("tenant-1 {address}"), 1, &expected);
+    expect_why(&rig, &format!("tenant-1 {address}"), 1, &expected);
 }

@@ -20,14 +20,14 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An agent component whose event loop is driven by the test.
-pub trait Part: Send + 'static {
+pub trait Component: Send + 'static {
     /// Runs one iteration of the loop. Returns the error if the connection was lost. Cancel-safe.
     fn step(&mut self) -> impl Future<Output = Option<Arc<SessionError>>> + Send;
 }
 
 /// The component under test, together with the invariants its rows must satisfy.
 pub trait Subject {
-    type Part: Part;
+    type Component: Component;
     type Row;
     type Operation: Debug;
 
@@ -40,7 +40,7 @@ pub trait Subject {
     /// Connects a write-only client.
     async fn writer(remote: Remote) -> Client;
 
-    fn part(&mut self) -> &mut Self::Part;
+    fn component(&mut self) -> &mut Self::Component;
     /// Returns `true` if the component has no pending work.
     fn is_idle(&self) -> bool;
     /// Computes the outstanding writes from `rows`, independently of the component's internal
@@ -59,7 +59,7 @@ pub struct OnServer<T, S = DatabaseServer> {
     /// The test's own client, used to simulate other programs.
     pub writer: Client,
     /// Number of times the component has been disconnected.
-    pub lost: usize,
+    pub disconnects: usize,
     subject: T,
 }
 
@@ -109,7 +109,7 @@ impl<T: Subject, S> OnServer<T, S> {
             server,
             readers,
             writer,
-            lost: 0,
+            disconnects: 0,
             subject,
         }
     }
@@ -123,8 +123,9 @@ impl<T: Subject, S> OnServer<T, S> {
     pub async fn rows(&self) -> Vec<T::Row> {
         let request = MonitorRequest::new().table(T::table());
         let timeout = Duration::from_secs(20);
-        let snapshot = Snapshot::fetch(&self.readers, T::DATABASE, request, timeout);
-        let snapshot = snapshot.await.unwrap();
+        let snapshot = Snapshot::fetch(&self.readers, T::DATABASE, request, timeout)
+            .await
+            .unwrap();
         snapshot
             .rows(T::TABLE)
             .map(|(uuid, row)| T::read(uuid, row))
@@ -132,9 +133,9 @@ impl<T: Subject, S> OnServer<T, S> {
     }
 
     async fn turn(&mut self) {
-        if let Some(error) = self.part().step().await {
+        if let Some(error) = self.component().step().await {
             println!("disconnected: {error}");
-            self.lost += 1;
+            self.disconnects += 1;
         }
     }
 
@@ -185,13 +186,13 @@ impl<T: Subject, S> OnServer<T, S> {
 
 /// Spawns a task that drives a second agent's component. Signalling the returned sender stops the
 /// task, which then hands the component back.
-pub fn run_in_background<P: Part>(mut part: P) -> (oneshot::Sender<()>, JoinHandle<P>) {
+pub fn run_in_background<P: Component>(mut component: P) -> (oneshot::Sender<()>, JoinHandle<P>) {
     let (stop, mut stopped) = oneshot::channel();
     let task = tokio::spawn(async move {
         loop {
             tokio::select! {
-                _ = &mut stopped => return part,
-                lost = part.step() => drop(lost),
+                _ = &mut stopped => return component,
+                lost = component.step() => drop(lost),
             }
         }
     });

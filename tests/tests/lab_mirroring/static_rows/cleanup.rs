@@ -14,12 +14,12 @@ use crate::rig::{Rig, eventually};
 const DEADLINE: Duration = Duration::from_secs(30);
 
 fn start() -> Nodes {
-    Nodes::on(Rig::build(Lab::builder(), 3, &[]), 2)
+    Nodes::new(Rig::build(Lab::builder(), 3, &[]), 2)
 }
 
 fn wait_for_rows_deleted(nodes: &Nodes) {
     eventually("our static bindings to be deleted", || {
-        let remaining = nodes.written();
+        let remaining = nodes.written_rows();
         if remaining.is_empty() {
             Ok(())
         } else {
@@ -35,14 +35,14 @@ fn rows_outlive_agent_until_cleanup() {
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     agent.kill().unwrap();
-    let rows = nodes.written();
-    assert_eq!(rows, nodes.wanted());
+    let rows = nodes.written_rows();
+    assert_eq!(rows, nodes.wanted_rows());
 
     stdout(&mut nodes.rig.command(&["cleanup", "--keep-rows"]));
-    assert_eq!(nodes.written(), rows);
+    assert_eq!(nodes.written_rows(), rows);
     let output = stdout(&mut nodes.rig.command(&["cleanup"]));
     assert!(output.contains("12 static bindings"), "{output}");
-    assert!(nodes.written().is_empty());
+    assert!(nodes.written_rows().is_empty());
     nodes.assert_masquerade_rows_unchanged();
 }
 
@@ -72,12 +72,16 @@ fn keep_rows_preserves_rows_with_gate_off() {
             .wait_until_status("static rows to sync", |status| {
                 let rows = &status["nodes"]["static_rows"];
                 let synced = status["nodes"]["keep_rows"] == true && rows["synced"] == true;
-                synced && rows["rows"].as_u64() > Some(0)
+                synced && rows["rows"].as_u64().is_some_and(|count| count > 0)
             });
-        assert_eq!(nodes.written(), nodes.wanted(), "{flags:?}");
+        assert_eq!(nodes.written_rows(), nodes.wanted_rows(), "{flags:?}");
         stdout(&mut nodes.rig.query(&["pause"]));
         stdout(&mut nodes.rig.query(&["resume"]));
-        assert_eq!(nodes.written(), nodes.wanted(), "{flags:?}, paused");
+        assert_eq!(
+            nodes.written_rows(),
+            nodes.wanted_rows(),
+            "{flags:?}, paused"
+        );
         keep_rows_agent.terminate(DEADLINE).unwrap();
     }
 
@@ -104,7 +108,7 @@ fn pause_deletes_rows_and_resume_restores_them() {
 #[test]
 fn dry_run_lists_planned_rows_without_writing() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
-    let nodes = Nodes::on(Rig::build(builder, 3, &[]), 2);
+    let nodes = Nodes::new(Rig::build(builder, 3, &[]), 2);
     let dry_run = |extra_flags: &[&str]| {
         let flags = nodes.flags(&[&["--dry-run", "--output", "json"], extra_flags].concat());
         let mut command = nodes.rig.command(&["agent"]);
@@ -115,17 +119,17 @@ fn dry_run_lists_planned_rows_without_writing() {
     let rows =
         |report: &serde_json::Value| report["nodes"]["static_rows"].as_array().unwrap().len();
     let planned = dry_run(&[]);
-    assert_eq!(rows(&planned), nodes.wanted().len(), "{planned}");
+    assert_eq!(rows(&planned), nodes.wanted_rows().len(), "{planned}");
     assert_eq!(planned["nodes"]["strategy"], "static");
 
     let planned = dry_run(&ZERO_ROW_LIMIT);
     assert_eq!(rows(&planned), 0, "{planned}");
     assert_eq!(planned["nodes"]["strategy"], "asked");
-    assert!(nodes.written().is_empty());
+    assert!(nodes.written_rows().is_empty());
 
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     assert_eq!(rows(&dry_run(&[])), 0);
     // When the row limit is exceeded, the plan is to delete every row.
-    assert_eq!(rows(&dry_run(&ZERO_ROW_LIMIT)), nodes.wanted().len());
+    assert_eq!(rows(&dry_run(&ZERO_ROW_LIMIT)), nodes.wanted_rows().len());
 }

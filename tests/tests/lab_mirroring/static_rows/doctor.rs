@@ -32,13 +32,13 @@ fn with_verdict(verdict: &str, checks: &[[String; 3]]) -> Vec<[String; 2]> {
 
 #[test]
 fn doctor_passes_on_healthy_node() {
-    let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[]), 2);
+    let nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[]), 2);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     let (code, checks) = doctor(&nodes.rig, &nodes.flags(&[]));
     assert_eq!(code, Some(0), "{checks:?}");
-    assert_eq!(with_verdict("error", &checks), [[""; 2]; 0]);
-    assert_eq!(with_verdict("warning", &checks), [[""; 2]; 0]);
+    assert_eq!(with_verdict("error", &checks), Vec::<[String; 2]>::new());
+    assert_eq!(with_verdict("warning", &checks), Vec::<[String; 2]>::new());
     let node_count = nodes.peers.len() + 1;
     let expected = [
         "nodes".to_owned(),
@@ -54,7 +54,7 @@ fn doctor_passes_on_healthy_node() {
 fn doctor_reports_ineffective_agent_flags() {
     // The agent's flows expire while it is stopped, so the routers need the fan-out to fall back
     // on.
-    let nodes = Nodes::on(Rig::on(Lab::builder().udns(1).start().unwrap()), 1);
+    let nodes = Nodes::new(Rig::on(Lab::builder().udns(1).start().unwrap()), 1);
     let agent = nodes.agent(&["--datapath", "none"]);
     nodes
         .rig

@@ -59,7 +59,7 @@ fn add_proxied_node(nodes: &Nodes) -> [IpAddr; 2] {
 
 #[test]
 fn proxying_fabric_causes_no_packet_loss_or_incident() {
-    let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[1, 2]), 0);
+    let nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[1, 2]), 0);
     let lab = &nodes.rig.lab;
     let addresses = add_proxied_node(&nodes);
 
@@ -77,12 +77,12 @@ fn proxying_fabric_causes_no_packet_loss_or_incident() {
     let _agent = nodes.agent(&[]);
     wait_until_idle(&nodes, 2);
     ping_all(lab, Network(2), addresses, 3);
-    assert_eq!(nodes.written(), [].into());
+    assert_eq!(nodes.written_rows(), [].into());
 }
 
 #[test]
 fn observer_does_not_report_old_mac_for_proxied_node() {
-    let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[0]), 0);
+    let nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[0]), 0);
     let lab = &nodes.rig.lab;
     lab.set_flows(FlowSet::Legacy).unwrap();
     let addresses = add_proxied_node(&nodes);
@@ -102,7 +102,7 @@ fn observer_does_not_report_old_mac_for_proxied_node() {
 
 #[test]
 fn confirming_one_node_enables_static_rows_for_all() {
-    let mut nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[2]), 0);
+    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[2]), 0);
     for number in [1, 2] {
         let peer = nodes.rig.lab.add_peer_node(number).unwrap();
         nodes.manifests.put(&peer).unwrap();
@@ -110,7 +110,7 @@ fn confirming_one_node_enables_static_rows_for_all() {
     }
     let _agent = nodes.agent(&[]);
     wait_until_idle(&nodes, 3);
-    assert_eq!(nodes.written(), [].into());
+    assert_eq!(nodes.written_rows(), [].into());
     let reason = nodes.rig.status()["nodes"]["why"].to_string();
     assert!(reason.contains("their Node object: 4"), "{reason}");
 
@@ -122,7 +122,7 @@ fn confirming_one_node_enables_static_rows_for_all() {
 
 #[test]
 fn mirror_all_skips_nodes_with_static_bindings() {
-    let mut nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[0]), 0);
+    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[0]), 0);
     let peer = nodes.rig.lab.add_peer_node(1).unwrap();
     nodes.manifests.put(&peer).unwrap();
     let addresses = peer.addresses();

@@ -17,11 +17,13 @@ use serde_json::Value;
 use super::support::Nodes;
 use crate::rig::{PING, Rig, TIMEOUT, eventually};
 
+const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
+const ARP_REQUEST: [u8; 2] = [0, 1];
 const POD: Network = Network(2);
 const NEW_MAC: Mac = Mac([0x02, 0xcc, 0, 0, 0, 1]);
 
 fn start() -> Nodes {
-    Nodes::on(Rig::build(Lab::builder(), 2, &[2]), 1)
+    Nodes::new(Rig::build(Lab::builder(), 2, &[2]), 1)
 }
 
 /// Simulates a bond failover by changing the peer's MAC and announcing it. The Node object is not
@@ -83,7 +85,7 @@ fn wait_for_failover_incidents(nodes: &Nodes) {
 }
 
 #[test]
-fn static_rows_follow_a_node_whose_bond_takes_another_mac_and_an_incident_says_so() {
+fn static_rows_follow_node_whose_bond_takes_new_mac() {
     let mut nodes = start();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -141,7 +143,7 @@ fn failover_is_detected_when_first_probe_is_unanswered() {
         .unwrap();
 
     // Each probe sends three ARP requests (EtherType 0x0806) to the new MAC.
-    let header = [&NEW_MAC.0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
+    let header = [&NEW_MAC.0[..], &BRIDGE_MAC.0, &ETHERTYPE_ARP].concat();
     eventually("a second probe", || {
         let requests = capture.count(|frame: &[u8]| frame.starts_with(&header));
         if requests > 3 {
@@ -196,8 +198,9 @@ fn forged_claims_are_ignored_and_probes_are_rate_limited() {
 
     // An ARP request (EtherType 0x0806, opcode 1) from this node to the peer.
     let is_probe = |frame: &[u8]| {
-        let header = [&peer.mac().0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
-        frame.starts_with(&header) && frame.get(20..22) == Some(&[0, 1])
+        let header = [&peer.mac().0[..], &BRIDGE_MAC.0, &ETHERTYPE_ARP].concat();
+        let opcode = frame.get(20..22);
+        frame.starts_with(&header) && opcode == Some(&ARP_REQUEST)
     };
     let started = Instant::now();
     eventually("three probes", || {

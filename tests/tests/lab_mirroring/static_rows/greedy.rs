@@ -12,7 +12,7 @@ use crate::rig::Rig;
 
 #[test]
 fn node_object_cannot_claim_other_hosts_addresses() {
-    let nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[3]), 2);
+    let nodes = Nodes::new(Rig::build(Lab::builder(), 3, &[3]), 2);
     let claimed_ips: Vec<Ipv4Addr> = (20..60)
         .flat_map(|high| (1..=250).map(move |low| Ipv4Addr::new(172, 18, high, low)))
         .collect();

@@ -56,7 +56,7 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
 
 #[test]
 fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
-    let nodes = Nodes::on(Rig::unmanaged(2, &[1]), 1);
+    let nodes = Nodes::new(Rig::unmanaged(2, &[1]), 1);
     let rig = &nodes.rig;
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let mut agent = nodes.agent(&[]);
@@ -82,7 +82,7 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
         wait_for_standing_down(rig, true);
         assert_eq!(rig.our_flows(), Vec::<String>::new());
         wait_for_audit(rig, &[]);
-        assert_eq!(nodes.written(), nodes.wanted());
+        assert_eq!(nodes.written_rows(), nodes.wanted_rows());
 
         // Neither an observer nor `cleanup` removes anything that OVN-Kubernetes' steering needs.
         agent.terminate(TIMEOUT).unwrap();
@@ -97,7 +97,9 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
         let cleanup = rig.run(&["cleanup"]);
         assert!(cleanup.status.success(), "{cleanup:?}");
         wait_for_audit(rig, &[]);
-        assert_eq!(nodes.written(), nodes.wanted());
+        assert_eq!(nodes.written_rows(), nodes.wanted_rows());
+
+        // While standing down, `audit` still reports missing and wrong follower rows.
         let insert_row = |id, mac| {
             let timestamp = now_ms() - 20_000;
             rig.lab
@@ -122,7 +124,7 @@ fn handover_to_ovn_kubernetes_and_back_loses_no_packets() {
         wait_for_standing_down(rig, false);
         rig.source_learns("172.18.7.8");
         rig.wait_until_known_to_all("172.18.7.8".parse().unwrap());
-        assert_eq!(nodes.written(), nodes.wanted());
+        assert_eq!(nodes.written_rows(), nodes.wanted_rows());
     });
     assert!(answered > 0);
     assert_eq!(lost, 0, "pings were lost ({answered} succeeded)");

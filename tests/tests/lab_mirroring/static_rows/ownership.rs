@@ -12,7 +12,7 @@ use crate::rig::{Rig, TIMEOUT, eventually};
 const OTHER_MAC: &str = "02:66:66:66:66:aa";
 
 fn start() -> Nodes {
-    Nodes::on(Rig::build(Lab::builder(), 3, &[]), 2)
+    Nodes::new(Rig::build(Lab::builder(), 3, &[]), 2)
 }
 
 fn rows(nodes: &Nodes) -> Vec<StaticBinding> {
@@ -75,7 +75,7 @@ fn wait_for_upstream_gate(nodes: &Nodes, is_on: bool) {
 /// Inserts node IP rows without our ownership mark, as written by OVN-Kubernetes (with its gate on)
 /// and by older releases.
 fn write_unmarked_rows(nodes: &Nodes) {
-    for (port, ip, mac) in nodes.wanted() {
+    for (port, ip, mac) in nodes.wanted_rows() {
         let ip = ip.to_string();
         let mac = mac.to_string();
         nodes
@@ -148,7 +148,7 @@ fn observer_preserves_masquerade_rows_and_never_writes() {
         .lines()
         .filter(is_request)
         .filter(|line| !is_from_lab(line));
-    assert_eq!(sent.collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(sent.collect::<Vec<_>>(), Vec::<&str>::new());
 
     // The masquerade subnet is detected from the routes, so its rows are not reported as foreign
     // either.
@@ -185,7 +185,7 @@ fn observer_detects_upstream_gate_and_preserves_its_rows() {
 
 #[test]
 fn rows_overwritten_upstream_are_kept_when_flows_are_missing() {
-    let nodes = Nodes::on(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
+    let nodes = Nodes::new(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
     let lab = &nodes.rig.lab;
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
@@ -200,7 +200,7 @@ fn rows_overwritten_upstream_are_kept_when_flows_are_missing() {
 
     let foreign_rows = rows(&nodes);
     // Clear the flows to simulate an ovs-vswitchd restart.
-    lab.ofctl_on("br-ex", &["del-flows"], &[""; 0]).unwrap();
+    lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
     observer(&nodes).terminate(TIMEOUT).unwrap();
     assert_eq!(rows(&nodes), foreign_rows);
 
@@ -225,11 +225,11 @@ fn only_our_rows_are_deleted_after_reboot() {
         .lab
         .insert_static_binding(&port, "172.18.9.9", OTHER_MAC)
         .unwrap();
-    let foreign_rows = nodes.written();
+    let foreign_rows = nodes.written_rows();
 
     for by_cleanup in [false, true] {
         let mut agent = nodes.agent(&[]);
-        nodes.wait_for_rows(&(&nodes.wanted() | &foreign_rows));
+        nodes.wait_for_rows(&(&nodes.wanted_rows() | &foreign_rows));
         agent.kill().unwrap();
         nodes.forget_state();
         let _observer = if by_cleanup {
@@ -243,7 +243,7 @@ fn only_our_rows_are_deleted_after_reboot() {
 
     let remaining = &nodes.rig.json(&["cleanup"])["static_bindings_not_ours"];
     follow_advice(&nodes, remaining[0]["command"].as_str().unwrap());
-    assert_eq!(nodes.written(), BTreeSet::new());
+    assert_eq!(nodes.written_rows(), BTreeSet::new());
     nodes.assert_masquerade_rows_unchanged();
 }
 
@@ -257,7 +257,7 @@ fn conflicting_foreign_row_is_reported_and_kept() {
         .lab
         .insert_static_binding(&port, &ip.to_string(), OTHER_MAC)
         .unwrap();
-    let mut expected = nodes.wanted();
+    let mut expected = nodes.wanted_rows();
     expected.remove(&(port.clone(), ip.into(), nodes.peers[0].mac()));
     expected.insert((port, ip.into(), OTHER_MAC.parse::<Mac>().unwrap()));
     let dry_run = nodes
@@ -290,7 +290,7 @@ fn upgrade_marks_legacy_rows_and_clears_recorded_ports() {
             Ok(())
         }
     });
-    assert_eq!(nodes.written(), nodes.wanted());
+    assert_eq!(nodes.written_rows(), nodes.wanted_rows());
     nodes.rig.lab.sync().unwrap();
     agent.terminate(TIMEOUT).unwrap();
     assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 12);
@@ -299,13 +299,13 @@ fn upgrade_marks_legacy_rows_and_clears_recorded_ports() {
 
 #[test]
 fn legacy_rows_are_deleted_once_flows_are_restored() {
-    let nodes = Nodes::on(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
+    let nodes = Nodes::new(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
     let lab = &nodes.rig.lab;
     write_unmarked_rows(&nodes);
     record_ports(&nodes);
-    lab.ofctl_on("br-ex", &["del-flows"], &[""; 0]).unwrap();
+    lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
     let _agent = observer(&nodes);
-    assert_eq!(nodes.written(), nodes.wanted());
+    assert_eq!(nodes.written_rows(), nodes.wanted_rows());
 
     lab.set_flows(FlowSet::Legacy).unwrap();
     nodes.wait_for_rows(&BTreeSet::new());

@@ -37,7 +37,7 @@ fn start() -> Nodes {
         .enter(|| fs::write(delay, "3600"))
         .unwrap()
         .unwrap();
-    Nodes::on(rig, 3)
+    Nodes::new(rig, 3)
 }
 
 fn peer_addresses(nodes: &Nodes) -> Vec<IpAddr> {
@@ -69,7 +69,7 @@ fn static_rows_track_node_mac_changes_and_removal() {
 #[test]
 fn nodes_are_mirrored_when_row_limit_is_exceeded() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
-    let nodes = Nodes::on(Rig::build(builder, UDNS, &[UDNS]), 3);
+    let nodes = Nodes::new(Rig::build(builder, UDNS, &[UDNS]), 3);
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     agent.terminate(PING).unwrap();
@@ -83,7 +83,11 @@ fn nodes_are_mirrored_when_row_limit_is_exceeded() {
         has_fallen_back.then(|| nodes["why"].to_string())
     });
     assert!(reason.contains("beyond the bound of 0"), "{reason}");
-    assert!(nodes.written().is_empty(), "{:?}", nodes.written());
+    assert!(
+        nodes.written_rows().is_empty(),
+        "{:?}",
+        nodes.written_rows()
+    );
 
     nodes.rig.lab.sync().unwrap();
     nodes.rig.wait_for_lease(true);
@@ -103,11 +107,11 @@ fn nodes_are_mirrored_when_row_limit_is_exceeded() {
 
 #[test]
 fn agent_works_and_keeps_rows_without_node_data() {
-    let nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[3]), 2);
+    let nodes = Nodes::new(Rig::build(Lab::builder(), 3, &[3]), 2);
     let agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     drop(agent);
-    let rows = nodes.written();
+    let rows = nodes.written_rows();
 
     // No API server listens at this kubeconfig's address.
     let kubeconfig = nodes.rig.lab.directory().join("kubeconfig");
@@ -136,7 +140,7 @@ fn agent_works_and_keeps_rows_without_node_data() {
             .is_some()
     );
     nodes.rig.wait_until_known_to_all(host);
-    assert_eq!(nodes.written(), rows);
+    assert_eq!(nodes.written_rows(), rows);
 }
 
 const KUBECONFIG: &str = "\
@@ -150,7 +154,7 @@ current-context: c
 
 #[test]
 fn malformed_annotation_keeps_rows_and_does_not_block_others() {
-    let mut nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[]), 2);
+    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[]), 2);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
 
@@ -179,7 +183,7 @@ fn malformed_annotation_keeps_rows_and_does_not_block_others() {
 #[test]
 fn learnt_node_is_not_reported_missing_on_followers() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
-    let nodes = Nodes::on(Rig::build(builder, 2, &[]), 1);
+    let nodes = Nodes::new(Rig::build(builder, 2, &[]), 1);
     let node_ip = nodes.peers[0].ipv4().to_string();
     let bindings = || {
         let directory = nodes.rig.lab.state_directory().display().to_string();
@@ -212,7 +216,7 @@ fn learnt_node_is_not_reported_missing_on_followers() {
 
 #[test]
 fn imposter_node_cannot_displace_existing_rows() {
-    let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[]), 2);
+    let nodes = Nodes::new(Rig::build(Lab::builder(), 2, &[]), 2);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
 

@@ -8,7 +8,7 @@ use crate::rig::Rig;
 
 #[test]
 fn node_changes_survive_northbound_restart() {
-    let mut nodes = Nodes::on(Rig::build(Lab::builder(), 6, &[]), 4);
+    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 6, &[]), 4);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     for round in 1..=3 {
@@ -34,7 +34,7 @@ fn node_changes_survive_northbound_restart() {
 
 #[test]
 fn node_joining_during_northbound_outage_is_mirrored() {
-    let mut nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[3]), 1);
+    let mut nodes = Nodes::new(Rig::build(Lab::builder(), 3, &[3]), 1);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     nodes.rig.lab.kill_daemon(Daemon::Northbound).unwrap();

@@ -26,16 +26,16 @@ pub struct Nodes {
 impl Nodes {
     /// Adds `peers` nodes and their manifests to a rig. The first peer is also added to the host's
     /// neighbour table.
-    pub fn on(rig: Rig, peers: u8) -> Self {
+    pub fn new(rig: Rig, peers: u8) -> Self {
         let masquerade = rig.lab.masquerade_bindings().unwrap();
         Self {
             masquerade,
-            ..Self::on_bare(rig, peers)
+            ..Self::without_masquerade_rows(rig, peers)
         }
     }
 
-    /// Like [`Nodes::on`], but without OVN-Kubernetes' masquerade bindings.
-    pub fn on_bare(rig: Rig, peers: u8) -> Self {
+    /// Like [`Nodes::new`], but without OVN-Kubernetes' masquerade bindings.
+    pub fn without_masquerade_rows(rig: Rig, peers: u8) -> Self {
         let manifests = rig.lab.manifests().unwrap();
         let peers = (1..=peers)
             .map(|number| {
@@ -69,7 +69,7 @@ impl Nodes {
     }
 
     /// Returns the expected bindings: every address of every peer, on every follower.
-    pub fn wanted(&self) -> BTreeSet<Binding> {
+    pub fn wanted_rows(&self) -> BTreeSet<Binding> {
         let mut bindings = BTreeSet::new();
         for network in self.rig.lab.udns() {
             for peer in &self.peers {
@@ -82,7 +82,7 @@ impl Nodes {
     }
 
     /// Reads the static bindings, excluding masquerade addresses.
-    pub fn written(&self) -> BTreeSet<Binding> {
+    pub fn written_rows(&self) -> BTreeSet<Binding> {
         self.rig
             .lab
             .static_bindings()
@@ -105,15 +105,15 @@ impl Nodes {
         self.peers.iter().flat_map(PeerNode::addresses).collect()
     }
 
-    /// Waits until the static bindings equal [`Nodes::wanted`].
+    /// Waits until the static bindings equal [`Nodes::wanted_rows`].
     pub fn wait_for_static_rows(&self) {
-        self.wait_for_rows(&self.wanted());
+        self.wait_for_rows(&self.wanted_rows());
     }
 
-    /// Waits until [`Nodes::written`] equals `wanted`.
+    /// Waits until [`Nodes::written_rows`] equals `wanted`.
     pub fn wait_for_rows(&self, wanted: &BTreeSet<Binding>) {
         eventually("static bindings for all node IPs", || {
-            let written = self.written();
+            let written = self.written_rows();
             if written == *wanted {
                 return Ok(());
             }

@@ -26,7 +26,7 @@ fn expected_bindings(networks: &[u16], nodes: &[(&PeerNode, Mac)]) -> BTreeSet<B
 
 fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Binding>) {
     eventually("the static bindings on the uplink", || {
-        let written = nodes.written();
+        let written = nodes.written_rows();
         if written == *wanted {
             Ok(())
         } else {
@@ -60,7 +60,7 @@ fn promoted_follower_has_rows_updated_but_not_added() {
     rig.lab.move_to_named_uplink(&[2, 3, 4]).unwrap();
     // Nodes use different MACs on the uplink and on the default network. This test does not publish
     // any peers on the default network.
-    let mut nodes = Nodes::on_bare(rig, 0);
+    let mut nodes = Nodes::without_masquerade_rows(rig, 0);
     let first = nodes.rig.lab.add_peer_node(1).unwrap();
     let second = nodes.rig.lab.add_peer_node(2).unwrap();
     let first_mac = Mac([0x02, 0xee, 0, 0, 0, 1]);

@@ -14,7 +14,7 @@ const UDNS: u16 = 8;
 /// because OVN-Kubernetes would have to delete those.
 fn start(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
     let rig = Rig::build(Lab::builder().version(version).masquerade(false), udns, &[]);
-    let nodes = Nodes::on_bare(rig, 2);
+    let nodes = Nodes::without_masquerade_rows(rig, 2);
     let agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     (nodes, agent)
@@ -55,7 +55,7 @@ fn orphaned_rows_are_deleted_on_agent_restart() {
     let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
     agent.kill().unwrap();
     nodes.rig.lab.remove_udn(2).unwrap();
-    assert!(nodes.written().len() > nodes.wanted().len());
+    assert!(nodes.written_rows().len() > nodes.wanted_rows().len());
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
 }
@@ -68,11 +68,15 @@ fn orphaned_rows_are_deleted_without_state_file() {
         nodes.forget_state();
         let id = if by_cleanup { 3 } else { 2 };
         nodes.rig.lab.remove_udn(id).unwrap();
-        assert!(nodes.written().len() > nodes.wanted().len());
+        assert!(nodes.written_rows().len() > nodes.wanted_rows().len());
         if by_cleanup {
             let output = nodes.rig.run(&["cleanup"]);
             assert!(output.status.success(), "{output:?}");
-            assert!(nodes.written().is_empty(), "{:?}", nodes.written());
+            assert!(
+                nodes.written_rows().is_empty(),
+                "{:?}",
+                nodes.written_rows()
+            );
         } else {
             agent = nodes.agent(&[]);
             nodes.wait_for_static_rows();
@@ -108,10 +112,10 @@ fn assert_northd_survives_recreation(agent_state: AgentState) {
             nodes.peers[0].set_mac(mac).unwrap();
             nodes.manifests.put(&nodes.peers[0]).unwrap();
             let port = Network(id).external_port();
-            let mut others = nodes.wanted();
+            let mut others = nodes.wanted_rows();
             others.retain(|(row_port, ..)| *row_port != port);
             eventually("rows on every router except the new one", || {
-                let written = nodes.written();
+                let written = nodes.written_rows();
                 if written == others {
                     Ok(())
                 } else {
@@ -137,7 +141,7 @@ fn assert_northd_survives_recreation(agent_state: AgentState) {
 fn rows_for_network(nodes: &Nodes, id: u16) -> Vec<Binding> {
     let port = Network(id).external_port();
     nodes
-        .written()
+        .written_rows()
         .into_iter()
         .filter(|(row_port, ..)| *row_port == port)
         .collect()
@@ -166,7 +170,7 @@ fn rows_kept_across_reboot_do_not_stall_northd() {
         agent.kill().unwrap();
         nodes.forget_state();
         agent = nodes.rig.agent(&["--keep-rows"]);
-        let rows = nodes.written().len();
+        let rows = nodes.written_rows().len();
         nodes
             .rig
             .wait_until_status("static rows to sync", |status| {
@@ -180,7 +184,7 @@ fn rows_kept_across_reboot_do_not_stall_northd() {
         nodes.rig.lab.sync().unwrap();
         // Without node data, the agent cannot write rows for the new router.
         recreated_ports.push(Network(recreated).external_port());
-        let mut wanted = nodes.wanted();
+        let mut wanted = nodes.wanted_rows();
         wanted.retain(|(port, ..)| !recreated_ports.contains(port));
         // northd may catch up before the agent has seen the new router.
         nodes.wait_for_rows(&wanted);
@@ -198,5 +202,5 @@ fn cleanup_with_keep_rows_still_deletes_orphaned_rows() {
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("4 static bindings deleted"), "{text}");
     assert!(text.contains("8 static bindings kept"), "{text}");
-    assert_eq!(nodes.written(), nodes.wanted());
+    assert_eq!(nodes.written_rows(), nodes.wanted_rows());
 }

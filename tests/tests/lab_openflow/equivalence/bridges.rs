@@ -75,7 +75,6 @@ fn router(bridge: &str, network: Option<&str>, number: u16) -> GatewayRouter {
 
 impl Bridge {
     fn new(bridge: &str, flows: Flows, source: Option<&str>, vlan: bool, secondary: u16) -> Self {
-        let secondary = 0..secondary;
         let group = BridgeGroup {
             bridge: bridge.into(),
             bridge_mac: BRIDGE_MAC,
@@ -83,7 +82,7 @@ impl Bridge {
             datapath_type: "dummy".into(),
             host: HostEndpoint::Local,
             uplink: ingress(bridge, "uplink", 1),
-            secondary: secondary
+            secondary: (0..secondary)
                 .map(|index| ingress(bridge, &format!("localnet{index}"), 7 + index))
                 .collect(),
             other_ports: Vec::new(),
@@ -274,12 +273,14 @@ impl Lab {
         assert_eq!(plan::foreign_gate(plan, &installed), Vec::<String>::new());
         let changes = plan::diff(&plan.flows, &installed);
         client.change_flows(&plan.bridge, &changes).await.unwrap();
+
         let ports = client.ports(&plan.bridge).await.unwrap();
         let flags = plan::port_changes(plan, &ports);
         client
             .set_no_flood(&plan.bridge, &flags.no_flood)
             .await
             .unwrap();
+
         let entries = self.session.fdb_show(&plan.bridge).await.unwrap();
         if let Some(fdb) = plan.missing_fdb(&entries) {
             self.session
@@ -327,8 +328,10 @@ impl Lab {
 
     /// Flushes learnt FDB entries, leaving static entries in place.
     pub async fn flush_fdb(&mut self, bridge: &Bridge) {
-        let flushed = self.session.call("fdb/flush", &[bridge.name()]).await;
-        flushed.unwrap();
+        self.session
+            .call("fdb/flush", &[bridge.name()])
+            .await
+            .unwrap();
     }
 
     pub async fn fdb(&mut self, bridge: &Bridge) -> Vec<neighsteer::openflow::unixctl::FdbEntry> {
@@ -345,9 +348,11 @@ fn receivers(bridge: &Bridge, text: &str) -> Receivers {
         .map(|(name, _)| (name, 0))
         .collect();
     copies_by_port.insert(Arc::clone(&bridge.group.bridge), 0);
-    let lines = text.lines();
 
-    for actions in lines.filter_map(|line| line.trim().strip_prefix("Datapath actions: ")) {
+    for actions in text
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("Datapath actions: "))
+    {
         let mut depth = 0_usize;
         let mut top_level = String::new();
         for character in actions.chars() {

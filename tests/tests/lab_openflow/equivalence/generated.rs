@@ -13,6 +13,7 @@ use proptest::{
 };
 
 use super::{
+    STEERING_PRIORITY,
     bridges::{Bridge, Flows, Lab, Receivers, steered_bridges},
     ingress,
 };
@@ -117,11 +118,13 @@ impl Stats {
         let kernel = oracle::decision(frame, tag, &case.policy, Datapath::Kernel);
         let userspace = oracle::decision(frame, tag, &case.policy, Datapath::Userspace);
         let wire = case.on_the_wire();
+
         // MACs learnt from earlier frames must not affect this frame.
         lab.flush_fdb(bridge).await;
         let (trace, receivers) = lab.trace(bridge, port, &wire).await;
         let context = || format!("{case:?} on {}\n{}", bridge.name(), trace.raw);
         self.traced += 1;
+
         // `ofproto/trace` uses the userspace parser while the classifier follows the kernel's, so
         // only compare them when both parsers agree.
         if kernel == userspace {
@@ -129,15 +132,20 @@ impl Stats {
         } else {
             self.parser_mismatches += 1;
         }
-        let steered = trace.priority() == Some(52);
+
+        let steered = trace.priority() == Some(STEERING_PRIORITY);
         assert_eq!(steered, userspace.is_steered(), "{}", context());
-        self.steered += usize::from(steered);
+        if steered {
+            self.steered += 1;
+        }
         if steered || userspace == Decision::Flood || bridge.flows == Flows::Complete {
             let copies = bridge.copies_to_followers(&receivers);
             assert_eq!(copies, 0, "{}", context());
         }
         if let Some(mut expected_receivers) = expected_receivers(bridge, userspace, port, &wire) {
-            self.flooded += usize::from(!steered);
+            if !steered {
+                self.flooded += 1;
+            }
             if trace.priority() == Some(12) {
                 // An NS for the node hits the manager's flow, which delivers two copies to the
                 // source.

@@ -17,6 +17,7 @@ use bridges::{Bridge, Flows, GATEWAY_VLAN, Lab, all_configurations, steered_brid
 
 /// How long to wait for the switch to process a frame.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const STEERING_PRIORITY: u16 = 52;
 
 /// Encodes a frame, tagging it with the bridge's gateway VLAN if there is one.
 fn wire_bytes(bridge: &Bridge, frame: &EthernetFrame) -> Vec<u8> {
@@ -118,7 +119,7 @@ async fn inbound_unicast_reaches_only_source_and_host() {
             for frame in unicast(HOST_MAC) {
                 let (trace, receivers) =
                     lab.trace(&bridge, port, &wire_bytes(&bridge, &frame)).await;
-                assert_eq!(trace.priority(), Some(52), "{}", trace.raw);
+                assert_eq!(trace.priority(), Some(STEERING_PRIORITY), "{}", trace.raw);
                 assert_eq!(receivers, bridge.source_and_host(), "{}", trace.raw);
             }
         }
@@ -281,10 +282,10 @@ async fn tagged_unicast_is_steered_and_flooded_without_gateway_vlan() {
                 frame.tags = vec![Tag::customer(GATEWAY_VLAN + 2)];
                 let (trace, receivers) = lab.trace(&bridge, port, &frame.to_bytes()).await;
                 if bridge.group.gateway_vlan.is_some() {
-                    assert_ne!(trace.priority(), Some(52), "{}", trace.raw);
+                    assert_ne!(trace.priority(), Some(STEERING_PRIORITY), "{}", trace.raw);
                     continue;
                 }
-                assert_eq!(trace.priority(), Some(52), "{}", trace.raw);
+                assert_eq!(trace.priority(), Some(STEERING_PRIORITY), "{}", trace.raw);
                 let mut expected = bridge.all_except_followers(port);
                 expected.insert(bridge.group.source.patch_port.clone(), 2);
                 assert_eq!(receivers, expected, "{}", trace.raw);
@@ -303,6 +304,7 @@ async fn steered_frame_sender_is_learned_on_ingress_port() {
         let mut sender = HOST_MAC;
         for (name, port) in ingress(&bridge) {
             for index in 0..unicast(sender).len() {
+                // Use a MAC that the switch has not learned yet.
                 sender.0[4] += 1;
                 let frame = wire_bytes(&bridge, &unicast(sender)[index]);
                 lab.receive(&name, &frame).await;

@@ -211,19 +211,20 @@ impl Load {
             is_estimate: true,
             ..Self::default()
         };
+
+        // Without steering, a frame on a VLAN with routers is copied to every router.
         let copies = if load.is_steered() { 0 } else { load.routers };
         let costs = vlans.iter().map(|&(routers, ports)| {
-            (
-                Cost::estimate(if routers > 0 { copies } else { 0 }, ports),
-                routers,
-                ports,
-            )
+            let receivers = if routers > 0 { copies } else { 0 };
+            (Cost::estimate(receivers, ports), routers, ports)
         });
         let room = costs
             .clone()
             .filter(|(_, routers, _)| *routers > 0)
             .filter_map(|(cost, ..)| cost.room)
             .min();
+
+        // Report the most expensive VLAN.
         if let Some((cost, _, ports)) = costs.max_by_key(|(cost, ..)| cost.resubmits)
             && cost.resubmits > 0
         {
@@ -322,19 +323,20 @@ impl Load {
 
     fn answer(&self) -> Answer {
         let capacity = self.capacity_for_pods();
-        let frames = self.frames.map(Cost::limit);
+        let frame_limit = self.frames.map(Cost::limit);
         let has_meter_loss =
             self.observed.meter_loss && self.routers > 1 && !self.setup.is_local_gateway;
         let is_curable = self.localnet_advice.is_none();
         let is_close = |cost: Option<Cost>| cost.is_some_and(|cost| cost.limit() != Limit::Below);
+
         if self.is_steered() {
             Answer::Steered
         } else if capacity.is_some_and(|capacity| self.routers > capacity)
             || has_meter_loss
-            || frames == Some(Limit::Over) && is_curable
+            || frame_limit == Some(Limit::Over) && is_curable
         {
             Answer::Yes
-        } else if frames == Some(Limit::Over) {
+        } else if frame_limit == Some(Limit::Over) {
             Answer::NoCure
         } else if capacity.is_some_and(|capacity| is_near(self.routers, capacity))
             || is_curable && (is_close(self.frames) || is_close(self.limiting_request()))
@@ -354,7 +356,7 @@ impl Load {
     fn room(&self) -> Option<usize> {
         let by_meter = self
             .capacity_for_pods()
-            .map(|all| all.saturating_sub(self.routers));
+            .map(|capacity| capacity.saturating_sub(self.routers));
         self.frames
             .into_iter()
             .chain(self.limiting_request())

@@ -90,6 +90,7 @@ impl Load {
         } else {
             "IPv4"
         };
+
         if let Some(addresses @ 1..) = self.addresses_at_once() {
             let noun = if addresses == 1 {
                 "address"
@@ -101,6 +102,7 @@ impl Load {
                  {addresses} {family} {noun} can move at once"
             );
         }
+
         let capacity = setup.meter.capacity().unwrap_or_default();
         let limit = format!(
             "{meter} lets only {capacity} of {routers} gateway routers follow one announcement"
@@ -108,11 +110,11 @@ impl Load {
         if setup.is_local_gateway {
             return limit;
         }
-        let missed = routers.saturating_sub(capacity);
+        let routers_over_capacity = routers.saturating_sub(capacity);
         format!(
-            "{limit}: after a failover, the pods of {missed} network{} send to the old MAC, and first {family} \
+            "{limit}: after a failover, the pods of {routers_over_capacity} network{} send to the old MAC, and first {family} \
              connections to new hosts can wait 1 to 2 s",
-            if missed == 1 { "" } else { "s" }
+            if routers_over_capacity == 1 { "" } else { "s" }
         )
     }
 

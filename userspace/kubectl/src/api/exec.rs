@@ -58,7 +58,11 @@ impl Exit {
             .filter_map(|line| {
                 line.strip_prefix("warning: ")
                     .or(line.strip_prefix("note: "))
-                    .or_else(|| Some(line.split_once("Z  WARN ")?.1.split_once(": ")?.1))
+                    .or_else(|| {
+                        let (_timestamp, rest) = line.split_once("Z  WARN ")?;
+                        let (_module, message) = rest.split_once(": ")?;
+                        Some(message)
+                    })
             })
             .map(Text::new)
             .collect()
@@ -140,15 +144,15 @@ impl Api {
 
         let mut stderr = Vec::new();
         let mut status = Vec::new();
-        let mut length = 0;
+        let mut stdout_len = 0;
         while let Some(message) = socket.next().await {
             let Message::Binary(message) = message.map_err(connection_lost)? else {
                 continue;
             };
             match message.split_first() {
                 Some((&STDOUT, bytes)) => {
-                    length += bytes.len();
-                    if length > max_mib << 20 {
+                    stdout_len += bytes.len();
+                    if stdout_len > max_mib << 20 {
                         let error = format!("the answer is larger than {max_mib} MiB");
                         return Err(Error::other(error));
                     }
@@ -156,9 +160,9 @@ impl Api {
                         Error::other(format!("cannot save the answer: {error}"))
                     })?;
                 }
-                Some((&STDERR, bytes)) => append(&mut stderr, bytes),
+                Some((&STDERR, bytes)) => append_capped(&mut stderr, bytes),
                 Some((&STATUS, bytes)) => {
-                    append(&mut status, bytes);
+                    append_capped(&mut status, bytes);
                     // The status is sent after all other output.
                     if let Ok(status) = serde_json::from_slice::<Status>(&status) {
                         // Close cleanly so the API server doesn't log an error. We already have the
@@ -175,6 +179,6 @@ impl Api {
     }
 }
 
-fn append(buffer: &mut Vec<u8>, bytes: &[u8]) {
+fn append_capped(buffer: &mut Vec<u8>, bytes: &[u8]) {
     buffer.extend(bytes.iter().take(MAX_DIAGNOSTICS - buffer.len()));
 }

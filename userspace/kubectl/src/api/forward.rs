@@ -22,7 +22,8 @@ impl Api {
     /// response exceeds `max_mib` MiB.
     pub(crate) async fn forward(
         &self,
-        (container, port): (&Container, u16),
+        container: &Container,
+        port: u16,
         route: &str,
         max_mib: usize,
     ) -> Result<(u16, Vec<u8>), Error> {
@@ -66,8 +67,13 @@ impl Api {
 /// Parses the HTTP status and body, or returns `None` if the response is still incomplete. Relies
 /// on the agent always sending `content-length`.
 fn parse_response(bytes: &[u8]) -> Option<(u16, &[u8])> {
-    let mut windows = bytes.windows(4).take(MAX_HEAD);
-    let (head, body) = bytes.split_at(windows.position(|window| window == b"\r\n\r\n")? + 4);
+    const HEAD_END: &[u8] = b"\r\n\r\n";
+
+    let head_len = bytes
+        .windows(HEAD_END.len())
+        .take(MAX_HEAD)
+        .position(|window| window == HEAD_END)?;
+    let (head, body) = bytes.split_at(head_len + HEAD_END.len());
     let head = str::from_utf8(head).ok()?.to_ascii_lowercase();
     let status = head.split(' ').nth(1)?.parse().ok()?;
     let length = head

@@ -39,7 +39,7 @@ pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
         .context("cannot use the kubeconfig")?;
     impersonate(access, &mut config.auth_info)?;
     trim_token(&mut config.auth_info)?;
-    neighsteer_kubeclient::client(config, warn).map_err(|error| match error {
+    neighsteer_kubeclient::client(config, warn_once).map_err(|error| match error {
         ClientError::Setting(text) => anyhow!(text),
         error => {
             let other = "the kubeconfig's certificates or key cannot be used";
@@ -49,7 +49,7 @@ pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
 }
 
 /// Prints a warning only once, however many files or connections trigger it.
-fn warn(text: &'static str) {
+fn warn_once(text: &'static str) {
     static PRINTED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     if PRINTED.lock().is_ok_and(|mut printed| printed.insert(text)) {
         eprintln!("warning: {text}");
@@ -88,7 +88,7 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
             )));
         }
         let text = text::decode(&bytes).map_err(io::Error::other)?;
-        neighsteer_kubeclient::parse(&text, path, warn)
+        neighsteer_kubeclient::parse(&text, path, warn_once)
             .map_err(|error| io::Error::other(describe(&error)))
     };
     read().map_err(|error| KubeconfigError::ReadConfig(error, path.to_owned()))
@@ -121,8 +121,10 @@ fn config(access: &Access) -> Result<Config, ClientError> {
     };
 
     context.cluster = access.cluster.clone().unwrap_or(context.cluster);
-    let mut clusters = file.clusters.into_iter();
-    let cluster = clusters.find(|item| item.name == context.cluster);
+    let cluster = file
+        .clusters
+        .into_iter()
+        .find(|item| item.name == context.cluster);
     if cluster.is_none() && (access.server.is_none() || access.cluster.is_some()) {
         return Err(KubeconfigError::LoadClusterOfContext(context.cluster).into());
     }
@@ -133,7 +135,7 @@ fn config(access: &Access) -> Result<Config, ClientError> {
         .into_iter()
         .find(|item| item.name == user_name);
     if user.is_none() && access.user.is_some() {
-        warn(
+        warn_once(
             "the kubeconfig does not have the user of --user, so none of its credentials are used",
         );
     }
@@ -141,6 +143,7 @@ fn config(access: &Access) -> Result<Config, ClientError> {
     let mut user = user.and_then(|item| item.auth_info).unwrap_or_default();
     apply_flags(access, &mut cluster, &mut user);
 
+    // Build a kubeconfig containing only the selected context, cluster and user.
     context.user = Some(user_name.clone());
     let name = "chosen".to_owned();
     let effective_config = Kubeconfig {
@@ -162,7 +165,7 @@ fn config(access: &Access) -> Result<Config, ClientError> {
         }],
         ..Kubeconfig::default()
     };
-    neighsteer_kubeclient::config(effective_config, warn)
+    neighsteer_kubeclient::config(effective_config, warn_once)
 }
 
 fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
@@ -236,9 +239,9 @@ fn trim_token(user: &mut AuthInfo) -> anyhow::Result<()> {
         (Some(token), _) => token.expose_secret().to_owned(),
         (None, Some(path)) => {
             let mut token = String::new();
-            let read =
-                File::open(path).and_then(|file| file.take(MAX_TOKEN).read_to_string(&mut token));
-            read.context("cannot read the kubeconfig's token file")?;
+            File::open(path)
+                .and_then(|file| file.take(MAX_TOKEN).read_to_string(&mut token))
+                .context("cannot read the kubeconfig's token file")?;
             token
         }
         (None, None) => return Ok(()),

@@ -190,15 +190,17 @@ impl Api {
             let response = self.send(target, &[("accept", accept)]).await?;
             let body = Limited::new(response.into_body(), MAX_PAGE_BYTES)
                 .collect()
-                .await;
-            let body = body.map_err(|error| format!("the API server's answer failed: {error}"));
-            let object = serde_json::from_slice(&body.map_err(Error::other)?.to_bytes());
-            object.map_err(|error| {
+                .await
+                .map_err(|error| {
+                    Error::other(format!("the API server's answer failed: {error}"))
+                })?;
+            serde_json::from_slice(&body.to_bytes()).map_err(|error| {
                 Error::other(format!("the API server's answer is invalid: {error}"))
             })
         };
-        let result = timeout(self.timeout, fetch).await;
-        result.unwrap_or(Err(Error::Timeout(self.timeout)))
+        timeout(self.timeout, fetch)
+            .await
+            .unwrap_or(Err(Error::Timeout(self.timeout)))
     }
 
     /// Sends a GET request, retrying on 429. Any other status except 2xx or 101 is an error. The
@@ -224,8 +226,11 @@ impl Api {
                 return Ok(response);
             }
             if status != StatusCode::TOO_MANY_REQUESTS {
-                let body = Limited::new(response.into_body(), MAX_ERROR_BYTES).collect();
-                let body = body.await.map(|body| body.to_bytes()).unwrap_or_default();
+                let body = Limited::new(response.into_body(), MAX_ERROR_BYTES)
+                    .collect()
+                    .await
+                    .map(|body| body.to_bytes())
+                    .unwrap_or_default();
                 return Err(Error::from_response(status, &body));
             }
             let retry_after = response

@@ -18,7 +18,7 @@ use crate::{
     fleet::{Agent, Fleet},
     merge::{
         Coverage,
-        bundle::{BundleReport, Saved, inspect},
+        bundle::{BundleReport, Saved, validate_archive},
     },
     output,
     text::Text,
@@ -65,15 +65,15 @@ pub(super) async fn run(
     let merge = |agent: &Agent, saved| {
         report.nodes.insert(agent.node.clone(), saved);
     };
-    let coverage = fleet.each(fleet.agents(), query, merge).await;
+    let coverage = fleet.query_each(fleet.agents(), query, merge).await;
     if is_default && report.nodes.is_empty() {
         // Best-effort cleanup. Reporting a failure here would mask the reason nothing was saved.
         let _ = fs::remove_dir(folder);
     }
     let coverage = coverage?;
     if coverage.answered > 0 {
-        let index = fs::write(folder.join("index.json"), output::json(&report, &coverage)?);
-        index.with_context(|| format!("cannot write index.json in {}", report.folder))?;
+        fs::write(folder.join("index.json"), output::json(&report, &coverage)?)
+            .with_context(|| format!("cannot write index.json in {}", report.folder))?;
     }
     Ok((report, coverage))
 }
@@ -97,13 +97,15 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
     }
     // Use a temporary file so that partial or timed-out downloads are deleted.
     let mut file = NamedTempFile::new_in(folder).map_err(save_error)?;
-    let exec = fleet.api.exec(
-        &agent.container,
-        &["bundle", "-"],
-        &mut file,
-        MAX_ARCHIVE_MIB,
-    );
-    let exit = exec.await?;
+    let exit = fleet
+        .api
+        .exec(
+            &agent.container,
+            &["bundle", "-"],
+            &mut file,
+            MAX_ARCHIVE_MIB,
+        )
+        .await?;
     if exit.code != 0 {
         drop(file);
         return match exit.error() {
@@ -116,7 +118,7 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
 
     fleet.add_caveats(agent, exit.caveats());
     let archive = BufReader::new(file.reopen().map_err(save_error)?);
-    let validation = spawn_blocking(|| inspect(archive))
+    let validation = spawn_blocking(|| validate_archive(archive))
         .await
         .map_err(save_error)?;
     validation.map_err(|error| Error::other(format!("the archive is refused: {error}")))?;
@@ -146,20 +148,19 @@ async fn save_fallback_output(fleet: &Fleet, agent: &Agent, folder: &Path) -> Re
         let remaining_mib = MAX_ARCHIVE_MIB.saturating_sub(saved.bytes.div_ceil(1 << 20) as usize);
         let exit = fleet
             .api
-            .exec(&agent.container, &arguments, &mut file, remaining_mib);
-        match exit.await {
+            .exec(&agent.container, &arguments, &mut file, remaining_mib)
+            .await;
+        match exit {
             Ok(exit) if exit.code > 1 => {
                 saved
                     .notes
                     .push(Text::new(format!("{name}: {}", exit.error())));
             }
             Ok(_) => {
-                let file = file.persist(temp_dir.path().join(format!("{name}.json")));
-                saved.bytes += file
-                    .map_err(save_error)?
-                    .metadata()
-                    .map_err(save_error)?
-                    .len();
+                let file = file
+                    .persist(temp_dir.path().join(format!("{name}.json")))
+                    .map_err(save_error)?;
+                saved.bytes += file.metadata().map_err(save_error)?.len();
             }
             Err(error) => saved.notes.push(Text::new(format!("{name}: {error}"))),
         }

@@ -27,7 +27,7 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)
     let merge = |agent: &Agent, check| {
         report.nodes.insert(agent.node.clone(), check);
     };
-    let queries = fleet.each(fleet.agents(), query, merge);
+    let queries = fleet.query_each(fleet.agents(), query, merge);
     let (coverage, without_agent) = tokio::join!(queries, fleet.nodes_without_agent());
     report.without_agent = without_agent;
     Ok((report, coverage?))

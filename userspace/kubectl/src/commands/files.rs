@@ -15,7 +15,7 @@ use neighsteer_bundles::{Error, Input, PlainFiles};
 
 use crate::{
     args::{Args, Format},
-    files::{Collector, Node},
+    files::{Collector, Found, Node},
     merge::files::FilesReport,
     output::print,
     text::{Text, names},
@@ -58,6 +58,27 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         args.selection.node_selector.is_none(),
         "a database has no labels: choose nodes with --node"
     );
+    let mut found = collect_files(args)?;
+    warn("warning: not searched", &found.unsearched, args);
+    if found.nodes.is_empty() {
+        let (report, _) = FilesReport::new(found);
+        for line in report.without_verdicts(true) {
+            eprintln!("{line}");
+        }
+        let paths = names(args.from.iter().map(|path| path.display()), false);
+        bail!(
+            "no node can be judged: {paths} has no readable database of OVN and no bundle. Give \
+             a must-gather with network_logs, a sosreport, or a node's ovnnb_db.db and \
+             ovnsb_db.db"
+        );
+    }
+
+    retain_selected_nodes(&mut found, args)?;
+    print(args.output, FilesReport::new(found))
+}
+
+/// Reads every `--from` path, showing progress on the terminal.
+fn collect_files(args: &Args) -> anyhow::Result<Found> {
     let inputs = args
         .from
         .iter()
@@ -80,7 +101,11 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     for (path, input) in inputs {
         let mut reader = PathReader {
             collector: &mut collector,
-            root: input.piped_bytes().map_or(path, |_| Path::new("-")),
+            root: if input.piped_bytes().is_some() {
+                Path::new("-")
+            } else {
+                path
+            },
             roots,
             progress,
             has_files: false,
@@ -92,48 +117,45 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     progress.finish_and_clear();
 
-    let mut found = collector.finish();
-    warn("warning: not searched", &found.unsearched, args);
-    if found.nodes.is_empty() {
-        let (report, _) = FilesReport::new(found);
-        for line in report.without_verdicts(true) {
-            eprintln!("{line}");
-        }
-        let paths = names(args.from.iter().map(|path| path.display()), false);
-        bail!(
-            "no node can be judged: {paths} has no readable database of OVN and no bundle. Give \
-             a must-gather with network_logs, a sosreport, or a node's ovnnb_db.db and \
-             ovnsb_db.db"
-        );
+    Ok(collector.finish())
+}
+
+/// Drops everything unrelated to the nodes selected with `--node`, if any.
+fn retain_selected_nodes(found: &mut Found, args: &Args) -> anyhow::Result<()> {
+    let selected_nodes: Vec<_> = args.selection.nodes.iter().map(Text::new).collect();
+    if selected_nodes.is_empty() {
+        return Ok(());
     }
 
-    let selected_nodes: Vec<_> = args.selection.nodes.iter().map(Text::new).collect();
-    if !selected_nodes.is_empty() {
-        let missing = selected_nodes
-            .iter()
-            .filter(|node| !found.nodes.contains_key(node));
-        let missing = names(missing, false);
-        if !missing.is_empty() {
-            warn("not read", &found.unread, args);
-            bail!("the files have no readable database of {missing}");
-        }
-        found.nodes.retain(|node, _| selected_nodes.contains(node));
-        // Keep logs whose node is unknown: they may belong to a selected node.
-        found.logs.retain(|(node, ..)| {
-            node.as_ref()
-                .is_none_or(|node| selected_nodes.contains(node))
-        });
-        // Unreadable files can't be attributed to a node. If the selected nodes are complete, only
-        // report the archives their databases came from, since those may also have contained their
-        // logs.
-        if found.nodes.values().all(|node| node.gap().is_none()) {
-            let sources = || found.nodes.values().flat_map(Node::sources);
-            found
-                .unread
-                .retain(|path, _| sources().any(|source| source.path.starts_with(&**path)));
-        }
+    let missing = selected_nodes
+        .iter()
+        .filter(|node| !found.nodes.contains_key(node));
+    let missing = names(missing, false);
+    if !missing.is_empty() {
+        warn("not read", &found.unread, args);
+        bail!("the files have no readable database of {missing}");
     }
-    print(args.output, FilesReport::new(found))
+    found.nodes.retain(|node, _| selected_nodes.contains(node));
+    // Keep logs whose node is unknown: they may belong to a selected node.
+    found.logs.retain(|log| {
+        log.host
+            .as_ref()
+            .is_none_or(|node| selected_nodes.contains(node))
+    });
+    // Unreadable files can't be attributed to a node. If the selected nodes are complete, only
+    // report the archives their databases came from, since those may also have contained their
+    // logs.
+    if found
+        .nodes
+        .values()
+        .all(|node| node.database_problem().is_none())
+    {
+        let sources = || found.nodes.values().flat_map(Node::sources);
+        found
+            .unread
+            .retain(|path, _| sources().any(|source| source.path.starts_with(&**path)));
+    }
+    Ok(())
 }
 
 fn warn(label: &str, reasons: &BTreeMap<Text, Text>, args: &Args) {

@@ -108,10 +108,12 @@ async fn incidents(
     };
     let mut merger = incidents::Merger::new(include_resolved);
     let merge = |agent: &Agent, answer: Incidents| {
-        fleet.add_caveats(agent, caveats::of_incidents(&answer));
+        fleet.add_caveats(agent, caveats::for_incidents(&answer));
         merger.add(&agent.node, answer);
     };
-    let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
+    let coverage = fleet
+        .query_each(fleet.agents_with_ovn(), query, merge)
+        .await?;
     Ok((merger.finish(now_ms()), coverage))
 }
 
@@ -121,7 +123,7 @@ async fn doctor(fleet: &Fleet) -> anyhow::Result<(DoctorReport, Coverage)> {
     let merge = |agent: &Agent, (checks, _)| {
         report.nodes.insert(agent.node.clone(), checks);
     };
-    let coverage = fleet.each(fleet.agents(), query, merge).await?;
+    let coverage = fleet.query_each(fleet.agents(), query, merge).await?;
     Ok((report, coverage))
 }
 
@@ -129,10 +131,12 @@ async fn audit(fleet: &Fleet, flags: &args::Bridges) -> anyhow::Result<(AuditRep
     let query = async |agent: &Agent| fleet.json(agent, &flags.arguments("audit")).await;
     let mut report = AuditReport::default();
     let merge = |agent: &Agent, (audits, code): (List<Audit>, u8)| {
-        fleet.add_caveats(agent, audits.iter().filter_map(caveats::of_audit));
+        fleet.add_caveats(agent, audits.iter().filter_map(caveats::for_audit));
         report.add(&agent.node, audits.0, code);
     };
-    let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
+    let coverage = fleet
+        .query_each(fleet.agents_with_ovn(), query, merge)
+        .await?;
     Ok((report, coverage))
 }
 
@@ -146,7 +150,9 @@ async fn bindings(
     let merge = |agent: &Agent, (bridges, code): (List<Bindings>, u8)| {
         report.add(&agent.node, bridges.0, code);
     };
-    let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
+    let coverage = fleet
+        .query_each(fleet.agents_with_ovn(), query, merge)
+        .await?;
     Ok((report, coverage))
 }
 
@@ -158,6 +164,8 @@ async fn pause(fleet: &Fleet, verb: &str) -> anyhow::Result<(PauseReport, Covera
     let merge = |agent: &Agent, (answer, _)| {
         report.nodes.insert(agent.node.clone(), answer);
     };
-    let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
+    let coverage = fleet
+        .query_each(fleet.agents_with_ovn(), query, merge)
+        .await?;
     Ok((report, coverage))
 }

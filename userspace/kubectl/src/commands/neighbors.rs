@@ -30,7 +30,7 @@ pub(super) async fn run(
     fleet: &Fleet,
     wanted: Wanted,
 ) -> anyhow::Result<(NeighborsReport, Coverage)> {
-    let entries = async |agent: &Agent, wanted: Wanted| {
+    let fetch_entries = async |agent: &Agent, wanted: Wanted| {
         let text = wanted.to_string();
         let via_port_forward = async {
             let route = format!("/neighbors?only={text}");
@@ -51,13 +51,17 @@ pub(super) async fn run(
     let mut addresses = BTreeSet::new();
     let mut first_pass = Coverage::default();
     match wanted {
-        Wanted::Address(address) => addresses.extend([address]),
+        Wanted::Address(address) => {
+            addresses.insert(address);
+        }
         Wanted::Mac(_) => {
-            let query = async |agent: &Agent| entries(agent, wanted).await;
+            let query = async |agent: &Agent| fetch_entries(agent, wanted).await;
             let merge = |_: &Agent, entries: Vec<Neighbor>| {
                 addresses.extend(entries.iter().map(|entry| entry.address))
             };
-            first_pass = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
+            first_pass = fleet
+                .query_each(fleet.agents_with_ovn(), query, merge)
+                .await?;
         }
     }
 
@@ -66,10 +70,10 @@ pub(super) async fn run(
     let query = async |agent: &Agent| {
         let mut all = Vec::new();
         for &address in &targets {
-            let entries = entries(agent, Wanted::Address(address)).await?;
+            let entries = fetch_entries(agent, Wanted::Address(address)).await?;
             all.extend(entries.into_iter().filter(|entry| entry.address == address));
         }
-        fleet.add_caveats(agent, all.iter().filter_map(caveats::of_neighbor));
+        fleet.add_caveats(agent, all.iter().filter_map(caveats::for_neighbor));
         Ok(all)
     };
     let mut merger = Merger::default();
@@ -77,14 +81,14 @@ pub(super) async fn run(
         .agents_with_ovn()
         .filter(|agent| !first_pass.unanswered.contains_key(&agent.node));
     let merge = |agent: &Agent, entries| merger.add(&agent.node, entries);
-    let mut coverage = fleet.each(agents, query, merge).await?;
+    let mut coverage = fleet.query_each(agents, query, merge).await?;
     coverage.unanswered.extend(first_pass.unanswered);
     for (node, caveats) in first_pass.caveats {
         coverage.add_caveats(&node, caveats);
     }
 
     let owner_keys = targets.into_iter().map(Wanted::Address).chain([wanted]);
-    let mut owners = Owners::of(owner_keys.chain(merger.macs().map(Wanted::Mac)));
+    let mut owners = Owners::new(owner_keys.chain(merger.macs().map(Wanted::Mac)));
     let notes = find_owners(&fleet.api, &mut owners).await;
     let mut report = merger.finish(wanted, &owners, now_ms());
     report.more_addresses = addresses.collect();
@@ -113,13 +117,13 @@ async fn find_owners(api: &Api, owners: &mut Owners) -> Vec<Text> {
         ("EgressIPs", egress_ips),
         ("services", services),
     ];
-    let notes = results
+    results
         .into_iter()
         .filter_map(|(kind, result)| match result {
             // `NotFound` means the cluster doesn't have this resource type, so there are no owners
             // to find.
             Ok(()) | Err(Error::NotFound(_)) => None,
             Err(error) => Some(Text::new(format!("{kind} were not searched: {error}"))),
-        });
-    notes.collect()
+        })
+        .collect()
 }

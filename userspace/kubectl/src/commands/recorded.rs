@@ -56,8 +56,8 @@ pub(super) fn run(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
         "a bundle has no labels: choose nodes with --node"
     );
     let open = || {
-        let recorded = BundleSet::open(path, &args.selection.nodes);
-        recorded.with_context(|| format!("cannot read {}", path.display()))
+        BundleSet::open(path, &args.selection.nodes)
+            .with_context(|| format!("cannot read {}", path.display()))
     };
     let format = args.output;
     match &args.command {
@@ -120,7 +120,7 @@ impl BundleSet {
 
     /// Returns the newest bundle's timestamp in ms since the epoch. Ages are reported relative to
     /// it.
-    fn at_ms(&self) -> i64 {
+    fn newest_at_ms(&self) -> i64 {
         self.bundles
             .values()
             .map(|found| found.at_ms)
@@ -130,7 +130,7 @@ impl BundleSet {
 
     /// Parses the JSON file `part` from each bundle and passes it to `merge`, which returns any
     /// caveats for that node.
-    fn each<T: DeserializeOwned>(
+    fn parse_each<T: DeserializeOwned>(
         &self,
         part: &str,
         mut merge: impl FnMut(&Text, T) -> Vec<Text>,
@@ -176,8 +176,8 @@ impl BundleSet {
 
     fn status(&self) -> (StatusReport, Coverage) {
         let mut report = StatusReport::default();
-        let coverage = self.each("agent/status.json", |node, status: Status| {
-            let caveats = caveats::of_status(&status);
+        let coverage = self.parse_each("agent/status.json", |node, status: Status| {
+            let caveats = caveats::for_status(&status);
             let status = NodeStatus::new(status, Text::new("-"), Text::new("-"));
             report.nodes.insert(node.clone(), status);
             caveats
@@ -187,18 +187,18 @@ impl BundleSet {
 
     fn incidents(&self, include_resolved: bool) -> (impl Report + use<>, Coverage) {
         let mut merger = incidents::Merger::new(include_resolved);
-        let coverage = self.each("agent/incidents.json", |node, answer: Incidents| {
-            let caveats = caveats::of_incidents(&answer);
+        let coverage = self.parse_each("agent/incidents.json", |node, answer: Incidents| {
+            let caveats = caveats::for_incidents(&answer);
             merger.add(node, answer);
             caveats
         });
-        (merger.finish(self.at_ms()), coverage)
+        (merger.finish(self.newest_at_ms()), coverage)
     }
 
     fn neighbors(&self, wanted: Wanted) -> (impl Report + use<>, Coverage) {
         const PART: &str = "agent/neighbors.json";
         let mut addresses = BTreeSet::new();
-        self.each(PART, |_, entries: Vec<Neighbor>| {
+        self.parse_each(PART, |_, entries: Vec<Neighbor>| {
             let entries = entries.iter().filter(|entry| wanted.is(entry));
             addresses.extend(entries.map(|entry| entry.address));
             Vec::new()
@@ -206,13 +206,13 @@ impl BundleSet {
         let mut addresses = addresses.into_iter();
         let targets: Vec<_> = addresses.by_ref().take(MAX_ADDRESSES).collect();
         let mut merger = neighbors::Merger::default();
-        let coverage = self.each(PART, |node, mut entries: Vec<Neighbor>| {
+        let coverage = self.parse_each(PART, |node, mut entries: Vec<Neighbor>| {
             entries.retain(|entry| targets.contains(&entry.address));
-            let caveats = entries.iter().filter_map(caveats::of_neighbor).collect();
+            let caveats = entries.iter().filter_map(caveats::for_neighbor).collect();
             merger.add(node, entries);
             caveats
         });
-        let mut report = merger.finish(wanted, &Owners::default(), self.at_ms());
+        let mut report = merger.finish(wanted, &Owners::default(), self.newest_at_ms());
         report.more_addresses = addresses.collect();
         (report, coverage)
     }
@@ -221,7 +221,7 @@ impl BundleSet {
         let mut report = AuditReport::default();
         let coverage =
             self.run_on_each(arguments, |node, audits: List<Audit>, code, coverage| {
-                coverage.add_caveats(node, audits.iter().filter_map(caveats::of_audit));
+                coverage.add_caveats(node, audits.iter().filter_map(caveats::for_audit));
                 report.add(node, audits.0, code);
             })?;
         Ok((report, coverage))
@@ -283,8 +283,13 @@ impl BundleSet {
             passive: true,
             ..args.clone()
         };
-        let place = (Text::new(pod), node.clone());
-        let report = WhyReport::new(&passive, place, why.into(), BTreeMap::new());
+        let report = WhyReport::new(
+            &passive,
+            Text::new(pod),
+            node.clone(),
+            why.into(),
+            BTreeMap::new(),
+        );
         Ok((report, coverage))
     }
 }
@@ -305,11 +310,11 @@ fn run_neighsteer(
     from.push(&bundle.path);
     command.args(arguments).args(["--output", "json"]).arg(from);
     // Inherit stdin, since the path may be /dev/stdin redirected from a file.
-    command.stdin(
-        input
-            .piped_bytes()
-            .map_or_else(Stdio::inherit, |_| Stdio::piped()),
-    );
+    command.stdin(if input.piped_bytes().is_some() {
+        Stdio::piped()
+    } else {
+        Stdio::inherit()
+    });
     let mut child = command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

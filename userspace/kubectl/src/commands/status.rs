@@ -20,7 +20,7 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage
             fetch_via_exec(fleet, agent),
         )
         .await?;
-        fleet.add_caveats(agent, caveats::of_status(&status));
+        fleet.add_caveats(agent, caveats::for_status(&status));
         let pod = Text::new(&agent.container.pod);
         let image = agent.image.clone();
         Ok(NodeStatus::new(status, pod, image))
@@ -29,7 +29,7 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage
     let merge = |agent: &Agent, status| {
         report.nodes.insert(agent.node.clone(), status);
     };
-    let queries = fleet.each(fleet.agents(), query, merge);
+    let queries = fleet.query_each(fleet.agents(), query, merge);
     let (coverage, without_agent) = tokio::join!(queries, fleet.nodes_without_agent());
     report.without_agent = without_agent;
     Ok((report, coverage?))

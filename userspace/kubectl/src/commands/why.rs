@@ -31,7 +31,7 @@ pub(super) async fn locate(
     let pod = match pod.split_once('/') {
         // Accept `pod/NAME` as printed by `kubectl get -o name`, unless the prefix turns out to be
         // the pod's namespace.
-        Some((kind @ ("pod" | "pods"), name)) if !exists(api, kind, name).await => name,
+        Some((kind @ ("pod" | "pods"), name)) if !pod_exists(api, kind, name).await => name,
         _ => pod,
     };
     let context_namespace = api.default_namespace();
@@ -49,7 +49,7 @@ pub(super) async fn locate(
         (None, Some(flag_namespace), None)
             if flag_namespace != context_namespace && is_name(context_namespace) =>
         {
-            if exists(api, context_namespace, pod).await
+            if pod_exists(api, context_namespace, pod).await
                 && let Ok(agents) = agents::find(api, selection, &[flag_namespace]).await
             {
                 return Ok((format!("{context_namespace}/{pod}"), agents));
@@ -68,7 +68,7 @@ pub(super) async fn locate(
 }
 
 /// Returns `true` if the pod exists and the user can read it.
-async fn exists(api: &Api, namespace: &str, name: &str) -> bool {
+async fn pod_exists(api: &Api, namespace: &str, name: &str) -> bool {
     let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
     api.get::<Pod>(&path).await.is_ok()
 }
@@ -83,8 +83,10 @@ pub(super) async fn run(
         .context("give the pod as NAMESPACE/POD")?;
     let pod = Text::new(pod);
     let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
-    let object = fleet.api.get::<Pod>(&path).await;
-    let spec = object
+    let spec = fleet
+        .api
+        .get::<Pod>(&path)
+        .await
         .with_context(|| format!("cannot get the pod {pod}"))?
         .spec;
     let node = spec.node_name;
@@ -94,13 +96,16 @@ pub(super) async fn run(
         "the pod {pod} uses the host's network, so no gateway router is on its path"
     );
 
-    let agent = fleet.agent(&node);
-    let agent = agent.with_context(|| format!("the pod {pod} is on {node}, which has no agent"))?;
+    let agent = fleet
+        .agent(&node)
+        .with_context(|| format!("the pod {pod} is on {node}, which has no agent"))?;
     ensure!(
         !agent.is_dpu_host,
         "the pod {pod} is on {node}, the host of a DPU: run `neighsteer why` in the agent's pod on that DPU"
     );
-    let path = fleet.one(agent, query_path(fleet, agent, &pod, args)).await;
+    let path = fleet
+        .query_one(agent, query_path(fleet, agent, &pod, args))
+        .await;
     let path = match path {
         Err(Error::Forbidden { .. }) if !args.passive => {
             path.context("a probe needs exec; --passive sends none, and needs only port-forward")?
@@ -132,9 +137,9 @@ pub(super) async fn run(
     let merge = |agent: &Agent, path| {
         others.insert(agent.node.clone(), path);
     };
-    let mut coverage = fleet.each(sample, query, merge).await?;
+    let mut coverage = fleet.query_each(sample, query, merge).await?;
     coverage.answered += 1;
-    Ok((WhyReport::new(args, (pod, node), path, others), coverage))
+    Ok((WhyReport::new(args, pod, node, path, others), coverage))
 }
 
 async fn query_path(fleet: &Fleet, agent: &Agent, from: &str, args: &Why) -> Result<Path, Error> {

@@ -36,7 +36,7 @@ const ROWS: [&str; 6] = [
 #[derive(Default)]
 pub(super) struct Parts {
     manifest: Option<Manifest>,
-    names: BTreeSet<String>,
+    part_names: BTreeSet<String>,
     rows: Snapshot,
     meters: Meters,
     status: Status,
@@ -59,17 +59,17 @@ struct RecordedRow {
 }
 
 /// Returns the bridge's name if the part is a flow dump.
-fn bridge(part: &str) -> Option<&str> {
+fn dumped_bridge(part: &str) -> Option<&str> {
     part.strip_prefix("switch/")?.strip_suffix(".flows")
 }
 
 fn is_needed(part: &str) -> bool {
-    ROWS.contains(&part) || part == STATUS || bridge(part).is_some()
+    ROWS.contains(&part) || part == STATUS || dumped_bridge(part).is_some()
 }
 
 /// Splits `path` into the bundle directory and part name, if it looks like a part needed for the
 /// verdict.
-pub(super) fn part(path: &Path) -> Option<(&Path, String)> {
+pub(super) fn split_part_path(path: &Path) -> Option<(&Path, String)> {
     let dir = path.parent()?;
     let name = path.file_name()?.to_str()?;
     if name == MANIFEST {
@@ -91,7 +91,7 @@ impl Parts {
                 manifest.filter(|manifest| manifest.format > 0 && !manifest.node.is_empty());
             return;
         }
-        if let Some(bridge) = bridge(&part) {
+        if let Some(bridge) = dumped_bridge(&part) {
             if let Ok(Some(is_steered)) = text::is_steered(content) {
                 self.steered.insert(bridge.to_owned(), is_steered);
             }
@@ -114,17 +114,18 @@ impl Parts {
                 }
             }
         }
-        self.is_damaged |= !self.names.insert(part);
+        let is_duplicate = !self.part_names.insert(part);
+        self.is_damaged |= is_duplicate;
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.manifest.is_none() && self.names.is_empty()
+        self.manifest.is_none() && self.part_names.is_empty()
     }
 
     /// Returns `true` if these files really belong to a bundle. Other programs also write files
     /// called `manifest.json` or `status.json`.
     pub(super) fn is_bundle(&self) -> bool {
-        self.manifest.is_some() || self.names.iter().any(|name| name != STATUS)
+        self.manifest.is_some() || self.part_names.iter().any(|name| name != STATUS)
     }
 
     /// Returns `true` once the manifest and every required part it lists have been read.
@@ -134,7 +135,7 @@ impl Parts {
                 .parts
                 .keys()
                 .filter(|part| is_needed(part))
-                .all(|part| self.names.contains(part))
+                .all(|part| self.part_names.contains(part))
         })
     }
 
@@ -161,7 +162,7 @@ impl Parts {
             .find_map(|(_, row)| row.string_map("external_ids").ok())
             .unwrap_or_default();
         let chassis = ids.remove(SYSTEM_ID_KEY);
-        self.meters.are_assumed = !self.names.contains(METERS);
+        self.meters.are_assumed = !self.part_names.contains(METERS);
         let (name, routers) = northbound::by_node(&self.rows, &self.meters, names)
             .into_iter()
             .find(|(_, routers)| {
@@ -197,7 +198,7 @@ impl Parts {
                 .collect(),
             ..Node::default()
         };
-        if !self.names.contains(BINDINGS) || !manifest.bindings_left_out.is_empty() {
+        if !self.part_names.contains(BINDINGS) || !manifest.bindings_left_out.is_empty() {
             node.add_note("its bundle lacks MAC bindings, so some routers were not compared");
         }
         node.add_note("`neighsteer audit --from` counts the resubmits from its bundle's traces");

@@ -31,7 +31,7 @@ pub(crate) use self::node::{Node, Source};
 use self::{
     names::Names,
     paths::{SOS_COMMANDS, dumped_bridge, is_named_like_archive, is_named_like_database},
-    text::Logged,
+    text::LogSummary,
 };
 use crate::text::Text;
 
@@ -41,12 +41,26 @@ const MAX_ITEMS: usize = 10_000;
 /// Number of leading bytes used to detect the file type.
 const HEAD_BYTES: u64 = 512;
 
+/// The resubmit limit messages that one host wrote to one log file.
+pub(crate) struct HostLog {
+    /// The node or host name, if known.
+    pub(crate) host: Option<Text>,
+    pub(crate) path: PathBuf,
+    pub(crate) summary: LogSummary,
+}
+
+/// A bridge's flow dump in a sosreport.
+struct FlowDump {
+    path: PathBuf,
+    bridge: String,
+    is_steered: bool,
+}
+
 /// The data collected from all files.
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) nodes: BTreeMap<Text, Node>,
-    /// Resubmit limit log messages, as `(node or host if known, log file, messages)`.
-    pub(crate) logs: Vec<(Option<Text>, PathBuf, Logged)>,
+    pub(crate) logs: Vec<HostLog>,
     /// Errors for databases, bundles and archives that could not be read, keyed by path.
     pub(crate) unread: BTreeMap<Text, Text>,
     /// Errors for all other files that could not be searched, keyed by path.
@@ -60,8 +74,7 @@ pub(crate) struct Collector {
     names: Names,
     /// Partially read bundles, keyed by directory.
     bundles: BTreeMap<PathBuf, bundle::Parts>,
-    /// Flow dumps found in sosreports, as `(path, bridge, is_steered)`.
-    dumps: Vec<(PathBuf, String, bool)>,
+    dumps: Vec<FlowDump>,
     /// Nodes that have a Node object in a must-gather.
     listed_nodes: BTreeSet<Text>,
     /// The most recent obfuscated database. Obfuscation also corrupts any archives that contain it.
@@ -91,7 +104,7 @@ impl Collector {
             if self.listed_nodes.len() < MAX_ITEMS && !text::is_windows_node(content) {
                 self.listed_nodes.insert(Text::new(node));
             }
-        } else if let Some((dir, part)) = bundle::part(path) {
+        } else if let Some((dir, part)) = bundle::split_part_path(path) {
             let mut parts = self.bundles.remove(dir).unwrap_or_default();
             parts.add(part, content);
             if parts.is_complete() {
@@ -103,8 +116,11 @@ impl Collector {
             if let Ok(Some(is_steered)) = text::is_steered(content)
                 && self.dumps.len() < MAX_ITEMS
             {
-                self.dumps
-                    .push((path.to_owned(), bridge.to_owned(), is_steered));
+                self.dumps.push(FlowDump {
+                    path: path.to_owned(),
+                    bridge: bridge.to_owned(),
+                    is_steered,
+                });
             }
         } else if is_named_like_archive(path) {
             let reason = if head.is_empty() {
@@ -119,9 +135,11 @@ impl Collector {
             if let Err(error) = text::read_log(content, &mut hosts) {
                 self.failed(path, &error.into(), is_explicit);
             }
-            let logs = hosts
-                .into_iter()
-                .map(|(host, logged)| (host, path.to_owned(), logged));
+            let logs = hosts.into_iter().map(|(host, summary)| HostLog {
+                host,
+                path: path.to_owned(),
+                summary,
+            });
             self.found
                 .logs
                 .extend(logs.take(MAX_ITEMS.saturating_sub(self.found.logs.len())));
@@ -187,7 +205,7 @@ impl Collector {
         };
         if !is_needed {
             add_reason(&mut self.found.unsearched, path, error);
-        } else if obfuscation::is_in(&start) {
+        } else if obfuscation::has_placeholders(&start) {
             path.clone_into(&mut self.last_obfuscated);
             add_reason(&mut self.found.unread, path, obfuscation::REASON);
         } else {
@@ -266,13 +284,18 @@ impl Collector {
         }
 
         let Found { nodes, logs, .. } = &mut self.found;
-        for (path, bridge, is_steered) in self.dumps {
+        for FlowDump {
+            path,
+            bridge,
+            is_steered,
+        } in self.dumps
+        {
             if let Some(node) = owner(nodes, &path).and_then(|name| nodes.get_mut(&name)) {
                 *node.steered.entry(bridge).or_default() |= is_steered;
             }
         }
 
-        for (host, path, _) in logs.iter_mut() {
+        for HostLog { host, path, .. } in logs.iter_mut() {
             // Hostnames in the journal may or may not be fully qualified.
             let is_host = |node: &&Text| {
                 host.as_ref().is_some_and(|host| {
@@ -290,7 +313,7 @@ impl Collector {
                 .or_else(|| owner(nodes, path))
                 .or_else(|| nearest_node(nodes, path));
         }
-        logs.sort_by(|one, other| one.1.cmp(&other.1));
+        logs.sort_by(|one, other| one.path.cmp(&other.path));
         self.found
     }
 }
@@ -305,7 +328,7 @@ impl Found {
                 .flat_map(Node::sources)
                 .map(|source| &*source.path)
         };
-        let reports: BTreeSet<_> = sources().filter_map(paths::report_of).collect();
+        let reports: BTreeSet<_> = sources().filter_map(paths::report_root).collect();
         let unrelated = self.unread.extract_if(.., |path, _| {
             let is_archive = archives.contains(path);
             let path = Path::new(&**path);

@@ -8,7 +8,7 @@ use std::{collections::HashSet, sync::Arc};
 pub(super) struct Names(HashSet<Arc<str>>);
 
 impl Names {
-    pub(super) fn share(&mut self, name: &str) -> Arc<str> {
+    pub(super) fn intern(&mut self, name: &str) -> Arc<str> {
         let shared = self.0.get(name).cloned().unwrap_or_else(|| name.into());
         self.0.insert(Arc::clone(&shared));
         shared
@@ -16,8 +16,8 @@ impl Names {
 
     /// Splits a gateway router port name such as `rtoe-GR_blue_net_worker-1` into its stem and node
     /// name. Splitting at the last underscore is safe because Kubernetes names cannot contain one.
-    pub(super) fn split<'a>(&mut self, port: &'a str) -> Option<(Arc<str>, &'a str)> {
+    pub(super) fn split_port<'a>(&mut self, port: &'a str) -> Option<(Arc<str>, &'a str)> {
         let (stem, node) = port.rsplit_once('_')?;
-        Some((self.share(stem), node))
+        Some((self.intern(stem), node))
     }
 }

@@ -61,7 +61,7 @@ impl Node {
     }
 
     /// Explains why the node's databases are incomplete or inconsistent; `None` if they are fine.
-    pub(crate) fn gap(&self) -> Option<String> {
+    pub(crate) fn database_problem(&self) -> Option<String> {
         let name_clash_message = |first: &PathBuf, other: &PathBuf| {
             format!(
                 "two nodes have this name, in {} and {}: check their files separately",
@@ -88,7 +88,11 @@ impl Node {
         }
 
         // If a database is truncated, its missing last record may have added or deleted one router.
-        let tolerance = usize::from(north.is_cut_off || south.is_cut_off);
+        let tolerance = if north.is_cut_off || south.is_cut_off {
+            1
+        } else {
+            0
+        };
         let northbound_stems = routers.stems();
         let southbound_stems = bindings.routers.stems();
         if northbound_stems
@@ -171,6 +175,7 @@ fn keep_newer<T>(
     current: &mut Option<(Source, T)>,
     mut other: Option<(Source, T)>,
 ) -> Option<PathBuf> {
+    // `None` sorts first, so an undated copy beats a missing one and loses to a dated one.
     let time = |copy: &Option<(Source, T)>| copy.as_ref().map(|(source, _)| source.at_ms);
     if time(&other) > time(current) {
         std::mem::swap(current, &mut other);

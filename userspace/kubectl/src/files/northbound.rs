@@ -110,7 +110,7 @@ pub(super) fn by_node(
         .map(|port| (&port.name, &port.networks))
         .collect();
     for port in external_ports(&rows) {
-        let Some((stem, node)) = names.split(&port.name) else {
+        let Some((stem, node)) = names.split_port(&port.name) else {
             continue;
         };
         let routers = nodes.entry(node.to_owned()).or_insert_with(|| Routers {
@@ -129,18 +129,19 @@ pub(super) fn by_node(
                 routers.subnets.insert((prefix.network(), port.vlan));
             }
         }
-        let physical = names.share(&port.physical);
+        let physical = names.intern(&port.physical);
         routers.ports.entry(physical).or_default().push(Port {
             stem,
-            network: names.share(&network_name(port.network.as_deref())),
+            network: names.intern(&network_name(port.network.as_deref())),
             vlan: port.vlan,
         });
     }
 
     for route in rows.routes.values() {
-        let port = route.output_port.as_deref();
-        let node = port.and_then(|port| nodes.get_mut(names.split(port)?.1));
-        if let Some(routers) = node {
+        if let Some(port) = route.output_port.as_deref()
+            && let Some((_, node)) = names.split_port(port)
+            && let Some(routers) = nodes.get_mut(node)
+        {
             routers.next_hops.extend(route.next_hop.parse::<IpAddr>());
         }
     }
@@ -183,6 +184,7 @@ fn localnet_ports(rows: &Rows) -> BTreeMap<(Arc<str>, Option<u16>), usize> {
             .filter_map(|uuid| rows.switch_ports.get(uuid))
         {
             if let Some(physical) = port.options.get("network_name") {
+                // Count every port on the switch except the localnet port itself.
                 *ports.entry((Arc::clone(physical), port.tag)).or_default() +=
                     switch.ports.len() - 1;
             }

@@ -26,7 +26,7 @@ pub(super) fn read_start(file: &mut dyn Read) -> io::Result<Vec<u8>> {
     Ok(start)
 }
 
-pub(super) fn is_in(start: &[u8]) -> bool {
+pub(super) fn has_placeholders(start: &[u8]) -> bool {
     PLACEHOLDERS
         .iter()
         .any(|placeholder| memmem::find(start, placeholder.as_bytes()).is_some())

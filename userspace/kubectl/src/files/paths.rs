@@ -11,7 +11,7 @@ const NETWORK_LOGS: &str = "network_logs";
 
 /// Returns the lowercased file name, stripping the ` (1)` style counter that browsers add to repeat
 /// downloads.
-fn name(path: &Path) -> String {
+fn normalised_name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let plain = name.rsplit_once('(').and_then(|(start, rest)| {
         let end = rest
@@ -25,7 +25,7 @@ fn name(path: &Path) -> String {
 /// Returns `true` if the file name ends with one of `suffixes`, ignoring compression and partial
 /// download extensions.
 fn has_suffix(path: &Path, suffixes: &[&str]) -> bool {
-    let name = name(path);
+    let name = normalised_name(path);
     let ignored_extensions = [
         ".part",
         ".crdownload",
@@ -128,18 +128,18 @@ pub(super) fn is_replaced_by(path: &Path, current: &Path) -> bool {
 }
 
 fn has_whole_word(path: &Path, words: &[&str]) -> bool {
-    name(path)
+    normalised_name(path)
         .split(|letter: char| !letter.is_alphabetic())
         .any(|word| words.contains(&word))
 }
 
 fn name_contains(path: &Path, words: &[&str]) -> bool {
-    let name = name(path);
+    let name = normalised_name(path);
     words.iter().any(|word| name.contains(word))
 }
 
 /// Returns the root of the must-gather or sosreport containing this database.
-pub(super) fn report_of(database: &Path) -> Option<&Path> {
+pub(super) fn report_root(database: &Path) -> Option<&Path> {
     let mut dirs = database.ancestors();
     dirs.find(|dir| {
         dir.ends_with(NETWORK_LOGS) || dir.ends_with("var") && database.starts_with(dir.join("lib"))

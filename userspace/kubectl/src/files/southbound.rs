@@ -20,7 +20,7 @@ use super::{
 /// Maximum number of disputed addresses to keep per node.
 const MAX_DISPUTES: usize = 32;
 /// The physical network name that OVN-Kubernetes uses for the default network.
-const PHYSICAL: &str = "physnet";
+const DEFAULT_PHYSICAL_NETWORK: &str = "physnet";
 /// Maximum number of undisputed addresses to keep per node.
 const MAX_AGREED: usize = 256;
 
@@ -62,21 +62,24 @@ pub(super) fn request() -> MonitorRequest {
 /// Groups the MAC bindings in `snapshot` by node.
 pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String, Bindings> {
     let rows = |table| snapshot.rows(table).map(|(_, row)| row);
-    let value = |row: &Row, column, key| row.string_map(column).ok()?.remove(key);
+    let map_value = |row: &Row, column, key| row.string_map(column).ok()?.remove(key);
     let mut nodes = BTreeMap::<String, Bindings>::new();
-    for router in rows("Datapath_Binding").filter_map(|row| value(row, "external_ids", "name")) {
+    for router in rows("Datapath_Binding").filter_map(|row| map_value(row, "external_ids", "name"))
+    {
         let port = format!("rtoe-{router}");
         if is_external_port(&port)
-            && let Some((stem, node)) = names.split(&port)
+            && let Some((stem, node)) = names.split_port(&port)
         {
-            let network = names.share(stem.strip_prefix("rtoe-GR_").unwrap_or("default"));
+            let network = names.intern(stem.strip_prefix("rtoe-GR_").unwrap_or("default"));
             let routers = &mut nodes.entry(node.to_owned()).or_default().routers;
-            let ports = routers.ports.entry(PHYSICAL.into()).or_default();
-            let vlan = None;
+            let ports = routers
+                .ports
+                .entry(DEFAULT_PHYSICAL_NETWORK.into())
+                .or_default();
             ports.push(Port {
                 stem,
                 network,
-                vlan,
+                vlan: None,
             });
         }
     }
@@ -84,10 +87,10 @@ pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String
     let mappings = rows("Chassis").filter_map(|row| {
         row.string("name")
             .ok()
-            .zip(value(row, "other_config", "ovn-bridge-mappings"))
+            .zip(map_value(row, "other_config", "ovn-bridge-mappings"))
     });
     let mappings = Arc::new(mappings.collect::<BTreeMap<_, _>>());
-    let mut addresses = addresses(snapshot, names);
+    let mut addresses = bindings_by_address(snapshot, names);
     for node in addresses.keys() {
         // Bundles don't include named router datapaths, so the node may not have an entry yet.
         nodes.entry(node.clone()).or_default();
@@ -118,7 +121,7 @@ pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String
 }
 
 /// Groups `MAC_Binding` rows by node and address, skipping any that a static binding overrides.
-fn addresses(
+fn bindings_by_address(
     snapshot: &Snapshot,
     names: &mut Names,
 ) -> BTreeMap<String, Vec<(IpAddr, Vec<Binding>)>> {
@@ -136,13 +139,15 @@ fn addresses(
 
     let mut addresses = BTreeMap::<_, Vec<_>>::new();
     for row in rows("MAC_Binding") {
-        let key = key(row).filter(|key| key.0.contains("rtoe-GR_") && !overridden.contains(key));
+        let key = key(row).filter(|key| !overridden.contains(key));
         let mac = row.string("mac").ok().and_then(|mac| mac.parse().ok());
-        if let Some(((port, address), mac)) = key.zip(mac)
-            && let Some((stem, node)) = names.split(&port)
+        if let Some((port, address)) = key
+            && port.contains("rtoe-GR_")
+            && let Some(mac) = mac
+            && let Some((stem, node)) = names.split_port(&port)
         {
             let at_ms = row.integer("timestamp").unwrap_or(0);
-            let bindings = addresses.entry((names.share(node), address)).or_default();
+            let bindings = addresses.entry((names.intern(node), address)).or_default();
             bindings.push(Binding { stem, mac, at_ms });
         }
     }

@@ -20,17 +20,17 @@ const RESUBMIT_LIMIT_MESSAGE: &str = "over 4096 resubmit actions on bridge";
 
 /// Summary of the resubmit limit messages logged by one host in one file.
 #[derive(Default)]
-pub(crate) struct Logged {
+pub(crate) struct LogSummary {
     /// Number of messages about ARP or NDP frames.
     pub(crate) neighbour: usize,
     /// Number of messages about other frames.
     pub(crate) other: usize,
     /// Timestamp of the last message, exactly as it appears in the log.
-    pub(crate) last: Text,
+    pub(crate) last_timestamp: Text,
 }
 
-/// Calls `take` with each line that contains `text`.
-fn each_line_with(file: impl Read, text: &str, mut take: impl FnMut(&str)) -> io::Result<()> {
+/// Calls `on_line` with each line that contains `text`.
+fn each_line_with(file: impl Read, text: &str, mut on_line: impl FnMut(&str)) -> io::Result<()> {
     let mut file = BufReader::new(file);
     let finder = Finder::new(text);
     let mut line = Vec::new();
@@ -45,7 +45,7 @@ fn each_line_with(file: impl Read, text: &str, mut take: impl FnMut(&str)) -> io
             line.retain(|byte| *byte != 0);
         }
         if finder.find(&line).is_some() {
-            take(&String::from_utf8_lossy(&line));
+            on_line(&String::from_utf8_lossy(&line));
         }
         line.clear();
     }
@@ -55,7 +55,7 @@ fn each_line_with(file: impl Read, text: &str, mut take: impl FnMut(&str)) -> io
 /// Tallies resubmit limit messages in `hosts`. Only journal lines include a hostname.
 pub(super) fn read_log(
     file: impl Read,
-    hosts: &mut BTreeMap<Option<Text>, Logged>,
+    hosts: &mut BTreeMap<Option<Text>, LogSummary>,
 ) -> io::Result<()> {
     each_line_with(file, RESUBMIT_LIMIT_MESSAGE, |line| {
         let journal = line.split_once(" ovs-vswitchd[");
@@ -66,7 +66,8 @@ pub(super) fn read_log(
         let host =
             host.filter(|host| hosts.len() < MAX_HOSTS || hosts.contains_key(&Some(host.clone())));
         let summary = hosts.entry(host).or_default();
-        let frame = line.split_once("while processing ").unwrap_or_default().1;
+        let (_, frame) = line.split_once("while processing ").unwrap_or_default();
+        // ICMPv6 types 133 to 136 are router and neighbour solicitations and advertisements.
         let is_neighbour = |field| {
             matches!(
                 field,
@@ -78,7 +79,7 @@ pub(super) fn read_log(
         } else {
             summary.other += 1;
         }
-        summary.last = Text::new(time.trim());
+        summary.last_timestamp = Text::new(time.trim());
     })
 }
 
@@ -87,8 +88,9 @@ pub(super) fn read_log(
 pub(super) fn is_steered(dump: impl Read) -> io::Result<Option<bool>> {
     let mut is_steered = None;
     each_line_with(dump, "actions=", |line| {
-        let flow = line.trim().parse::<Flow>().ok();
-        is_steered = is_steered.max(flow.map(|flow| is_steering(&flow)));
+        if let Ok(flow) = line.trim().parse::<Flow>() {
+            is_steered = Some(is_steering(&flow) || is_steered == Some(true));
+        }
     })?;
     Ok(is_steered)
 }

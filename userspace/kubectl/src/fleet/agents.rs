@@ -33,8 +33,16 @@ pub(crate) struct Agent {
     /// The agent's loopback HTTP port, if the pod's settings annotation specifies one.
     pub(super) port: Option<u16>,
     /// Set if the pod can't be reached by either exec or port-forward.
-    pub(super) obstacle: Option<Error>,
+    pub(super) unreachable_reason: Option<Error>,
     is_terminating: bool,
+}
+
+/// A pod's suitability for queries. Fields are compared in order, and `true` ranks higher.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_running: bool,
+    is_not_terminating: bool,
+    is_ready: bool,
 }
 
 impl Agent {
@@ -44,8 +52,8 @@ impl Agent {
         let containers = &pod.spec.containers;
         let container = containers
             .iter()
-            .find(|container| container.name == CONTAINER);
-        let container = container.or(containers.first());
+            .find(|container| container.name == CONTAINER)
+            .or(containers.first());
         let container_name = container
             .map(|container| container.name.clone())
             .unwrap_or_default();
@@ -53,7 +61,7 @@ impl Agent {
             .container_statuses
             .iter()
             .find(|status| status.name == container_name);
-        let obstacle = match state.and_then(|status| status.state.first_key_value()) {
+        let unreachable_reason = match state.and_then(|status| status.state.first_key_value()) {
             _ if !is_name(name) => Some("the agent's pod has an invalid name".to_owned()),
             _ if pod.spec.node_name.is_empty() => Some("not scheduled to a node yet".to_owned()),
             Some((state, _)) if state == "running" => None,
@@ -88,15 +96,18 @@ impl Agent {
                 .iter()
                 .any(|condition| condition.kind == "Ready" && condition.status == "True"),
             port: http_port(&pod.metadata.annotations.settings),
-            obstacle: obstacle.map(Error::other),
+            unreachable_reason: unreachable_reason.map(Error::other),
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
         }
     }
 
-    /// Returns a sort key of `[running, not terminating, ready]`. When a node has several pods
-    /// during an update, the highest-ranked one is queried.
-    const fn rank(&self) -> [bool; 3] {
-        [self.obstacle.is_none(), !self.is_terminating, self.is_ready]
+    /// When a node has several pods during an update, the highest-ranked one is queried.
+    const fn rank(&self) -> Rank {
+        Rank {
+            is_running: self.unreachable_reason.is_none(),
+            is_not_terminating: !self.is_terminating,
+            is_ready: self.is_ready,
+        }
     }
 }
 
@@ -111,12 +122,12 @@ fn http_port(settings: &str) -> Option<u16> {
 }
 
 /// Returns the default namespaces to search for agents, in order: the OVN-Kubernetes namespaces,
-/// the context namespace, `last`, and the namespace created by the OpenShift instructions.
-pub(crate) fn usual_namespaces<'a>(api: &'a Api, last: Option<&'a str>) -> Vec<&'a str> {
+/// the context namespace, `extra`, and the namespace created by the OpenShift instructions.
+pub(crate) fn usual_namespaces<'a>(api: &'a Api, extra: Option<&'a str>) -> Vec<&'a str> {
     let mut namespaces = Vec::from(NAMESPACES);
     for namespace in [api.default_namespace()]
         .into_iter()
-        .chain(last)
+        .chain(extra)
         .chain(["neighsteer"])
     {
         if is_name(namespace) && !namespaces.contains(&namespace) {
@@ -180,10 +191,11 @@ pub(super) async fn nodes(api: &Api, selector: Option<&str>) -> Result<BTreeSet<
         only_metadata: true,
     };
     let mut nodes = BTreeSet::new();
-    let request = api.list(query, |node: Object| {
+    api.list(query, |node: Object| {
         nodes.insert(node.metadata.name);
-    });
-    request.await.map(|()| nodes)
+    })
+    .await?;
+    Ok(nodes)
 }
 
 /// Returns the nodes matching both `--node` and `--node-selector`, or `None` (meaning all nodes) if
@@ -210,8 +222,9 @@ pub(super) async fn selected(
             Some(explicit_nodes)
         });
     };
-    let nodes = nodes(api, Some(selector)).await;
-    let mut nodes = nodes.context("cannot apply --node-selector")?;
+    let mut nodes = nodes(api, Some(selector))
+        .await
+        .context("cannot apply --node-selector")?;
     nodes.retain(|node| explicit_nodes.is_empty() || explicit_nodes.contains(node));
     ensure!(
         nodes.iter().any(has_agent),

@@ -24,8 +24,8 @@ impl Fleet {
         let mut stdout = Vec::new();
         let exit = self
             .api
-            .exec(&agent.container, arguments, &mut stdout, MAX_ANSWER_MIB);
-        let exit = exit.await?;
+            .exec(&agent.container, arguments, &mut stdout, MAX_ANSWER_MIB)
+            .await?;
         self.add_caveats(agent, exit.caveats());
         Ok((stdout, exit))
     }
@@ -64,8 +64,8 @@ impl Fleet {
         let arguments = [arguments, &JSON_FLAGS].concat();
         let exit = self
             .api
-            .exec(&agent.container, &arguments, &mut writer, max_mib);
-        let exit = exit.await?;
+            .exec(&agent.container, &arguments, &mut writer, max_mib)
+            .await?;
         drop(writer);
         self.add_caveats(agent, exit.caveats());
         let parsed = parsed.await.map_err(|error| read_error(error.into()))?;
@@ -84,8 +84,9 @@ impl Fleet {
         }
         let answer = self
             .api
-            .forward((&agent.container, port), route, MAX_ANSWER_MIB);
-        match answer.await {
+            .forward(&agent.container, port, route, MAX_ANSWER_MIB)
+            .await;
+        match answer {
             Ok((200, body)) => serde_json::from_slice(&body).map_err(invalid),
             Ok((404, _)) => Err(Error::other(
                 "the agent is too old to answer this without the right to create pods/exec",

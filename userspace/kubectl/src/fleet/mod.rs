@@ -36,7 +36,7 @@ pub(crate) struct Fleet {
     /// port-forwards are attempted once this is set.
     forward_refusal: OnceCell<Error>,
     /// Caveats that haven't been added to a report yet.
-    pending: RefCell<Coverage>,
+    pending_caveats: RefCell<Coverage>,
 }
 
 impl Fleet {
@@ -59,14 +59,16 @@ impl Fleet {
             node_timeout,
             deadline: Instant::now() + timeout,
             forward_refusal: OnceCell::new(),
-            pending: RefCell::default(),
+            pending_caveats: RefCell::default(),
         })
     }
 
-    /// Records caveats for a node. They are returned in the coverage of the next [`Fleet::each`]
+    /// Records caveats for a node. They are returned in the coverage of the next [`Fleet::query_each`]
     /// call to complete.
     pub(crate) fn add_caveats(&self, agent: &Agent, caveats: impl IntoIterator<Item = Text>) {
-        self.pending.borrow_mut().add_caveats(&agent.node, caveats);
+        self.pending_caveats
+            .borrow_mut()
+            .add_caveats(&agent.node, caveats);
     }
 
     /// Returns the agents on the selected nodes.
@@ -99,19 +101,23 @@ impl Fleet {
             Some(nodes) => nodes.clone(),
             None => agents::nodes(&self.api, None).await.ok()?,
         };
-        let nodes = nodes.into_iter();
-        Some(nodes.filter(|node| self.agent(node).is_none()).collect())
+        Some(
+            nodes
+                .into_iter()
+                .filter(|node| self.agent(node).is_none())
+                .collect(),
+        )
     }
 
     /// Runs `query` subject to the per-node timeout and the overall deadline. Fails immediately if
     /// the agent container isn't running.
-    pub(crate) async fn one<T>(
+    pub(crate) async fn query_one<T>(
         &self,
         agent: &Agent,
         query: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        if let Some(obstacle) = &agent.obstacle {
-            return Err(obstacle.clone());
+        if let Some(unreachable_reason) = &agent.unreachable_reason {
+            return Err(unreachable_reason.clone());
         }
         let now = Instant::now();
         let deadline = self.deadline;
@@ -131,7 +137,7 @@ impl Fleet {
     ///
     /// Authentication and authorisation errors abort the whole run. Other errors are recorded in
     /// the returned coverage.
-    pub(crate) async fn each<'a, T>(
+    pub(crate) async fn query_each<'a, T>(
         &self,
         agents: impl IntoIterator<Item = &'a Agent>,
         query: impl AsyncFn(&Agent) -> Result<T, Error>,
@@ -149,9 +155,9 @@ impl Fleet {
         bar.enable_steady_tick(Duration::from_millis(200));
 
         let query = &query;
-        let responses = stream::iter(agents)
-            .map(|agent| async move { (agent, self.one(agent, query(agent)).await) });
-        let mut responses = responses.buffer_unordered(self.parallel);
+        let mut responses = stream::iter(agents)
+            .map(|agent| async move { (agent, self.query_one(agent, query(agent)).await) })
+            .buffer_unordered(self.parallel);
         let mut coverage = Coverage::default();
         while let Some((agent, response)) = responses.next().await {
             bar.inc(1);
@@ -167,7 +173,7 @@ impl Fleet {
                 }
             }
         }
-        coverage.caveats = self.pending.take().caveats;
+        coverage.caveats = self.pending_caveats.take().caveats;
         Ok(coverage)
     }
 }

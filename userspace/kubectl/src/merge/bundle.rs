@@ -53,7 +53,7 @@ impl Report for BundleReport {
 /// Checks that `archive` is a complete .tar.gz that any `tar` can extract safely. It must be within
 /// the size limits and contain only regular files and directories that stay inside the current
 /// directory. Nothing is written to disk.
-pub(crate) fn inspect(archive: impl Read) -> io::Result<()> {
+pub(crate) fn validate_archive(archive: impl Read) -> io::Result<()> {
     let reject = |reason: String| Err(io::Error::other(reason));
     let mut decoder = MultiGzDecoder::new(archive).take(MAX_UNPACKED_BYTES + 1);
     let too_large = format!(

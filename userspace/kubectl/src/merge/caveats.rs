@@ -13,7 +13,7 @@ use crate::text::{Text, count};
 /// Returns caveats for a status response. These cover agents too old to list problems, bridges
 /// without frame counters, mirror and shared lookup warnings, and objects excluded from the
 /// topology.
-pub(crate) fn of_status(status: &Status) -> Vec<Text> {
+pub(crate) fn for_status(status: &Status) -> Vec<Text> {
     let mut caveats = Vec::new();
     if status.problems.is_none() {
         let message = "its problems are unknown: such an old agent lists them only in `neighsteer status` \
@@ -43,7 +43,7 @@ pub(crate) fn of_status(status: &Status) -> Vec<Text> {
 }
 
 /// Returns a caveat for each bridge where incident detection is limited.
-pub(crate) fn of_incidents(incidents: &Incidents) -> Vec<Text> {
+pub(crate) fn for_incidents(incidents: &Incidents) -> Vec<Text> {
     incidents
         .not_seen
         .iter()
@@ -52,7 +52,7 @@ pub(crate) fn of_incidents(incidents: &Incidents) -> Vec<Text> {
 }
 
 /// Returns a caveat if the agent hasn't read the rows for every gateway router.
-pub(crate) fn of_neighbor(neighbor: &Neighbor) -> Option<Text> {
+pub(crate) fn for_neighbor(neighbor: &Neighbor) -> Option<Text> {
     let bridge = &neighbor.bridge;
     let routers = neighbor.routers_not_read;
     let text = format!(
@@ -62,7 +62,7 @@ pub(crate) fn of_neighbor(neighbor: &Neighbor) -> Option<Text> {
 }
 
 /// Returns a caveat if the resolver flows are installed but no agent holds the lease.
-pub(crate) fn of_audit(audit: &Audit) -> Option<Text> {
+pub(crate) fn for_audit(audit: &Audit) -> Option<Text> {
     let text = "no agent holds the resolver's lease, so each follower sends its own requests";
     (audit.resolver_lease == Some(false)).then(|| Text::new(format!("{}: {text}", audit.bridge)))
 }

@@ -221,7 +221,7 @@ impl NodeCheck {
             .filter(move |warning| !has_verdict || !self.verdict_warnings.contains(warning))
     }
 
-    fn has_bridge(&self, limit: Limit) -> bool {
+    fn has_bridge_with_limit(&self, limit: Limit) -> bool {
         self.bridges.iter().any(|bridge| bridge.limit == limit)
     }
 
@@ -257,7 +257,7 @@ impl NodeCheck {
 
 impl CheckReport {
     /// Formats the summary line showing how many nodes need steering.
-    fn need_line(&self, total: &str) -> String {
+    fn summary_line(&self, total: &str) -> String {
         let count_nodes = |answer| {
             let has_answer =
                 |check: &&NodeCheck| check.bridges.iter().any(|bridge| bridge.answer() == answer);
@@ -265,11 +265,11 @@ impl CheckReport {
         };
         let yes = count_nodes(Some(Answer::Yes));
         let soon = count_nodes(Some(Answer::Soon));
-        let older = match count_nodes(None) {
+        let unjudged = match count_nodes(None) {
             0 => String::new(),
             older => format!("; {older} not judged, with an agent that does not know OVN's meter"),
         };
-        format!("{yes} of {total} in need of steering, {soon} soon{older}")
+        format!("{yes} of {total} in need of steering, {soon} soon{unjudged}")
     }
 }
 
@@ -290,13 +290,13 @@ impl Report for CheckReport {
         let count_nodes = |limit| {
             self.nodes
                 .values()
-                .filter(|check| check.has_bridge(limit))
+                .filter(|check| check.has_bridge_with_limit(limit))
                 .count()
         };
         let over = count_nodes(Limit::Over);
         let near = count_nodes(Limit::Near);
         let total = count(coverage.answered, "node");
-        lines.push(format!("\n{}", self.need_line(&total)));
+        lines.push(format!("\n{}", self.summary_line(&total)));
         lines.push(format!(
             "{over} of {total} over the limit of 4,096 resubmits, {near} near it"
         ));
@@ -328,8 +328,8 @@ impl Report for CheckReport {
 
     fn has_findings(&self) -> bool {
         self.nodes.values().any(|check| {
-            check.has_bridge(Limit::Over)
-                || check.has_bridge(Limit::Near)
+            check.has_bridge_with_limit(Limit::Over)
+                || check.has_bridge_with_limit(Limit::Near)
                 || !check.errors.is_empty()
         })
     }

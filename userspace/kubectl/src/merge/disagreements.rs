@@ -43,7 +43,10 @@ pub(super) struct Holders {
 
 impl Disagreement {
     /// Groups the `rows` belonging to `ports` by MAC. Returns `None` unless they conflict.
-    pub(super) fn macs(ports: &BTreeMap<&str, &Port>, rows: &[Binding]) -> Option<Vec<Holders>> {
+    pub(super) fn conflicting_macs(
+        ports: &BTreeMap<&str, &Port>,
+        rows: &[Binding],
+    ) -> Option<Vec<Holders>> {
         let mut macs = BTreeMap::new();
         for row in rows {
             if let Some(port) = ports.get(&*row.stem) {
@@ -68,7 +71,7 @@ impl Disagreement {
     /// produce identical text.
     pub(super) fn short_sentence(&self) -> Text {
         let macs: BTreeSet<_> = self.macs.iter().map(|holders| holders.mac).collect();
-        self.with_macs(&format!(
+        self.format_message(&format!(
             "{}; `--node` names the networks",
             names(macs, false)
         ))
@@ -85,20 +88,20 @@ impl Disagreement {
                 let list = names(networks, is_wide || networks.len() <= FEW_NETWORKS);
                 format!("{mac} on {} ({list})", count(networks.len(), "network"))
             });
-        self.with_macs(&macs.collect::<Vec<_>>().join("; "))
+        self.format_message(&macs.collect::<Vec<_>>().join("; "))
     }
 
-    fn with_macs(&self, macs: &str) -> Text {
+    fn format_message(&self, macs: &str) -> Text {
         Text::new(format!(
             "{}: routers disagree on the {} {}: {macs}",
             self.bridge,
-            kind(self.is_next_hop),
+            address_role(self.is_next_hop),
             self.address
         ))
     }
 }
 
-const fn kind(is_next_hop: bool) -> &'static str {
+const fn address_role(is_next_hop: bool) -> &'static str {
     if is_next_hop { "next hop" } else { "neighbour" }
 }
 
@@ -143,7 +146,7 @@ pub(super) fn between_nodes(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, Text)> 
             .collect();
         let text = Text::new(format!(
             "nodes disagree on the {} {address}: {}; that is load sharing, or a missed failover",
-            kind(is_next_hop),
+            address_role(is_next_hop),
             list.join("; ")
         ));
         warnings.extend(

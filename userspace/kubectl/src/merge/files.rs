@@ -16,7 +16,7 @@ use super::{
     verdicts::{self, COLUMNS},
 };
 use crate::{
-    files::{Found, Node, northbound::Port, text::Logged},
+    files::{Found, HostLog, Node, northbound::Port, text::LogSummary},
     text::{Text, count},
 };
 
@@ -89,8 +89,8 @@ fn bridge_name<'a>(mappings: Option<&'a Arc<str>>, physical: &'a str) -> &'a str
 }
 
 impl NodeReport {
-    fn new(node: &Node, logs: &[(&Path, &Logged)]) -> Self {
-        let gap = node.gap();
+    fn new(node: &Node, logs: &[(&Path, &LogSummary)]) -> Self {
+        let database_problem = node.database_problem();
         let bindings = node.bindings.as_ref().map(|(_, bindings)| bindings);
         let routers = node.routers.as_ref().map(|(_, routers)| routers);
         let mut report = Self {
@@ -98,11 +98,12 @@ impl NodeReport {
             ..Self::default()
         };
         let Some(routers) = routers.or(bindings.map(|bindings| &bindings.routers)) else {
-            report.errors.extend(gap.map(Text::new));
+            report.errors.extend(database_problem.map(Text::new));
             report.add_logs(logs);
             return report;
         };
 
+        // Group the routers' external ports by bridge.
         let mappings = bindings.and_then(|bindings| match &node.routers {
             Some(_) => bindings.mappings.get(&routers.chassis),
             None => bindings.mappings.values().next(),
@@ -114,7 +115,7 @@ impl NodeReport {
                 .or_default()
                 .extend(ports);
         }
-        if gap.is_some() {
+        if database_problem.is_some() {
             // The northbound file may be the incomplete one, so add routers that only appear in the
             // southbound database.
             let known_stems = routers.stems();
@@ -130,11 +131,12 @@ impl NodeReport {
             }
         }
 
+        // Find each bridge's MAC conflicts and estimate its load.
         for (name, ports) in bridges {
             let bridge = Text::new(name);
             let is_steered = node.steered.get(name).copied();
             if is_steered.is_none() {
-                report.cannot_show(format!(
+                report.add_limitation(format!(
                     "whether {bridge} is steered already: there is no dump of its flows"
                 ));
             }
@@ -151,7 +153,7 @@ impl NodeReport {
             for (address, rows) in bindings.iter().flat_map(|bindings| &bindings.disputes) {
                 let macs = vlans
                     .values()
-                    .filter_map(|ports| Disagreement::macs(ports, rows));
+                    .filter_map(|ports| Disagreement::conflicting_macs(ports, rows));
                 report.disagreements.extend(macs.map(|macs| Disagreement {
                     bridge: bridge.clone(),
                     address: *address,
@@ -167,12 +169,13 @@ impl NodeReport {
                 .collect();
             for ((physical, vlan), ports) in &routers.localnet_ports {
                 if bridge_name(mappings, physical) == name {
-                    sizes.entry(*vlan).or_default().1 += ports;
+                    let (_, localnet_ports) = sizes.entry(*vlan).or_default();
+                    *localnet_ports += ports;
                 }
             }
             let mut load = Load::estimated(&sizes.into_values().collect::<Vec<_>>(), is_steered);
             load.setup = routers.setup;
-            load.is_partial = gap.is_some();
+            load.is_partial = database_problem.is_some();
             load.observed = node.observed.get(name).copied().unwrap_or_default();
             load.observed.stale_macs |= report
                 .disagreements
@@ -182,25 +185,26 @@ impl NodeReport {
             report.bridges.push(Bridge::new(bridge, &load));
         }
 
+        // List next hops first.
         report
             .disagreements
             .sort_by_key(|found| (!found.is_next_hop, found.address));
-        let sentences = report
+        report.errors = report
             .disagreements
             .iter()
-            .map(|found| found.sentence(false));
-        report.errors = sentences.collect();
-        report.errors.extend(gap.map(Text::new));
-        report.add_gaps(node);
+            .map(|found| found.sentence(false))
+            .collect();
+        report.errors.extend(database_problem.map(Text::new));
+        report.add_caveats_for_missing_data(node);
         report.add_logs(logs);
         report
     }
 
-    fn cannot_show(&mut self, what: impl AsRef<str>) {
+    fn add_limitation(&mut self, what: impl AsRef<str>) {
         self.cannot_show.push(Text::new(what));
     }
 
-    fn add_gaps(&mut self, node: &Node) {
+    fn add_caveats_for_missing_data(&mut self, node: &Node) {
         if let Some((_, bindings)) = &node.bindings
             && bindings.left_out > 0
         {
@@ -221,42 +225,42 @@ impl NodeReport {
             ));
         }
         if !self.disagreements.is_empty() {
-            self.cannot_show(
+            self.add_limitation(
                 "which MAC is right, because OVN renews wrong rows too: ask the neighbour with \
                  arping or ndisc6",
             );
         }
         if node.routers.is_none() {
-            self.cannot_show(
+            self.add_limitation(
                 "next hops, networks' names and further bridges: no northbound database was \
                  read, so all routers count for one bridge",
             );
         }
         if self.bridges.iter().any(|bridge| bridge.resubmits.is_some()) {
-            self.cannot_show(
+            self.add_limitation(
                 "the real resubmits, which depend on OVN's version and on the flows: ~ marks an \
                  estimate, and `neighsteer audit` counts them",
             );
         }
-        self.cannot_show(
+        self.add_limitation(
             "whether pods have lost packets, what has changed since the files were copied, and \
              nodes whose files are missing",
         );
     }
 
-    fn add_logs(&mut self, logs: &[(&Path, &Logged)]) {
+    fn add_logs(&mut self, logs: &[(&Path, &LogSummary)]) {
         for (path, summary) in logs {
             self.add_log(path, summary);
         }
         if logs.is_empty() {
-            self.cannot_show(
+            self.add_limitation(
                 "whether ovs-vswitchd has logged \"over 4096\": no such line was found, but its \
                  log may be missing. A must-gather has only those of the control plane",
             );
         }
     }
 
-    fn add_log(&mut self, path: &Path, summary: &Logged) {
+    fn add_log(&mut self, path: &Path, summary: &LogSummary) {
         let is_expected = self.has_answer(Answer::Yes)
             || self.has_answer(Answer::Soon)
             || self.has_answer(Answer::NoCure);
@@ -280,9 +284,9 @@ impl NodeReport {
 }
 
 /// Summarises a log as two optional messages: one for ARP or NDP, and one for other frames.
-fn log_messages(path: &Path, summary: &Logged) -> [Option<Text>; 2] {
+fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
     let path = path.display();
-    let last = &summary.last;
+    let last = &summary.last_timestamp;
     let sentence = |lines: usize, kind: &str| {
         if lines == 0 {
             return None;
@@ -309,7 +313,12 @@ impl FilesReport {
             ..Coverage::default()
         };
         let mut logs = BTreeMap::<_, Vec<_>>::new();
-        for (host, path, summary) in &found.logs {
+        for HostLog {
+            host,
+            path,
+            summary,
+        } in &found.logs
+        {
             report.has_logged_loss |= summary.neighbour > 0;
             if let Some(node) = host.as_ref().filter(|host| found.nodes.contains_key(host)) {
                 logs.entry(node).or_default().push((&**path, summary));

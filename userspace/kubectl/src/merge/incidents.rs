@@ -19,8 +19,13 @@ const DUPLICATE_ADDRESS_CAUSES: [&str; 3] = ["node-address-taken", DISPUTED, OLD
 const DISPUTED: &str = "address-disputed";
 const OLD_MAC: &str = "old-mac";
 
-/// Identifies an incident across nodes: `(cause, bridge, subject)`.
-type Key = (Text, Option<Text>, Text);
+/// Identifies an incident across nodes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    cause: Text,
+    bridge: Option<Text>,
+    subject: Text,
+}
 
 /// Accumulates incidents as node responses arrive.
 #[derive(Debug, Default)]
@@ -73,6 +78,7 @@ impl MergedIncident {
         }
         self.since_ms = self.since_ms.min(other.since_ms);
         self.last_ms = self.last_ms.max(other.last_ms);
+        // Insert the smaller set into the larger one.
         if self.nodes.len() < other.nodes.len() {
             std::mem::swap(&mut self.nodes, &mut other.nodes);
         }
@@ -112,7 +118,11 @@ fn key(incident: &Incident) -> Key {
         ("scan", Some(network)) => (incident.cause.clone(), network),
         _ => (incident.cause.clone(), &incident.subject),
     };
-    (cause, incident.bridge.clone(), subject.clone())
+    Key {
+        cause,
+        bridge: incident.bridge.clone(),
+        subject: subject.clone(),
+    }
 }
 
 impl Merger {
@@ -180,9 +190,12 @@ impl Incidents {
     fn finish(mut self) -> Vec<MergedIncident> {
         // Fold `old-mac` incidents into a duplicate address incident, but only if some node
         // reported the duplicate.
-        let duplicates = self.0.keys().filter(|key| *key.0 == *DISPUTED);
+        let duplicates = self.0.keys().filter(|key| *key.cause == *DISPUTED);
         for key in duplicates.cloned().collect::<Vec<_>>() {
-            let old_mac = (Text::new(OLD_MAC), key.1.clone(), key.2.clone());
+            let old_mac = Key {
+                cause: Text::new(OLD_MAC),
+                ..key.clone()
+            };
             if let Some(merged) = self.0.remove(&old_mac) {
                 self.insert(key, merged);
             }
@@ -229,9 +242,11 @@ impl Report for IncidentsReport {
             let scope = format!("on {}", incident.reported_by);
             lines.extend(incident.lines(&scope, self.now_ms, is_wide));
         }
+
         if self.open.is_empty() {
             lines.push(format!("no incident is open on {all}"));
         }
+
         for (position, over) in self.over.iter().flatten().enumerate() {
             if position == 0 {
                 lines.push("\nover:".to_owned());

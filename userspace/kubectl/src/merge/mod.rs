@@ -43,7 +43,11 @@ pub(crate) trait Report: Serialize {
     fn has_findings(&self) -> bool;
 
     fn exit_code(&self, coverage: &Coverage) -> u8 {
-        (self.has_findings() || !coverage.unanswered.is_empty()).into()
+        if self.has_findings() || !coverage.unanswered.is_empty() {
+            1
+        } else {
+            0
+        }
     }
 }
 
@@ -83,9 +87,10 @@ impl Coverage {
 
     /// Returns a one-line explanation if no node responded.
     pub(crate) fn failure(&self) -> Option<String> {
-        let mut reasons = grouped(self.unanswered.iter(), false);
-        match reasons.next() {
-            _ if self.answered > 0 => None,
+        if self.answered > 0 {
+            return None;
+        }
+        match grouped(self.unanswered.iter(), false).next() {
             Some(reason) => Some(format!("no node answered; {reason}")),
             None => Some("the selected nodes are hosts of DPUs: select their DPUs".to_owned()),
         }
@@ -110,11 +115,12 @@ fn grouped<'a>(
 
 /// Renders a blank line, a heading and the indented `lines`. Returns nothing if `lines` is empty.
 fn section(heading: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
+    let mut lines = lines.peekable();
+    if lines.peek().is_none() {
+        return Vec::new();
+    }
     let mut section = vec![String::new(), heading.to_owned()];
     section.extend(lines.map(|line| format!("  {line}")));
-    if section.len() == 2 {
-        section.clear();
-    }
     section
 }
 
@@ -130,8 +136,9 @@ fn short_section(heading: &str, lines: impl Iterator<Item = String>, is_wide: bo
 
 /// Renders the list of nodes without an agent, or nothing if that list is empty or unknown.
 fn without_agent(nodes: Option<&[Text]>, is_wide: bool) -> Vec<String> {
-    let nodes = nodes.filter(|nodes| !nodes.is_empty());
-    let nodes = nodes.map(|nodes| names(nodes, is_wide));
+    let nodes = nodes
+        .filter(|nodes| !nodes.is_empty())
+        .map(|nodes| names(nodes, is_wide));
     section("nodes without an agent:", nodes.into_iter())
 }
 

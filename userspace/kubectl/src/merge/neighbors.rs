@@ -33,10 +33,10 @@ pub(crate) struct Merger(BTreeMap<NeighborKey, BTreeMap<Text, Neighbor>>);
 impl Merger {
     pub(crate) fn add(&mut self, node: &Text, neighbors: Vec<Neighbor>) {
         for neighbor in neighbors {
-            let views = self
-                .0
-                .entry((neighbor.address, neighbor.bridge.clone(), neighbor.vlan));
-            views.or_default().insert(node.clone(), neighbor);
+            self.0
+                .entry((neighbor.address, neighbor.bridge.clone(), neighbor.vlan))
+                .or_default()
+                .insert(node.clone(), neighbor);
         }
     }
 
@@ -106,7 +106,7 @@ struct Difference {
 impl Difference {
     /// Compares a node's view against `mac`, returning `None` if they agree. MACs in `shared_by`
     /// are treated as equivalent.
-    fn of(view: &Neighbor, mac: Mac, shared_by: &BTreeSet<Mac>) -> Option<Self> {
+    fn detect(view: &Neighbor, mac: Mac, shared_by: &BTreeSet<Mac>) -> Option<Self> {
         let if_different =
             |found: Option<Mac>| found.filter(|found| *found != mac && !shared_by.contains(found));
         let frame_mac = view.claims.first().map(|claim| claim.mac);
@@ -173,7 +173,7 @@ impl MergedNeighbor {
         let mut differing = BTreeMap::new();
         for (node, view) in views {
             let has_mac = !view.claims.is_empty() || view.source.or(view.host).is_some();
-            match mac.and_then(|mac| Difference::of(view, mac, &shared_by)) {
+            match mac.and_then(|mac| Difference::detect(view, mac, &shared_by)) {
                 Some(difference) => {
                     differing.insert(node.clone(), difference);
                 }

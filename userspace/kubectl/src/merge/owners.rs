@@ -38,7 +38,7 @@ impl fmt::Display for Owner {
     }
 }
 
-/// An owner index for the addresses and MACs passed to `of`. The `add_*` methods ignore anything
+/// An owner index for the addresses and MACs passed to `new`. The `add_*` methods ignore anything
 /// else.
 #[derive(Debug, Default)]
 pub(crate) struct Owners(BTreeMap<Wanted, BTreeSet<Owner>>);
@@ -51,7 +51,7 @@ struct Gateway {
 }
 
 impl Owners {
-    pub(crate) fn of(wanted: impl IntoIterator<Item = Wanted>) -> Self {
+    pub(crate) fn new(wanted: impl IntoIterator<Item = Wanted>) -> Self {
         Self(
             wanted
                 .into_iter()
@@ -77,7 +77,7 @@ impl Owners {
             .values()
             .filter_map(|gateway| gateway.mac_address)
             .map(Wanted::Mac);
-        for wanted in addresses.filter_map(|text| address(text)).chain(macs) {
+        for wanted in addresses.filter_map(|text| parse_address(text)).chain(macs) {
             self.add(wanted, "Node", name, None);
         }
     }
@@ -87,11 +87,11 @@ impl Owners {
             .spec
             .egress_ips
             .iter()
-            .filter_map(|text| address(text))
+            .filter_map(|text| parse_address(text))
         {
             let mut assignments = egress.status.items.iter().flatten();
             let detail = match assignments
-                .find(|assignment| address(&assignment.egress_ip) == Some(wanted))
+                .find(|assignment| parse_address(&assignment.egress_ip) == Some(wanted))
             {
                 Some(assignment) => format!("assigned to {}", assignment.node),
                 None => "not assigned".to_owned(),
@@ -110,7 +110,9 @@ impl Owners {
             .map(|ip| (ip, "cluster IP"))
             .chain(spec.external_ips.iter().map(|ip| (ip, "external IP")))
             .chain(ingress.iter().map(|ingress| (&ingress.ip, "load balancer")));
-        for (wanted, detail) in addresses.filter_map(|(ip, detail)| Some((address(ip)?, detail))) {
+        for (wanted, detail) in
+            addresses.filter_map(|(ip, detail)| Some((parse_address(ip)?, detail)))
+        {
             self.add(wanted, "Service", &name, Some(detail));
         }
     }
@@ -127,7 +129,7 @@ impl Owners {
 }
 
 /// Parses an IP address, with or without a prefix length.
-fn address(text: &str) -> Option<Wanted> {
+fn parse_address(text: &str) -> Option<Wanted> {
     let address = text.split('/').next()?.parse::<IpAddr>();
     address.ok().map(Wanted::Address)
 }

@@ -42,7 +42,7 @@ impl NodeStatus {
         let problems = status
             .problems
             .iter()
-            .flat_map(|first| &first.kept)
+            .flat_map(|problems| &problems.kept)
             .filter(|problem| !problem.is_incident);
         Self {
             problems: problems

@@ -52,6 +52,7 @@ pub(crate) struct Path {
 impl From<Why> for Path {
     fn from(why: Why) -> Self {
         let steps: Vec<_> = why.steps.0.into_iter().map(Step::from).collect();
+        // Outcomes are ordered by severity. A note is treated as a pass.
         let verdict = steps.iter().map(|step| step.outcome.max(Outcome::Ok)).max();
         Self {
             network: why.network,
@@ -66,17 +67,22 @@ impl Path {
     /// Returns the first step that determines the verdict. If everything passed, the `wire` (probe)
     /// step is preferred.
     fn deciding_step(&self) -> Option<&Step> {
-        self.steps
+        let mut candidates = self
+            .steps
             .iter()
-            .filter(|step| step.outcome == self.verdict)
-            .min_by_key(|step| self.verdict == Outcome::Ok && *step.part != *"wire")
+            .filter(|step| step.outcome == self.verdict);
+        if self.verdict == Outcome::Ok
+            && let Some(probe) = candidates.clone().find(|step| *step.part == *"wire")
+        {
+            return Some(probe);
+        }
+        candidates.next()
     }
 
     fn failed_part(&self) -> Option<&str> {
-        let step = self
-            .deciding_step()
-            .filter(|step| step.outcome == Outcome::Wrong);
-        step.map(|step| &*step.part)
+        self.deciding_step()
+            .filter(|step| step.outcome == Outcome::Wrong)
+            .map(|step| &*step.part)
     }
 
     /// Returns whether the `wire` steps (ARP or NS probes) all passed, or `None` if that is
@@ -109,7 +115,8 @@ pub(crate) struct WhyReport {
 impl WhyReport {
     pub(crate) fn new(
         args: &crate::args::Why,
-        (pod, node): (Text, Text),
+        pod: Text,
+        node: Text,
         path: Path,
         others: BTreeMap<Text, Path>,
     ) -> Self {
@@ -143,8 +150,11 @@ fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option
             _ if other.verdict == Outcome::Ok => Some(true),
             _ => None,
         };
-        passed += usize::from(is_passed == Some(true));
-        failed += usize::from(is_passed == Some(false));
+        match is_passed {
+            Some(true) => passed += 1,
+            Some(false) => failed += 1,
+            None => {}
+        }
     }
     let all = count(passed + failed, "other node");
     Some(match (passed, failed) {
@@ -178,8 +188,10 @@ impl Report for WhyReport {
         let Self {
             pod, node, address, ..
         } = self;
-        let network = self.path.network.as_ref();
-        let network = network
+        let network = self
+            .path
+            .network
+            .as_ref()
             .map(|network| format!(", network {network},"))
             .unwrap_or_default();
         let mut lines = vec![format!(

@@ -11,7 +11,7 @@ const FOLLOWERS: usize = 50;
 
 async fn start() -> MirrorOnServer<Cluster> {
     let (cluster, remotes) = cluster::<Mirror>(DatabaseServer::SOUTHBOUND);
-    MirrorOnServer::on(cluster, remotes, FOLLOWERS).await
+    MirrorOnServer::with_server(cluster, remotes, FOLLOWERS).await
 }
 
 async fn learn_many(mirror: &MirrorOnServer<Cluster>, round: u8) {
@@ -43,7 +43,7 @@ async fn writes_resume_after_leader_is_killed() {
     let leader = mirror.server.leader().unwrap();
     mirror.server.members[leader].kill().unwrap();
     mirror
-        .run_until("lost connection", |mirror| mirror.lost > 0)
+        .run_until("lost connection", |mirror| mirror.disconnects > 0)
         .await;
     mirror.reconnect_to_leader().await;
     learn_many(&mirror, 1).await;
@@ -64,10 +64,12 @@ async fn leadership_transfer_does_not_lose_or_duplicate_rows() {
     for round in 0..3 {
         learn_many(&mirror, round).await;
         mirror.run_for(Duration::from_millis(5)).await;
-        let lost = mirror.lost;
+        let disconnects_before = mirror.disconnects;
         mirror.server.transfer().unwrap();
         mirror
-            .run_until("lost connection", |mirror| mirror.lost > lost)
+            .run_until("lost connection", |mirror| {
+                mirror.disconnects > disconnects_before
+            })
             .await;
         mirror.reconnect_to_leader().await;
         mirror

@@ -35,7 +35,7 @@ use neighsteer_tests::{
     southbound::{self, now},
 };
 
-use crate::faults::on_server::{self, Part, Subject};
+use crate::faults::on_server::{self, Component, Subject};
 
 /// MAC binding age threshold, in seconds.
 pub const AGE: &str = "300";
@@ -61,7 +61,7 @@ pub struct Mirror {
     pub mirroring: Mirroring,
     pub settings: Settings,
     /// Offset added to the node's clock, in milliseconds.
-    shift: Arc<AtomicI64>,
+    clock_offset_ms: Arc<AtomicI64>,
 }
 
 pub type MirrorOnServer<S = DatabaseServer> = on_server::OnServer<Mirror, S>;
@@ -71,7 +71,7 @@ impl MirrorOnServer {
     pub async fn start(followers: usize) -> Self {
         let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
         let remotes = vec![server.remote()];
-        MirrorOnServer::on(server, remotes, followers).await
+        MirrorOnServer::with_server(server, remotes, followers).await
     }
 
     /// Replaces the mirror with a fresh one to simulate an agent crash.
@@ -81,18 +81,18 @@ impl MirrorOnServer {
 }
 
 impl<S> MirrorOnServer<S> {
-    pub async fn on(server: S, remotes: Vec<Remote>, followers: usize) -> Self {
+    pub async fn with_server(server: S, remotes: Vec<Remote>, followers: usize) -> Self {
         let writer = Mirror::writer(remotes[0].clone()).await;
         let datapaths = southbound::datapaths(&writer, followers + 1).await.unwrap();
         let group = group(&datapaths, AGE).unwrap();
-        let shift = Arc::default();
+        let clock_offset_ms = Arc::default();
         let settings = settings();
         let mirror = Mirror {
-            mirroring: mirroring(None, remotes.clone(), &group, &shift, settings).await,
+            mirroring: mirroring(None, remotes.clone(), &group, &clock_offset_ms, settings).await,
             datapaths,
             group,
             settings,
-            shift,
+            clock_offset_ms,
         };
         let mut mirror = Self::new(server, remotes, writer, mirror);
         mirror.converge().await;
@@ -102,7 +102,14 @@ impl<S> MirrorOnServer<S> {
     /// Starts a second mirror for the same routers.
     pub async fn another_mirror(&self, lock: Option<&str>) -> Mirroring {
         let remotes = self.readers.clone();
-        mirroring(lock, remotes, &self.group, &self.shift, self.settings).await
+        mirroring(
+            lock,
+            remotes,
+            &self.group,
+            &self.clock_offset_ms,
+            self.settings,
+        )
+        .await
     }
 
     /// Simulates the source learning `ips` by inserting a freshly timestamped row for each.
@@ -128,11 +135,11 @@ impl Mirror {
 
     /// Steps the node's clock.
     pub fn step_clock(&self, ms: i64) {
-        self.shift.fetch_add(ms, Ordering::Relaxed);
+        self.clock_offset_ms.fetch_add(ms, Ordering::Relaxed);
     }
 }
 
-impl Part for Mirroring {
+impl Component for Mirroring {
     async fn step(&mut self) -> Option<Arc<SessionError>> {
         match self.turn().await.unwrap() {
             Turn::Disconnected(error) => Some(error),
@@ -142,7 +149,7 @@ impl Part for Mirroring {
 }
 
 impl Subject for Mirror {
-    type Part = Mirroring;
+    type Component = Mirroring;
     type Row = BindingRow;
     type Operation = RowOperation;
 
@@ -161,7 +168,7 @@ impl Subject for Mirror {
         southbound::writer(remote).await.unwrap()
     }
 
-    fn part(&mut self) -> &mut Mirroring {
+    fn component(&mut self) -> &mut Mirroring {
         &mut self.mirroring
     }
 
@@ -172,7 +179,7 @@ impl Subject for Mirror {
 
     fn missing_writes(&self, rows: &[BindingRow]) -> Vec<RowOperation> {
         let members = GroupMembers::of(&self.group, Arc::default());
-        let clock = Clock::shifted(Arc::clone(&self.shift));
+        let clock = Clock::shifted(Arc::clone(&self.clock_offset_ms));
         recompute(rows, &members, &self.settings, clock.now())
     }
 
@@ -205,10 +212,10 @@ async fn mirroring(
     lock: Option<&str>,
     remotes: Vec<Remote>,
     group: &BridgeGroup,
-    shift: &Arc<AtomicI64>,
+    clock_offset_ms: &Arc<AtomicI64>,
     settings: Settings,
 ) -> Mirroring {
-    let clock = Clock::shifted(Arc::clone(shift));
+    let clock = Clock::shifted(Arc::clone(clock_offset_ms));
     let adjust = |options| Options {
         transact_timeout: Duration::from_secs(30),
         leader_only: true,

@@ -1,7 +1,7 @@
 //! Tests that mirroring recovers when the network drops packets or resets connections. Requires
 //! root.
 
-use neighsteer_tests::{cable::Cable, database::DatabaseServer, mirroring::Mirroring};
+use neighsteer_tests::{cable::Cable, database::DatabaseServer};
 
 use super::{MirrorOnServer, follower_rows, relearn};
 
@@ -10,8 +10,7 @@ const FOLLOWERS: usize = 20;
 /// Runs `test` in the client's network namespace, with the server at the other end of a `Cable`.
 fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
     let cable = Cable::new().unwrap();
-    let builder = DatabaseServer::builder(DatabaseServer::SOUTHBOUND);
-    let server = builder
+    let server = DatabaseServer::builder(DatabaseServer::SOUTHBOUND)
         .inside(&cable.server, cable.address())
         .start()
         .unwrap();
@@ -22,11 +21,10 @@ fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
         runtime.unwrap().block_on(async {
             let local = vec![server.remote()];
             let tcp = server.tcp_remote();
-            let mut mirror = MirrorOnServer::on(server, local, FOLLOWERS).await;
+            let mut mirror = MirrorOnServer::with_server(server, local, FOLLOWERS).await;
             // The test uses the server's Unix socket. Only the mirror connects over the cable.
             let readers = std::mem::replace(&mut mirror.readers, vec![tcp]);
-            let mirroring: Mirroring = mirror.another_mirror(None).await;
-            mirror.mirroring = mirroring;
+            mirror.mirroring = mirror.another_mirror(None).await;
             mirror.readers = readers;
             test(mirror, &cable).await;
         });
@@ -39,14 +37,16 @@ fn changes_during_network_outage_are_mirrored_afterwards() {
     run_across_cable(async |mut mirror, cable| {
         mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
         mirror.converge().await;
+
         cable.cut().unwrap();
         mirror
             .write(&[relearn("10.0.0.1", "02:00:00:00:00:11")])
             .await;
         mirror.learn(&["10.0.0.3"]).await;
         mirror
-            .run_until("the probe to time out", |mirror| mirror.lost > 0)
+            .run_until("the probe to time out", |mirror| mirror.disconnects > 0)
             .await;
+
         cable.reconnect().unwrap();
         let rows = mirror.converge().await;
         for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
@@ -63,10 +63,12 @@ fn connection_resets_do_not_lose_writes() {
             let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();
             let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
             mirror.learn(&ips).await;
-            let lost = mirror.lost;
+            let disconnects_before = mirror.disconnects;
             cable.reset().unwrap();
             mirror
-                .run_until("lost connection", |mirror| mirror.lost > lost)
+                .run_until("lost connection", |mirror| {
+                    mirror.disconnects > disconnects_before
+                })
                 .await;
             let rows = mirror.converge().await;
             for ip in ips {

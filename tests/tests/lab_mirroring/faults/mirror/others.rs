@@ -85,7 +85,13 @@ async fn concurrent_inserts_are_tolerated() {
                 };
                 // The server rejects whichever insert loses the race, so ignore errors.
                 let _ = writer
-                    .transact(&[row(&follower_port(number), *datapath, ip, mac, now())])
+                    .transact(&[insert_row(
+                        &follower_port(number),
+                        *datapath,
+                        ip,
+                        mac,
+                        now(),
+                    )])
                     .await;
             }
         }
@@ -96,7 +102,7 @@ async fn concurrent_inserts_are_tolerated() {
     mirror.converge().await;
 }
 
-fn row(port: &str, datapath: Uuid, ip: &str, mac: &str, timestamp: i64) -> Operation {
+fn insert_row(port: &str, datapath: Uuid, ip: &str, mac: &str, timestamp: i64) -> Operation {
     Operation::insert(MAC_BINDING)
         .set("logical_port", port)
         .set("datapath", datapath)
@@ -127,7 +133,7 @@ fn random_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation
         .filter(Clause::equal("logical_port", &*port))
         .filter(Clause::equal("ip", &*ip));
     match random.u8(..6) {
-        0 | 1 => row(&port, datapaths[member], &ip, &mac, timestamp),
+        0 | 1 => insert_row(&port, datapaths[member], &ip, &mac, timestamp),
         2 => update.set("mac", mac).set("timestamp", timestamp).into(),
         3 => update.set("timestamp", timestamp).into(),
         4 => update.set("mac", "no MAC at all").into(),
@@ -146,7 +152,9 @@ async fn run_random_operations(
     let mut refused = 0;
     for _ in 0..operations {
         let operation = random_operation(&mut random, &datapaths);
-        refused += usize::from(client.transact(&[operation]).await.is_err());
+        if client.transact(&[operation]).await.is_err() {
+            refused += 1;
+        }
     }
     refused
 }
@@ -156,7 +164,7 @@ async fn mirror_converges_after_random_concurrent_writes() {
     const OPERATIONS: usize = 10_000;
     let mut mirror = MirrorOnServer::start(20).await;
     let seed = neighsteer_tests::seed::seed();
-    let foreign_row = row(
+    let foreign_row = insert_row(
         "rtoe-GR_away",
         mirror.datapaths[0],
         "10.9.9.9",

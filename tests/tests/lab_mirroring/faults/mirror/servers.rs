@@ -23,9 +23,11 @@ async fn only_missing_rows_are_written_after_server_crash() {
         // Kill the server at a different point of the burst in each round.
         mirror.run_for(Duration::from_millis(7 * round)).await;
         mirror.server.kill().unwrap();
-        let lost = mirror.lost;
+        let disconnects_before = mirror.disconnects;
         mirror
-            .run_until("lost connection", |mirror| mirror.lost > lost)
+            .run_until("lost connection", |mirror| {
+                mirror.disconnects > disconnects_before
+            })
             .await;
         mirror.start_again().await;
         let rows = mirror.converge().await;
@@ -60,9 +62,11 @@ async fn latest_state_is_written_after_server_hang() {
         .write(&[relearn("10.0.0.1", "02:00:00:00:00:11")])
         .await;
     mirror.server.pause().unwrap();
-    let lost = mirror.lost;
+    let disconnects_before = mirror.disconnects;
     mirror
-        .run_until("the probe to time out", |mirror| mirror.lost > lost)
+        .run_until("the probe to time out", |mirror| {
+            mirror.disconnects > disconnects_before
+        })
         .await;
     mirror.server.resume().unwrap();
     mirror
@@ -84,7 +88,7 @@ async fn stale_writes_do_not_undo_changes_after_reconnect() {
         .await;
     mirror.server.kill().unwrap();
     mirror
-        .run_until("lost connection", |mirror| mirror.lost > 0)
+        .run_until("lost connection", |mirror| mirror.disconnects > 0)
         .await;
     // Before the mirror runs again, the source's MAC changes and a follower's row is deleted.
     mirror.start_again().await;
@@ -104,6 +108,7 @@ async fn mirror_survives_schema_conversion() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1"]).await;
     mirror.converge().await;
+
     let schema = std::fs::read_to_string(DatabaseServer::SOUTHBOUND).unwrap();
     let mut schema: serde_json::Value = serde_json::from_str(&schema).unwrap();
     schema["version"] = "99.0.0".into();
@@ -121,8 +126,10 @@ async fn mirror_survives_schema_conversion() {
         .unwrap();
     assert!(output.status.success(), "{output:?}");
 
-    let lost = |mirror: &MirrorOnServer| mirror.lost > 0;
-    mirror.run_until("the monitor to be cancelled", lost).await;
+    let is_disconnected = |mirror: &MirrorOnServer| mirror.disconnects > 0;
+    mirror
+        .run_until("the monitor to be cancelled", is_disconnected)
+        .await;
     mirror.writer = southbound::writer(mirror.server.remote()).await.unwrap();
     mirror.learn(&["10.0.0.2"]).await;
     let rows = mirror.converge().await;
@@ -136,6 +143,7 @@ async fn follower_added_during_outage_is_populated_after_restart() {
     let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
     mirror.learn(&ips).await;
     mirror.converge().await;
+
     let followers = mirror.group.followers.clone();
     let deletions: Vec<Operation> = ips
         .iter()
@@ -147,8 +155,9 @@ async fn follower_added_during_outage_is_populated_after_restart() {
     mirror.write(&deletions).await;
     mirror.server.kill().unwrap();
     mirror
-        .run_until("lost connection", |mirror| mirror.lost > 0)
+        .run_until("lost connection", |mirror| mirror.disconnects > 0)
         .await;
+
     mirror.group.followers = followers;
     mirror.regroup();
     mirror.run_for(Duration::from_millis(200)).await;

@@ -10,7 +10,7 @@ use crate::faults::on_server::run_in_background;
 const FOLLOWERS: usize = 30;
 const LOCK: &str = "neighsteer_mirror_test";
 
-fn written(mirroring: &Mirroring) -> u64 {
+fn rows_written(mirroring: &Mirroring) -> u64 {
     mirroring.mirrors.status()[BRIDGE].counters.writes.total()
 }
 
@@ -29,8 +29,8 @@ async fn standby_agent_takes_over_when_lock_holder_exits() {
     stop.send(()).unwrap();
     let second = second.await.unwrap();
     assert_eq!(second.mirrors.lock_state(), Some(LockState::Waiting));
-    assert_eq!(written(&second), 0);
-    assert_eq!(written(&mirror.mirroring), 2 * FOLLOWERS as u64);
+    assert_eq!(rows_written(&second), 0);
+    assert_eq!(rows_written(&mirror.mirroring), 2 * FOLLOWERS as u64);
 
     // The first agent is killed while it has writes pending.
     mirror
@@ -65,6 +65,7 @@ async fn uncoordinated_agents_converge_on_same_rows() {
     stop.send(()).unwrap();
     second.await.unwrap();
     assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.1.9").len(), FOLLOWERS);
+
     // Once the rows are correct, neither agent writes again.
     let written = mirror.status().counters.writes.total();
     let (stop, second) = run_in_background(mirror.another_mirror(None).await);
@@ -73,5 +74,5 @@ async fn uncoordinated_agents_converge_on_same_rows() {
     stop.send(()).unwrap();
     let second = second.await.unwrap();
     assert_eq!(mirror.status().counters.writes.total(), written);
-    assert_eq!(self::written(&second), 0);
+    assert_eq!(rows_written(&second), 0);
 }

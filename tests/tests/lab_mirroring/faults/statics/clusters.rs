@@ -12,7 +12,7 @@ const NODES: u16 = 50;
 
 async fn start() -> StaticsOnServer<Cluster> {
     let (cluster, remotes) = cluster::<Statics>(DatabaseServer::NORTHBOUND);
-    StaticsOnServer::on(cluster, remotes, FOLLOWERS, NODES, settings()).await
+    StaticsOnServer::with_server(cluster, remotes, FOLLOWERS, NODES, settings()).await
 }
 
 #[tokio::test]
@@ -25,23 +25,23 @@ async fn lock_holder_finishes_writes_after_leader_is_killed() {
     let leader = agent.server.leader().unwrap();
     agent.server.members[leader].kill().unwrap();
     agent
-        .run_until("lost connection", |agent| agent.lost > 0)
+        .run_until("lost connection", |agent| agent.disconnects > 0)
         .await;
 
     // Whichever agent reaches the new leader first acquires the lock.
     agent
         .run_until("the lock reply", |agent| {
-            agent.status().synced && agent.lock() != LockState::Unknown
+            agent.status().synced && agent.lock_state() != LockState::Unknown
         })
         .await;
     stop.send(()).unwrap();
     let mut second = second.await.unwrap();
-    if agent.lock() == LockState::Waiting {
+    if agent.lock_state() == LockState::Waiting {
         std::mem::swap(&mut agent.statics, &mut second);
     }
 
     agent
-        .run_until("lock", |agent| agent.lock() == LockState::Held)
+        .run_until("lock", |agent| agent.lock_state() == LockState::Held)
         .await;
     agent.reconnect_to_leader().await;
     agent.set_mac(1, 1);
@@ -53,7 +53,7 @@ async fn lock_holder_finishes_writes_after_leader_is_killed() {
     agent.nodes.insert(node_ip(2), mac(2, 2));
     agent.plan();
     agent
-        .run_until("lock", |agent| agent.lock() == LockState::Held)
+        .run_until("lock", |agent| agent.lock_state() == LockState::Held)
         .await;
     let before = agent.status().counters.writes;
     agent.converge().await;
@@ -69,10 +69,12 @@ async fn leadership_transfer_does_not_lose_or_duplicate_rows() {
     for round in 1..=3 {
         let committed = agent.status().counters.transactions;
         agent.run_until_committed(committed + 1).await;
-        let lost = agent.lost;
+        let disconnects_before = agent.disconnects;
         agent.server.transfer().unwrap();
         agent
-            .run_until("lost connection", |agent| agent.lost > lost)
+            .run_until("lost connection", |agent| {
+                agent.disconnects > disconnects_before
+            })
             .await;
         agent.reconnect_to_leader().await;
         agent

@@ -11,7 +11,7 @@ async fn flaps_within_one_window_write_only_the_net_change() {
     const FOLLOWERS: usize = 20;
     let mut agent = StaticsOnServer::start_with(FOLLOWERS, 10, long_windows()).await;
     agent.plan();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     let committed = agent.history().static_row_transactions().len();
     let before = agent.status().counters;
 
@@ -19,7 +19,7 @@ async fn flaps_within_one_window_write_only_the_net_change() {
         agent.set_mac(1, 1 - flap % 2);
         agent.statics.rows.pump();
     }
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     assert_eq!(agent.history().static_row_transactions().len(), committed);
     assert_eq!(agent.status().counters.transactions, before.transactions);
     assert!(agent.status().counters.windows > before.windows);
@@ -28,7 +28,7 @@ async fn flaps_within_one_window_write_only_the_net_change() {
         agent.set_mac(1, 1 - flap % 2);
         agent.statics.rows.pump();
     }
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     let history = agent.history();
     let transactions = history.static_row_transactions();
     assert_eq!(transactions.len(), committed + 1);
@@ -46,7 +46,7 @@ async fn flaps_within_one_window_write_only_the_net_change() {
 async fn continuous_flapping_commits_at_most_once_per_window() {
     let mut agent = StaticsOnServer::start(20, 10).await;
     agent.plan();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     let committed = agent.history().static_row_transactions().len();
     let before = agent.status().counters;
     let mut version = 0;
@@ -56,7 +56,7 @@ async fn continuous_flapping_commits_at_most_once_per_window() {
         agent.set_mac(1, version);
         agent.run_for(std::time::Duration::from_millis(10)).await;
     }
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     let windows = agent.status().counters.windows - before.windows;
     let transactions = agent.status().counters.transactions - before.transactions;
     let in_history = agent.history().static_row_transactions().len() - committed;
@@ -87,12 +87,12 @@ async fn existing_correct_rows_are_never_rewritten() {
 
     let committed = agent.history().static_row_transactions().len();
     agent.plan();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     assert_eq!(agent.status().counters.transactions, 0);
     assert_eq!(agent.history().static_row_transactions().len(), committed);
 
     agent.set_mac(7, 1);
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     let history = agent.history();
     let transactions = history.static_row_transactions();
     assert_eq!(transactions.len(), committed + 1);
@@ -117,7 +117,7 @@ async fn existing_correct_rows_are_never_rewritten() {
     .await
     .unwrap();
     agent.plan();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     assert_eq!(
         agent.history().static_row_transactions().len(),
         committed + 2

@@ -33,7 +33,7 @@ async fn router_deleted_before_commit_is_skipped() {
     for gateway in [3, 7] {
         agent.report_router_loss(gateway);
     }
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     for gateway in [3, 7] {
         let port = Arc::clone(&agent.gateways[gateway].port);
         // Only OVN-Kubernetes' four masquerade rows were ever inserted.
@@ -60,7 +60,7 @@ async fn rows_are_removed_promptly_when_router_is_deleted() {
         "expected the agent to have inserted rows for this port"
     );
     assert!(agent.status().counters.urgent_transactions > 0);
-    agent.finish().await;
+    agent.converge_and_check_history().await;
 }
 
 #[tokio::test]
@@ -79,7 +79,7 @@ async fn recreated_router_is_populated_after_replanning() {
     agent.targets[2].port_row = Some(recreated.port_row);
     agent.gateways[2] = recreated;
     agent.plan();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ use neighsteer_tests::{
 use tempfile::TempDir;
 
 use self::history::{History, changes, history};
-use crate::faults::on_server::{self, Part, Subject};
+use crate::faults::on_server::{self, Component, Subject};
 
 pub const LOCK: &str = "neighsteer_static_test";
 /// Ports the agent does not manage: a gateway router port on another chassis and a hybrid overlay
@@ -105,7 +105,7 @@ impl StaticsOnServer {
     pub async fn start_with(followers: usize, nodes: u16, settings: Settings) -> Self {
         let server = DatabaseServer::start(DatabaseServer::NORTHBOUND).unwrap();
         let remotes = vec![server.remote()];
-        StaticsOnServer::on(server, remotes, followers, nodes, settings).await
+        StaticsOnServer::with_server(server, remotes, followers, nodes, settings).await
     }
 
     /// Returns all committed transactions.
@@ -114,14 +114,14 @@ impl StaticsOnServer {
     }
 
     /// Waits for convergence, then checks that no row was ever inserted for a missing port.
-    pub async fn finish(&mut self) {
+    pub async fn converge_and_check_history(&mut self) {
         self.converge().await;
         self.history().check_ports(&self.gateways);
     }
 }
 
 impl<S> StaticsOnServer<S> {
-    pub async fn on(
+    pub async fn with_server(
         server: S,
         remotes: Vec<Remote>,
         followers: usize,
@@ -224,9 +224,10 @@ impl<S> StaticsOnServer<S> {
 impl Statics {
     /// Returns the desired bindings for all nodes.
     fn wanted(&self) -> WantedBindings {
-        let bindings = self.nodes.iter();
         let bridge = BridgeBindings {
-            bindings: bindings
+            bindings: self
+                .nodes
+                .iter()
                 .map(|(ip, mac)| (*ip, Wanted::Binding(*mac)))
                 .collect(),
             own: BTreeSet::new(),
@@ -267,7 +268,7 @@ impl Statics {
         self.statics.rows.status()
     }
 
-    pub fn lock(&self) -> LockState {
+    pub fn lock_state(&self) -> LockState {
         self.statics.rows.lock_state()
     }
 
@@ -280,14 +281,14 @@ impl Statics {
     }
 }
 
-impl Part for StaticWriter {
+impl Component for StaticWriter {
     async fn step(&mut self) -> Option<Arc<SessionError>> {
         self.turn().await.unwrap()
     }
 }
 
 impl Subject for Statics {
-    type Part = StaticWriter;
+    type Component = StaticWriter;
     type Row = StaticRow;
     type Operation = RowOperation;
 
@@ -306,7 +307,7 @@ impl Subject for Statics {
         northbound::writer(remote).await.unwrap()
     }
 
-    fn part(&mut self) -> &mut StaticWriter {
+    fn component(&mut self) -> &mut StaticWriter {
         &mut self.statics
     }
 
@@ -333,6 +334,7 @@ impl Subject for Statics {
         for row in theirs {
             assert_eq!(self.foreign[&row.uuid], row);
         }
+
         let mut expected = BTreeSet::new();
         if self.mode == Mode::Write {
             for target in &self.targets {
@@ -344,6 +346,7 @@ impl Subject for Statics {
                 }
             }
         }
+
         let mut found = BTreeSet::new();
         for row in &ours {
             // Rows written by the test's client are preserved and take precedence over ours.

@@ -51,14 +51,14 @@ async fn conflicting_insert_affects_only_one_row() {
         counters.writes.inserted,
         (FOLLOWERS * usize::from(NODES)) as u64 - 1
     );
-    agent.finish().await;
+    agent.converge_and_check_history().await;
 }
 
 #[tokio::test]
 async fn row_taken_over_just_before_deletion_is_kept() {
     let mut agent = StaticsOnServer::start(2, 10).await;
     agent.plan();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     // Take the row over as OVN-Kubernetes does: in place, with the same MAC in lower case.
     let takeover = Operation::update(STATIC_MAC_BINDING)
         .filter(Clause::equal("ip", &*node_ip(10).to_string()))
@@ -119,7 +119,9 @@ async fn run_random_operations(
     let mut refused = 0;
     for _ in 0..operations {
         let operation = random_operation(&mut random, followers, nodes);
-        refused += usize::from(client.transact(&[operation]).await.is_err());
+        if client.transact(&[operation]).await.is_err() {
+            refused += 1;
+        }
     }
     refused
 }
@@ -150,7 +152,7 @@ async fn writer_converges_after_random_writes_and_mode_changes() {
     for mode in [Mode::Withdraw, Mode::Write] {
         agent.mode = mode;
         agent.plan();
-        agent.finish().await;
+        agent.converge_and_check_history().await;
     }
     println!("{:?}", agent.status().counters);
 }
@@ -173,7 +175,7 @@ async fn last_mode_wins_when_mode_changes_during_writes() {
         }
     }
 
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     agent.mode = Mode::Retain;
     agent.plan();
     // `Retain` corrects existing rows but never inserts new ones.
@@ -192,5 +194,5 @@ async fn last_mode_wins_when_mode_changes_during_writes() {
     assert_eq!(agent.status().counters.writes.inserted, inserted);
     agent.mode = Mode::Withdraw;
     agent.plan();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
 }

@@ -20,9 +20,11 @@ async fn only_missing_rows_are_written_after_server_crash() {
         // Also vary how far the next transaction has progressed.
         agent.run_for(Duration::from_millis(chunks)).await;
         agent.server.kill().unwrap();
-        let lost = agent.lost;
+        let disconnects_before = agent.disconnects;
         agent
-            .run_until("lost connection", |agent| agent.lost > lost)
+            .run_until("lost connection", |agent| {
+                agent.disconnects > disconnects_before
+            })
             .await;
         committed = agent.status().counters.transactions;
         agent.start_again().await;
@@ -38,7 +40,7 @@ async fn only_missing_rows_are_written_after_server_crash() {
     agent
         .run_until("connection", |agent| agent.status().synced)
         .await;
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     assert_eq!(
         agent.history().static_row_transactions().len(),
         committed,
@@ -53,7 +55,7 @@ async fn latest_state_is_written_after_server_hang() {
     agent.run_until_committed(CHUNKS / 4).await;
     agent.server.pause().unwrap();
     agent
-        .run_until("the probe to time out", |agent| agent.lost > 0)
+        .run_until("the probe to time out", |agent| agent.disconnects > 0)
         .await;
     // Change a node whose rows are written and a node whose rows are pending. Remove a third.
     agent.set_mac(2, 1);
@@ -61,7 +63,7 @@ async fn latest_state_is_written_after_server_hang() {
     agent.nodes.remove(&node_ip(4));
     agent.plan();
     agent.server.resume().unwrap();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
 }
 
 #[tokio::test]
@@ -73,7 +75,7 @@ async fn only_net_changes_are_written_after_outage() {
     let committed = agent.history().static_row_transactions().len();
     agent.server.kill().unwrap();
     agent
-        .run_until("lost connection", |agent| agent.lost > 0)
+        .run_until("lost connection", |agent| agent.disconnects > 0)
         .await;
 
     for node in 1..=10 {
@@ -91,7 +93,7 @@ async fn only_net_changes_are_written_after_outage() {
     agent
         .run_until("connection", |agent| agent.status().synced)
         .await;
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     let after = agent.status().counters.writes;
     let followers = FOLLOWERS as u64;
     assert_eq!(after.updated - before.updated, 2 * followers);
@@ -121,7 +123,7 @@ async fn follower_rejoining_during_server_hang_is_not_rewritten() {
         .run_for(Duration::from_millis(3 * agent.settings.gather_ms))
         .await;
     agent.server.resume().unwrap();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     let after = agent.status().counters;
     assert_eq!(after.errors.duplicate_index, before.errors.duplicate_index);
     assert_eq!(after.writes, before.writes);

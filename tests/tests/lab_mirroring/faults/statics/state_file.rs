@@ -8,9 +8,9 @@ async fn writer_works_without_state_directory() {
     let mut agent = StaticsOnServer::start(5, 20).await;
     std::fs::remove_dir_all(agent.state.path()).unwrap();
     agent.plan();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     agent.delete_router(0).await;
     agent.report_router_loss(0);
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     assert_eq!(agent.status().counters.writes.deleted_urgently, 20);
 }

@@ -14,7 +14,7 @@ async fn standby_agent_takes_over_without_rewriting_rows() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent
-        .run_until("lock", |agent| agent.lock() == LockState::Held)
+        .run_until("lock", |agent| agent.lock_state() == LockState::Held)
         .await;
     let state = tempfile::tempdir().unwrap();
     let (stop, second) = run_in_background(agent.another_writer(&state).await);
@@ -29,16 +29,16 @@ async fn standby_agent_takes_over_without_rewriting_rows() {
     agent.statics = second;
     agent.plan();
     agent
-        .run_until("lock", |agent| agent.lock() == LockState::Held)
+        .run_until("lock", |agent| agent.lock_state() == LockState::Held)
         .await;
     let committed = agent.history().static_row_transactions().len();
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     assert_eq!(agent.status().counters.writes.total(), 0);
     assert_eq!(agent.history().static_row_transactions().len(), committed);
 
     // The second agent writes later changes.
     agent.set_mac(2, 1);
-    agent.finish().await;
+    agent.converge_and_check_history().await;
     assert_eq!(agent.status().counters.writes.total(), FOLLOWERS as u64);
 }
 
@@ -57,7 +57,7 @@ async fn agent_stops_writing_while_lock_is_stolen() {
         .unwrap();
     agent
         .run_until("the lock to be stolen", |agent| {
-            agent.lock() == LockState::Stolen
+            agent.lock_state() == LockState::Stolen
         })
         .await;
     agent.set_mac(1, 1);
@@ -71,6 +71,6 @@ async fn agent_stops_writing_while_lock_is_stolen() {
 
     thief.kill().unwrap();
     thief.wait().unwrap();
-    agent.finish().await;
-    assert_eq!(agent.lock(), LockState::Held);
+    agent.converge_and_check_history().await;
+    assert_eq!(agent.lock_state(), LockState::Held);
 }
