@@ -30,8 +30,10 @@ pub fn run(test: &str) -> bool {
     // Check the count too, since a filter that matches no tests also exits successfully.
     let has_passed = output.status.success() && stdout.contains(" 1 passed");
     // Omit the child's summary line, or `cargo xtask test` would count the test twice.
-    let lines = stdout.lines();
-    for line in lines.filter(|line| !line.starts_with("test result: ")) {
+    for line in stdout
+        .lines()
+        .filter(|line| !line.starts_with("test result: "))
+    {
         println!("{line}");
     }
     assert!(has_passed, "{}", String::from_utf8_lossy(&output.stderr));

@@ -7,7 +7,6 @@ use std::{
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 
 use crate::apiserver::{ApiServer, Cluster};
 
@@ -17,10 +16,13 @@ pub struct Plugin {
     pub server: ApiServer,
     /// The plugin's working directory and `HOME`.
     pub folder: TempDir,
-    stop: Option<(
-        tokio::sync::oneshot::Sender<()>,
-        std::thread::JoinHandle<()>,
-    )>,
+    runtime_thread: Option<RuntimeThread>,
+}
+
+/// The thread that drives the API server. It exits when `stop` is dropped.
+struct RuntimeThread {
+    stop: tokio::sync::oneshot::Sender<()>,
+    thread: std::thread::JoinHandle<()>,
 }
 
 /// The exit code and output of the plugin.
@@ -48,8 +50,10 @@ pub fn binary() -> PathBuf {
 impl Plugin {
     /// Starts an API server for the cluster.
     pub fn new(cluster: Cluster) -> Self {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime: Runtime = runtime.enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
         let server = runtime.block_on(ApiServer::start()).unwrap();
         server.serve_cluster(cluster);
         let (stop, stop_rx) = tokio::sync::oneshot::channel();
@@ -57,7 +61,7 @@ impl Plugin {
         Self {
             server,
             folder: tempfile::tempdir().unwrap(),
-            stop: Some((stop, thread)),
+            runtime_thread: Some(RuntimeThread { stop, thread }),
         }
     }
 
@@ -80,7 +84,7 @@ impl Plugin {
 
 impl Drop for Plugin {
     fn drop(&mut self) {
-        if let Some((stop, thread)) = self.stop.take() {
+        if let Some(RuntimeThread { stop, thread }) = self.runtime_thread.take() {
             drop(stop);
             drop(thread.join());
         }

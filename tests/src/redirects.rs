@@ -19,6 +19,7 @@ use crate::{
     lab::{BRIDGE, Capture, Daemon, Lab, Namespace, Network, wait_until},
 };
 
+const DISCARD_PORT: u16 = 9;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for a datagram before sending another.
 const RESEND_INTERVAL: Duration = Duration::from_millis(500);
@@ -84,6 +85,7 @@ impl<'a> Failovers<'a> {
             .stdout
             .as_mut()
             .context("ovsdb-client has no output")?;
+        // The first byte of output shows that the server has replied.
         let lock_result = output.read_exact(&mut [0]);
         self.lock_holder.set(Some(holder));
         lock_result?;
@@ -141,7 +143,9 @@ impl<'a> Failovers<'a> {
         let number = self.datagrams.fetch_add(1, Ordering::Relaxed);
         let payload = format!("datagram {number:020}");
         let bind_address = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-        from.enter(|| UdpSocket::bind(bind_address)?.send_to(payload.as_bytes(), (to, 9)))??;
+        from.enter(|| {
+            UdpSocket::bind(bind_address)?.send_to(payload.as_bytes(), (to, DISCARD_PORT))
+        })??;
         Ok(wait_until(RESEND_INTERVAL, "the datagram", || {
             self.capture
                 .frames()

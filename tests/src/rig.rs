@@ -312,7 +312,8 @@ impl Rig {
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.lab.neighsteer(arguments).unwrap();
         let flags = self.lab.agent_flags();
-        let supported_flags = match arguments[0] {
+        let subcommand = arguments[0];
+        let supported_flags = match subcommand {
             "cleanup" => &["--ovs-db", "--ovn-nb", "--ovs-rundir", "--state-dir"][..],
             "agent" | "bundle" | "doctor" | "why" => &[
                 "--ovs-db",
@@ -329,7 +330,7 @@ impl Rig {
         {
             command.args(pair);
         }
-        if ["agent", "doctor", "cleanup"].contains(&arguments[0]) {
+        if ["agent", "doctor", "cleanup"].contains(&subcommand) {
             command.args(self.bpffs_flags());
         }
         command
@@ -343,7 +344,8 @@ impl Rig {
     /// Runs [`Rig::command`] and parses its output, panicking if it is not JSON.
     #[track_caller]
     pub fn json(&self, arguments: &[&str]) -> Value {
-        self.json_and_code(arguments).0
+        let (json, _code) = self.json_and_code(arguments);
+        json
     }
 
     /// Runs [`Rig::command`], and returns its JSON output and exit code.
@@ -504,21 +506,23 @@ pub fn gateway_reply() -> Vec<u8> {
 /// Returns whether `frame` is an ARP request or NS for `ip` sent by the node. The frame may be
 /// VLAN-tagged.
 pub fn is_request(frame: &[u8], ip: IpAddr) -> bool {
-    frame[6..12] == BRIDGE_MAC.0 && is_request_of_any_mac(frame, ip)
+    let source_mac = &frame[6..12];
+    source_mac == BRIDGE_MAC.0 && is_request_of_any_mac(frame, ip)
 }
 
 /// Like [`is_request`], but accepts any source MAC.
 pub fn is_request_of_any_mac(frame: &[u8], ip: IpAddr) -> bool {
-    let tag = if frame[12..14] == [0x81, 0] { 4 } else { 0 };
-    let (kind, body) = frame[12 + tag..].split_at(2);
+    let is_tagged = frame[12..14] == [0x81, 0];
+    let ethertype_offset = if is_tagged { 16 } else { 12 };
+    let (ethertype, body) = frame[ethertype_offset..].split_at(2);
     match ip {
         IpAddr::V4(ip) => {
             // Check the EtherType, the opcode (1 = request) and the target address.
-            kind == [8, 6] && body.get(7) == Some(&1) && body.get(24..28) == Some(&ip.octets())
+            ethertype == [8, 6] && body.get(7) == Some(&1) && body.get(24..28) == Some(&ip.octets())
         }
         IpAddr::V6(ip) => {
             // Check the EtherType, the ICMPv6 type (135 = NS) and the target address.
-            kind == [0x86, 0xdd]
+            ethertype == [0x86, 0xdd]
                 && body.get(40) == Some(&135)
                 && body.get(48..64) == Some(&ip.octets())
         }

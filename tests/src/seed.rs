@@ -7,12 +7,12 @@ use std::env;
 /// test.
 #[must_use]
 pub fn seed() -> u64 {
-    let seed = given().unwrap_or_else(|| fastrand::u64(..));
+    let seed = from_env().unwrap_or_else(|| fastrand::u64(..));
     println!("seed {seed}");
     seed
 }
 
 /// Reads the seed from the environment, if set.
-pub(crate) fn given() -> Option<u64> {
+pub(crate) fn from_env() -> Option<u64> {
     env::var("PROPTEST_RNG_SEED").ok()?.parse().ok()
 }

@@ -60,8 +60,8 @@ pub async fn synced(monitor: &mut Monitor) -> anyhow::Result<usize> {
 /// # Errors
 /// If the server does not answer.
 pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
-    let none = MonitorCondition::AnyOf(Vec::new());
-    let (client, mut monitor, driver) = Client::connect(options(remote, none));
+    let no_rows = MonitorCondition::AnyOf(Vec::new());
+    let (client, mut monitor, driver) = Client::connect(options(remote, no_rows));
     tokio::spawn(driver.run());
     synced(&mut monitor).await?;
     Ok(client)

@@ -19,7 +19,7 @@ use nix::sys::{
 
 use crate::{
     frames::Mac,
-    lab::{Lab, LabError, Namespace, PeerNode, Result, wait_until},
+    lab::{Family, Lab, LabError, Namespace, PeerNode, Result, wait_until},
     rig::TIMEOUT,
 };
 
@@ -174,7 +174,8 @@ impl Sockets {
 
     fn connect(&self) -> io::Result<(TcpStream, TcpStream)> {
         let client = TcpStream::connect_timeout(&self.listener.local_addr()?, CONNECT_TIMEOUT)?;
-        Ok((client, self.listener.accept()?.0))
+        let (server, _) = self.listener.accept()?;
+        Ok((client, server))
     }
 
     fn exchange(&mut self, kind: Kind) -> io::Result<()> {
@@ -182,7 +183,10 @@ impl Sockets {
         match kind {
             Kind::NewConnections => self.connect().map(drop),
             Kind::OpenConnection => {
-                let connection = self.connection.take().map_or_else(|| self.connect(), Ok)?;
+                let connection = match self.connection.take() {
+                    Some(connection) => connection,
+                    None => self.connect()?,
+                };
                 let (client, server) = self.connection.insert(connection);
                 client.write_all(b"x")?;
                 server.read(&mut buffer).map(drop)
@@ -192,7 +196,7 @@ impl Sockets {
                 let client = udp_socket_for(address)?;
                 client.set_read_timeout(Some(INTERVAL))?;
                 client.send_to(b"x", address)?;
-                let mut sender = self.server.recv_from(&mut buffer)?.1;
+                let (_, mut sender) = self.server.recv_from(&mut buffer)?;
                 // OVN may have buffered earlier packets.
                 self.server.set_nonblocking(true)?;
                 while let Ok((_, later)) = self.server.recv_from(&mut buffer) {
@@ -234,17 +238,18 @@ impl MovingHost {
     pub fn start(lab: &Lab, number: u8, client: &Namespace, kinds: &[Kind]) -> Result<Self> {
         let peer = lab.add_peer_node(number)?;
         let mut streams = Vec::new();
-        for length in [16, 64] {
+        for (family, prefix_len) in [(Family::Ipv4, 16), (Family::Ipv6, 64)] {
             for (index, kind) in (1..).zip(kinds) {
-                let address: IpAddr = match length {
-                    16 => Ipv4Addr::new(172, 18, number, index).into(),
-                    _ => {
+                let address: IpAddr = match family {
+                    Family::Ipv4 => Ipv4Addr::new(172, 18, number, index).into(),
+                    Family::Ipv6 => {
                         Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, number.into(), index.into()).into()
                     }
                 };
                 let flag = if address.is_ipv6() { "nodad" } else { "" };
-                peer.namespace()
-                    .ip(&format!("addr add {address}/{length} dev eth0 {flag}\n"))?;
+                peer.namespace().ip(&format!(
+                    "addr add {address}/{prefix_len} dev eth0 {flag}\n"
+                ))?;
                 streams.push((
                     address,
                     Stream::start(client, peer.namespace(), address, *kind)?,

@@ -36,7 +36,7 @@ impl StaticWriter {
         state_directory: &Path,
         settings: Settings,
     ) -> anyhow::Result<Self> {
-        let none = MonitorCondition::AnyOf(Vec::new());
+        let no_rows = MonitorCondition::AnyOf(Vec::new());
         // These are the agent's options, except for the timeouts.
         let options = Options {
             transact_timeout: Duration::from_secs(30),
@@ -47,7 +47,7 @@ impl StaticWriter {
                 longest: Duration::from_millis(500),
                 ..Backoff::default()
             },
-            ..northbound::options(remotes, none)
+            ..northbound::options(remotes, no_rows)
         };
         let (client, mut monitor, driver) = Client::connect(options);
         let driver = tokio::spawn(driver.run());
@@ -68,7 +68,7 @@ impl StaticWriter {
     /// If the client has shut down.
     pub async fn turn(&mut self) -> anyhow::Result<Option<Arc<SessionError>>> {
         let deadline = self.rows.next_deadline();
-        let mut lost = None;
+        let mut session_error = None;
         tokio::select! {
             biased;
             event = self.monitor.next() => match event.context("the client shut down")? {
@@ -79,14 +79,14 @@ impl StaticWriter {
                 }
                 Event::Disconnected { error } => {
                     self.rows.disconnected();
-                    lost = Some(error);
+                    session_error = Some(error);
                 }
             },
             done = self.rows.finished() => self.rows.settle(done),
             () = due(deadline) => {}
         }
         self.rows.pump();
-        Ok(lost)
+        Ok(session_error)
     }
 }
 

@@ -34,6 +34,7 @@ pub fn with_background_task<S: Send, T>(
             self.0.store(true, Ordering::Relaxed);
         }
     }
+
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let stream = scope.spawn(|| stream(&stop));
@@ -54,8 +55,8 @@ pub fn during_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> 
     let wait_for_frames = |frames: u64| {
         wait_until(TIMEOUT, "more frames to be sent", || {
             match sent.load(Ordering::Relaxed) {
-                now if now >= frames => Ok(now),
-                now => Err(format!("{now} frames")),
+                count if count >= frames => Ok(count),
+                count => Err(format!("{count} frames")),
             }
         })
         .unwrap()
@@ -71,11 +72,12 @@ pub fn during_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> 
             }
         })
     };
+
     let (stream_result, result) = with_background_task(stream, || {
         let before = wait_for_frames(MARGIN_FRAMES);
         let result = action();
-        let now = wait_for_frames(before + MARGIN_FRAMES);
-        wait_for_frames(now + MARGIN_FRAMES);
+        let count = wait_for_frames(before + MARGIN_FRAMES);
+        wait_for_frames(count + MARGIN_FRAMES);
         result
     });
     stream_result.unwrap();

@@ -77,7 +77,7 @@ impl Lab {
         ]);
         let binary = binary().ok();
         let bin_dirs = [
-            Some(self.programs.folder()),
+            Some(self.programs.bin_dir()),
             binary.as_deref().and_then(Path::parent).map(Path::to_owned),
         ];
         let mut path = std::env::var("PATH").unwrap_or_default();
@@ -131,9 +131,10 @@ impl Lab {
         let directory = self.state_directory();
         // `enter` uses a new thread, which matters if the caller's thread already has a runtime.
         self.node_netns().enter(|| {
-            let mut runtime = tokio::runtime::Builder::new_current_thread();
-            let runtime = runtime.enable_all().build();
-            let runtime = runtime.map_err(LabError::io("start", "a runtime"))?;
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .map_err(LabError::io("start", "a runtime"))?;
             Ok(runtime.block_on(control::request(&directory, control::Command::Status))?)
         })?
     }
@@ -260,23 +261,23 @@ impl AgentProcess {
     pub fn wait_for_log(&mut self, text: &str, deadline: Duration) -> Result<()> {
         let process = &mut self.process;
         let log = &self.log;
-        let read = || fs::read_to_string(log).unwrap_or_default();
+        let read_log = || fs::read_to_string(log).unwrap_or_default();
         wait_until(
             deadline,
             format_args!("`{text}` in the agent's log"),
             || {
                 // Check for an exit before reading, so that the last log lines are not missed.
                 let exit_status = process.try_wait().map_err(|error| error.to_string())?;
-                if read().contains(text) {
+                if read_log().contains(text) {
                     return Ok(Ok(()));
                 }
                 match exit_status {
                     Some(status) => Ok(Err(LabError::Command {
                         command: "neighsteer agent".to_owned(),
                         status,
-                        stderr: last_lines(&read()),
+                        stderr: last_lines(&read_log()),
                     })),
-                    None => Err(last_lines(&read())),
+                    None => Err(last_lines(&read_log())),
                 }
             },
         )?

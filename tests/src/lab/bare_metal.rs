@@ -40,13 +40,14 @@ impl Lab {
     /// If called twice, or if the kernel lacks bonding or VLAN support.
     pub fn make_bare_metal(&self, flows: FlowSet) -> Result<()> {
         let bond = self.uplink();
-        let switch = self.switch();
+        let switch = self.switch_netns();
         let [first, second] = MEMBERS;
         switch.create()?;
         switch.sysctl("net/ipv6/conf/default/disable_ipv6", "1")?;
         self.vsctl(["del-port", &bond])?;
         self.node
             .ip(&format!("link set {bond} netns {}\n", switch.name()))?;
+
         // The former uplink is now the switch's port to the external host.
         switch.ip(&format!(
             "link add switch up type bridge\n\
@@ -56,6 +57,7 @@ impl Lab {
             self.node.ip(&veth(card, card, &switch))?;
             switch.ip(&format!("link set {card} master switch up\n"))?;
         }
+
         self.node.ip(&format!(
             "link add {bond} type bond mode active-backup fail_over_mac active miimon 100\n\
              link set {first} down address {BRIDGE_MAC}\n\
@@ -73,20 +75,23 @@ impl Lab {
             self.node.sysctl(&format!("net/{key}"), value)?;
         }
         self.node.ip(&format!("link set {bond} up\n"))?;
+
         for vlan in HOST_VLANS {
-            let add = |parent: &str, host, mac: &str| {
+            let vlan_commands = |parent: &str, host, mac: &str| {
                 format!(
                     "link add link {parent} name vlan{vlan} {mac} up type vlan id {vlan}\n\
                      addr add {}/24 dev vlan{vlan}\n",
                     vlan_host(vlan, host)
                 )
             };
-            self.node.ip(&add(&bond, 1, ""))?;
+            self.node.ip(&vlan_commands(&bond, 1, ""))?;
             self.node
                 .sysctl(&format!("net/ipv4/conf/vlan{vlan}/arp_ignore"), "0")?;
             let peer = format!("address {}", Mac([2, 0, 0, 0, vlan, 2]));
-            self.external.ip(&add(EXTERNAL_INTERFACE, 2, &peer))?;
+            self.external
+                .ip(&vlan_commands(EXTERNAL_INTERFACE, 2, &peer))?;
         }
+
         self.vsctl(["add-port", BRIDGE, &bond])?;
         self.set_flows(flows)
     }
@@ -97,10 +102,11 @@ impl Lab {
     /// If there is no such member.
     pub fn plug_member(&self, member: &str, is_plugged: bool) -> Result<()> {
         let state = if is_plugged { "up" } else { "down" };
-        self.switch().ip(&format!("link set {member} {state}\n"))
+        self.switch_netns()
+            .ip(&format!("link set {member} {state}\n"))
     }
 
-    fn switch(&self) -> Namespace {
+    fn switch_netns(&self) -> Namespace {
         self.directory.namespace("switch")
     }
 }

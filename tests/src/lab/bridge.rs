@@ -25,11 +25,11 @@ impl Lab {
     /// # Errors
     /// If a port is missing, or Open vSwitch rejects the flows.
     pub fn set_flows(&self, set: FlowSet) -> Result<()> {
-        self.set_flows_and(set, "")
+        self.set_flows_with_extra(set, "")
     }
 
     /// Like [`Lab::set_flows`], but also installs `extra_flows`.
-    pub(super) fn set_flows_and(&self, set: FlowSet, extra_flows: &str) -> Result<()> {
+    pub(super) fn set_flows_with_extra(&self, set: FlowSet, extra_flows: &str) -> Result<()> {
         let ports = self.bridge_ports()?;
         let uses_no_flood = match set {
             FlowSet::Legacy => ports.release == Release::Master,
@@ -104,7 +104,7 @@ impl Lab {
 
     pub(super) fn bridge_ports(&self) -> Result<BridgePorts> {
         let ports = self.openflow_ports()?;
-        let number = |name: String| {
+        let port_number = |name: String| {
             ports
                 .get(&name)
                 .copied()
@@ -117,10 +117,10 @@ impl Lab {
             release: self.state.release,
             vlan: self.state.vlan,
             shuffle: self.state.shuffle,
-            uplink: number(bond_port.map_or_else(|| self.uplink(), str::to_owned))?,
+            uplink: port_number(bond_port.map_or_else(|| self.uplink(), str::to_owned))?,
             patches: self
                 .networks()
-                .map(|network| Ok((network, number(network.patch_port())?)))
+                .map(|network| Ok((network, port_number(network.patch_port())?)))
                 .collect::<Result<_>>()?,
         })
     }
@@ -215,17 +215,17 @@ impl Lab {
         command.arg("dump-ports-desc");
         let text = run(command.arg(self.management_remote(BRIDGE)))?;
         let names = self.openflow_ports()?;
-        let mut current = None;
+        let mut current_port = None;
         let mut found = Vec::new();
         for line in text.lines() {
             let line = line.trim();
             if let Some((number, _)) = line.split_once('(')
                 && let Ok(number) = number.parse::<u32>()
             {
-                current = Some(number);
+                current_port = Some(number);
             } else if line.starts_with("config:") && line.contains("NO_FLOOD") {
                 let patch = names.iter().find(|(name, number)| {
-                    Some(**number) == current
+                    Some(**number) == current_port
                         && name.starts_with("patch-")
                         && name.ends_with("-to-br-int")
                 });

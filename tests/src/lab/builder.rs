@@ -170,7 +170,7 @@ impl Builder {
         }
         let version = match self.version {
             Some(version) => version,
-            None => OvnVersion::of_environment()?,
+            None => OvnVersion::from_env()?,
         };
         let programs = version.programs()?;
 
@@ -190,7 +190,7 @@ impl Builder {
             // All labs share one seed, so that identically configured labs use the same order.
             shuffle: self
                 .shuffle
-                .then(|| crate::seed::given().unwrap_or_default()),
+                .then(|| crate::seed::from_env().unwrap_or_default()),
         })?;
 
         let mut lab = Lab {

@@ -54,12 +54,14 @@ pub(crate) fn output(command: &mut Command, input: &str) -> Result<Output> {
 
 /// Formats a command line for error messages, truncating it if necessary.
 fn command_line(command: &Command) -> String {
+    const MAX_CHARS: usize = 400;
+
     let mut text = command.get_program().to_string_lossy().into_owned();
     for argument in command.get_args() {
         text.push(' ');
         text.push_str(&argument.to_string_lossy());
     }
-    if let Some((cut, _)) = text.char_indices().nth(400) {
+    if let Some((cut, _)) = text.char_indices().nth(MAX_CHARS) {
         text.truncate(cut);
         text.push('…');
     }

@@ -74,7 +74,7 @@ impl Lab {
 
     /// Increments `nb_cfg` and waits for `column` in `NB_Global` to catch up. See ovn-nb(5).
     fn wait_for_configuration(&self, column: &str, what: &str) -> Result<()> {
-        let number = |rows: &[serde_json::Value], column: &str| {
+        let sequence_number = |rows: &[serde_json::Value], column: &str| {
             rows.first()
                 .and_then(|row| row[column].as_i64())
                 .unwrap_or_default()
@@ -87,14 +87,14 @@ impl Lab {
                 return Err(LabError::Other("NB_Global has no row".to_owned()));
             }
             let rows = northbound.select("NB_Global", json!([]), &["nb_cfg"])?;
-            Ok(number(&rows, "nb_cfg"))
+            Ok(sequence_number(&rows, "nb_cfg"))
         })?;
 
         wait_until(SYNC_TIMEOUT, what, || {
             let rows = self.with_database(Daemon::Northbound, |northbound| {
                 northbound.select("NB_Global", json!([]), &[column])
             });
-            let current = number(&rows.map_err(|error| error.to_string())?, column);
+            let current = sequence_number(&rows.map_err(|error| error.to_string())?, column);
             if current >= target {
                 return Ok(Ok(()));
             }
@@ -105,7 +105,10 @@ impl Lab {
     /// Helper for [`wait_until`] probes. Aborts the wait if a daemon has exited, and otherwise
     /// passes `not_yet` through.
     pub(super) fn check_daemons<E>(&self, not_yet: Result<(), E>) -> Result<Result<()>, E> {
-        let dead_daemon = self.daemons.iter().find(|(_, process)| process.has_ended());
+        let dead_daemon = self
+            .daemons
+            .iter()
+            .find(|(_, process)| process.has_exited());
         match dead_daemon {
             Some((daemon, _)) => Ok(Err(LabError::DaemonExited {
                 daemon: daemon.name(),
@@ -240,7 +243,7 @@ impl Lab {
     /// # Errors
     /// If the process does not exit.
     pub fn stop_daemon(&mut self, daemon: Daemon) -> Result<()> {
-        self.disconnect(daemon);
+        self.take_connection(daemon);
         match self.daemons.remove(&daemon) {
             Some(mut process) => process.terminate(daemon.name()),
             None => Ok(()),
@@ -252,7 +255,7 @@ impl Lab {
     /// # Errors
     /// If the process does not exit.
     pub fn kill_daemon(&mut self, daemon: Daemon) -> Result<()> {
-        self.disconnect(daemon);
+        self.take_connection(daemon);
         match self.daemons.remove(&daemon) {
             Some(mut process) => process.kill(daemon.name()),
             None => Ok(()),
@@ -287,7 +290,7 @@ impl Lab {
     }
 
     /// Removes and returns the pooled connection to a database server.
-    pub(super) fn disconnect(&self, daemon: Daemon) -> Option<Database> {
+    pub(super) fn take_connection(&self, daemon: Daemon) -> Option<Database> {
         let mut databases = self
             .databases
             .lock()

@@ -84,10 +84,10 @@ impl Daemon {
             "-vconsole:off".to_owned(),
         ];
         let control = format!("--unixctl={}", path(&format!("{}.ctl", self.name())));
-        if let Some((socket, database, _)) = self.serves() {
+        if let Some(database) = self.database() {
             arguments.push(control);
-            arguments.push(format!("--remote=punix:{}", path(socket)));
-            arguments.push(path(database));
+            arguments.push(format!("--remote=punix:{}", path(database.socket)));
+            arguments.push(path(database.file));
             return arguments;
         }
         match self {
@@ -104,13 +104,18 @@ impl Daemon {
     }
 
     /// Returns the socket, file and schema of a database server.
-    pub(crate) fn serves(self) -> Option<(&'static str, &'static str, Schema)> {
-        match self {
-            Self::OvsDatabase => Some(("db.sock", "ovs.db", Schema::OpenVswitch)),
-            Self::Northbound => Some(("nb.sock", "nb.db", Schema::Northbound)),
-            Self::Southbound => Some(("sb.sock", "sb.db", Schema::Southbound)),
-            Self::Vswitchd | Self::Northd | Self::Controller => None,
-        }
+    pub(crate) fn database(self) -> Option<DatabaseFiles> {
+        let (socket, file, schema) = match self {
+            Self::OvsDatabase => ("db.sock", "ovs.db", Schema::OpenVswitch),
+            Self::Northbound => ("nb.sock", "nb.db", Schema::Northbound),
+            Self::Southbound => ("sb.sock", "sb.db", Schema::Southbound),
+            Self::Vswitchd | Self::Northd | Self::Controller => return None,
+        };
+        Some(DatabaseFiles {
+            socket,
+            file,
+            schema,
+        })
     }
 
     /// Returns the socket for `ovs-appctl -t`.
@@ -123,11 +128,18 @@ impl Daemon {
 
     /// Returns the socket that accepts connections once the daemon is ready.
     fn ready_socket(self, directory: &Path, pid: u32) -> PathBuf {
-        match self.serves() {
-            Some((socket, ..)) => directory.join(socket),
+        match self.database() {
+            Some(database) => directory.join(database.socket),
             None => self.control_socket(directory, pid),
         }
     }
+}
+
+/// A database server's schema, and the names of its socket and file in the lab directory.
+pub(crate) struct DatabaseFiles {
+    pub(crate) socket: &'static str,
+    pub(crate) file: &'static str,
+    pub(crate) schema: Schema,
 }
 
 /// A lab process, either spawned by us or adopted from a detached lab.
@@ -190,7 +202,7 @@ impl Process {
     }
 
     /// Checks whether the process has exited, even if it is not reaped yet.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub(crate) fn has_exited(&self) -> bool {
         // State `Z` means the process has exited but has not been reaped.
         fs::read_to_string(format!("/proc/{}/stat", self.pid))
             .ok()
@@ -210,7 +222,7 @@ impl Process {
                     Ok(None) => Err("still running".to_owned()),
                     Err(error) => Err(error.to_string()),
                 },
-                None if Self::existing(process).has_ended() => Ok(None),
+                None if Self::existing(process).has_exited() => Ok(None),
                 None => Err("still running".to_owned()),
             },
         )
@@ -265,7 +277,8 @@ fn log_tail(directory: &Path, daemon: Daemon) -> String {
 /// Returns the last few lines of a log.
 pub(crate) fn last_lines(text: &str) -> String {
     let lines: Vec<_> = text.lines().collect();
-    lines.split_at(lines.len().saturating_sub(8)).1.join("\n")
+    let (_, tail) = lines.split_at(lines.len().saturating_sub(8));
+    tail.join("\n")
 }
 
 /// Kills all member processes of the lab in `directory` and waits for them to exit.

@@ -54,6 +54,7 @@ impl Database {
         parameters.extend(operations);
         let id = self.next_id.replace(self.next_id.get() + 1);
         self.write(&json!({"method": "transact", "params": parameters, "id": id}))?;
+
         let reply = loop {
             let message = self.read()?;
             if message["method"] == "echo" {
@@ -64,6 +65,7 @@ impl Database {
                 break message;
             }
         };
+
         let transaction_error = |error: &Value| LabError::Transaction {
             database: self.name,
             error: error.clone(),

@@ -83,7 +83,7 @@ pub enum LabError {
         error: serde_json::Value,
     },
     /// A reply or a program's output cannot be parsed.
-    #[error("cannot make sense of {what}: {text}")]
+    #[error("cannot parse {what}: {text}")]
     Unexpected {
         /// A description of what was being parsed.
         what: &'static str,
@@ -115,7 +115,7 @@ pub enum LabError {
     #[error("interrupted")]
     Interrupted,
     /// The run took longer than [`limit`] allows.
-    #[error("broken off: it took too long")]
+    #[error("aborted: time limit exceeded")]
     TooLong,
 }
 

@@ -48,18 +48,25 @@ impl BridgePorts {
         patches
     }
 
-    /// Returns the match for the gateway VLAN, and the actions that remove and add its tag. Each is
-    /// empty or ends with a comma.
-    fn vlan_parts(&self) -> [String; 3] {
-        let parts = |vlan| {
-            [
-                format!("dl_vlan={vlan},"),
-                "strip_vlan,".to_owned(),
-                format!("mod_vlan_vid:{vlan},"),
-            ]
-        };
-        self.vlan.map(parts).unwrap_or_default()
+    fn vlan_parts(&self) -> VlanParts {
+        match self.vlan {
+            Some(vlan) => VlanParts {
+                vlan_match: format!("dl_vlan={vlan},"),
+                strip: "strip_vlan,".to_owned(),
+                tag: format!("mod_vlan_vid:{vlan},"),
+            },
+            None => VlanParts::default(),
+        }
     }
+}
+
+/// The match for the gateway VLAN, and the actions that remove and add its tag. Each is empty or
+/// ends with a comma.
+#[derive(Default)]
+struct VlanParts {
+    vlan_match: String,
+    strip: String,
+    tag: String,
 }
 
 const COOKIE: &str = "cookie=0xdeff105";
@@ -71,21 +78,21 @@ const FAMILIES: [(&str, &str); 2] = [("ip", "nw_src"), ("ipv6", "ipv6_src")];
 pub(crate) fn render(set: FlowSet, ports: &BridgePorts) -> String {
     let mut flows = String::new();
     match set {
-        FlowSet::Legacy => fan_out(&mut flows, ports),
+        FlowSet::Legacy => add_fan_out_flows(&mut flows, ports),
         FlowSet::Base => {}
-        FlowSet::Steering => steering(&mut flows, ports),
+        FlowSet::Steering => add_steering_flows(&mut flows, ports),
     }
     // Add the base flows after the fan-out, as ovnkube does. The priority 10 flows overlap, and
     // Open vSwitch prefers whichever kind of match was installed first.
-    base(&mut flows, ports);
+    add_base_flows(&mut flows, ports);
     flows
 }
 
-fn steering(flows: &mut String, ports: &BridgePorts) {
+fn add_steering_flows(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
     let default = outputs(ports, |network| network.is_default());
-    let [vlan_match, ..] = ports.vlan_parts();
+    let VlanParts { vlan_match, .. } = ports.vlan_parts();
     for kind in [
         "arp",
         "icmp6,icmpv6_type=134",
@@ -100,14 +107,19 @@ fn steering(flows: &mut String, ports: &BridgePorts) {
     }
 }
 
-fn base(flows: &mut String, ports: &BridgePorts) {
+fn add_base_flows(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
-    let [vlan_match, strip, tag] = ports.vlan_parts();
+    let VlanParts {
+        vlan_match,
+        strip,
+        tag,
+    } = ports.vlan_parts();
     let mut add = |table: u8, priority: u16, rest: String| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
     };
 
+    // Traffic from the gateway routers, and its replies.
     for (network, port) in &ports.patches {
         add(0, 10, format!("in_port={port},dl_src={mac},actions=NORMAL"));
         add(0, 9, format!("in_port={port},actions=drop"));
@@ -138,6 +150,7 @@ fn base(flows: &mut String, ports: &BridgePorts) {
         }
     }
 
+    // Traffic from the host, its replies, and the conntrack lookup for inbound packets.
     for (family, _) in FAMILIES {
         add(
             0,
@@ -212,7 +225,7 @@ fn add_on_link_flows(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u3
 }
 
 /// Adds the flows that copy inbound ARP and NDP to every gateway router.
-fn fan_out(flows: &mut String, ports: &BridgePorts) {
+fn add_fan_out_flows(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
     let default: String = outputs(ports, |network| network.is_default());
@@ -231,7 +244,9 @@ fn fan_out(flows: &mut String, ports: &BridgePorts) {
     };
 
     let all = outputs(ports, |_| true);
-    let [vlan_match, strip, _] = ports.vlan_parts();
+    let VlanParts {
+        vlan_match, strip, ..
+    } = ports.vlan_parts();
     let to_host = match ports.release {
         Release::V1_1 => format!("{strip}NORMAL"),
         Release::V1_3 | Release::Master => "NORMAL".to_owned(),
@@ -245,6 +260,7 @@ fn fan_out(flows: &mut String, ports: &BridgePorts) {
 
     let is_master = ports.release == Release::Master;
     let no_flood = if is_master { udns.as_str() } else { "" };
+    // Flood router advertisements (134) and neighbour advertisements (136).
     for kind in [134, 136] {
         add(
             1,
@@ -256,6 +272,7 @@ fn fan_out(flows: &mut String, ports: &BridgePorts) {
     if !is_master {
         return;
     }
+
     for to_all in [
         "ff:ff:ff:ff:ff:ff,arp",
         "33:33:00:00:00:01,icmp6,icmpv6_type=136",

@@ -42,6 +42,7 @@ impl Lab {
             let (pid, _) = owner;
             return Err(LabError::Other(format!("process {pid} owns lab {id}")));
         }
+
         let programs = state.ovn.programs()?;
         state.owner = this_process();
         let daemons = Daemon::ALL
@@ -52,6 +53,7 @@ impl Lab {
                 Some((daemon, Process::existing(pid)))
             })
             .collect();
+
         let lab = Self {
             programs,
             node: directory.namespace("node"),

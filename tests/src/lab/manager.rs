@@ -157,6 +157,7 @@ impl Lab {
         let directory = self.directory().to_owned();
         let replace = self.replacer();
         let uplink = self.bridge_ports()?.uplink;
+        // Returns `false` if the manager is paused.
         let sync = move |extra_flows: &str| -> Result<bool> {
             let _lock = lock(&directory)?;
             match fs::read_to_string(directory.join(FLOWS)) {
@@ -171,7 +172,9 @@ impl Lab {
                 let service = format!(
                     "cookie=0x5e01,priority=110,in_port={uplink},tcp,tp_dst={port},actions=LOCAL\n"
                 );
-                replacements.fetch_add(sync(&service)?.into(), Ordering::Relaxed);
+                if sync(&service)? {
+                    replacements.fetch_add(1, Ordering::Relaxed);
+                }
                 let pause = interval.saturating_sub(start.elapsed()).max(MIN_PAUSE);
                 if stop_rx.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
                     break;
@@ -199,8 +202,9 @@ impl Lab {
 /// blocked until the file is dropped.
 fn lock(directory: &Path) -> Result<File> {
     let path = directory.join(LOCK);
-    let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
-    locked.map_err(LabError::io("lock", path.display()))
+    File::create(&path)
+        .and_then(|file| file.lock().map(|()| file))
+        .map_err(LabError::io("lock", path.display()))
 }
 
 /// A running flow manager. Dropping it stops its thread.
@@ -268,6 +272,8 @@ fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
     let mut add = |table: u8, priority: u16, rest: &str| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
     };
+
+    // Traffic from each gateway router.
     for (network, port) in &ports.patches {
         let from = format!("in_port={port}");
         add(
@@ -328,6 +334,8 @@ fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
     let Some((_, default)) = ports.patches.first() else {
         return;
     };
+
+    // Traffic from the host to the masquerade address and to services.
     add(
         0,
         500,
@@ -349,6 +357,8 @@ fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
              actions=ct(commit,zone=64001,nat(src=fd69::2),table=2)"
         ),
     );
+
+    // Inbound pod traffic, Geneve (port 6081), fragments and BFD (port 3784).
     add(
         0,
         300,
@@ -379,6 +389,8 @@ fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
         13,
         &format!("in_port={uplink},udp,tp_dst=3784,actions=output:{default},output:LOCAL"),
     );
+
+    // Tables 2 to 7 forward service and hairpin traffic after NAT.
     add(2, 200, "actions=drop");
     add(
         2,

@@ -46,7 +46,8 @@ pub(super) const SUBNETS: [Subnet; 2] = [
 
 /// Returns the IPv4 subnet, followed by the IPv6 subnet if `ipv6` is set.
 pub(super) fn subnets(ipv6: bool) -> impl Iterator<Item = &'static Subnet> {
-    SUBNETS.iter().take(1 + usize::from(ipv6))
+    let count = if ipv6 { 2 } else { 1 };
+    SUBNETS.iter().take(count)
 }
 
 impl Subnet {
@@ -80,6 +81,7 @@ impl Lab {
                 "addr replace {address}/112 dev {BRIDGE} nodad preferred_lft 0"
             );
         }
+
         let fixed = subnets(self.state.ipv6)
             .flat_map(|subnet| [subnet.next_hop, subnet.router])
             .map(|(ip, mac)| (ip.to_owned(), mac.to_owned()));

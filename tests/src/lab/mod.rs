@@ -120,7 +120,7 @@ impl Lab {
 
     /// Returns the socket of a database server.
     fn socket(&self, daemon: Daemon) -> PathBuf {
-        let socket = daemon.serves().map_or("", |(socket, ..)| socket);
+        let socket = daemon.database().map_or("", |database| database.socket);
         self.directory().join(socket)
     }
 

@@ -72,16 +72,16 @@ impl Lab {
     }
 
     fn create_database(&self, daemon: Daemon) -> Result<()> {
-        let Some((_, database, schema)) = daemon.serves() else {
+        let Some(database) = daemon.database() else {
             return Ok(());
         };
-        let database = self.directory().join(database);
-        let _ = std::fs::remove_file(&database);
+        let file = self.directory().join(database.file);
+        let _ = std::fs::remove_file(&file);
         run(self
             .tool("ovsdb-tool")
             .arg("create")
-            .arg(database)
-            .arg(self.programs.schema(schema)))?;
+            .arg(file)
+            .arg(self.programs.schema(database.schema)))?;
         Ok(())
     }
 
@@ -233,7 +233,7 @@ impl Lab {
     /// Creates a pod namespace with a single interface and binds it to the network's logical port.
     fn connect_pod(&self, network: Network) -> Result<()> {
         let node_interface = format!("pod{}", network.0);
-        self.plug(&node_interface, network, &network.pod_port())?;
+        self.create_pod_interface(&node_interface, network, &network.pod_port())?;
         let pod = self.pod_netns(network);
         let mut lines = format!(
             "link set eth0 address {} mtu 1400 up\n\
@@ -249,7 +249,12 @@ impl Lab {
         pod.disable_checksum_offload("eth0")
     }
 
-    fn plug(&self, node_interface: &str, network: Network, logical_port: &str) -> Result<()> {
+    fn create_pod_interface(
+        &self,
+        node_interface: &str,
+        network: Network,
+        logical_port: &str,
+    ) -> Result<()> {
         let pod = self.pod_netns(network);
         pod.create()?;
         self.node.ip(&veth(node_interface, "eth0", &pod))?;
@@ -362,14 +367,14 @@ impl Lab {
             let name = format!("crowd-{}", self.secondaries.len());
             self.add_localnet(&name, (ports - added).min(MAX_LOCALNET_PORTS), vlan)
         };
-        let names = add(0)?;
+        let localnet = add(0)?;
         for added in (MAX_LOCALNET_PORTS..ports).step_by(MAX_LOCALNET_PORTS.into()) {
             add(added)?;
         }
         // Sync again, because ovn-controller only installs flows for a patch port once it has a
         // port number.
         self.sync()?;
-        Ok(names)
+        Ok(localnet)
     }
 
     fn add_localnet(
@@ -378,23 +383,23 @@ impl Lab {
         ports: u16,
         vlan: Option<u16>,
     ) -> Result<SecondaryLocalnet> {
-        let names = SecondaryLocalnet {
+        let localnet = SecondaryLocalnet {
             name: name.to_owned(),
         };
         self.with_database(Daemon::Northbound, |northbound| {
-            northbound::add_secondary_localnet(northbound, &names, ports, vlan)
+            northbound::add_secondary_localnet(northbound, &localnet, ports, vlan)
         })?;
         // Count down from the highest ID to avoid clashing with pod namespaces on primary networks.
         let pod_id = Network(u16::MAX - u16::try_from(self.secondaries.len()).unwrap_or_default());
-        self.plug(
+        self.create_pod_interface(
             &format!("sec{}", self.secondaries.len()),
             pod_id,
-            &names.pod_port(),
+            &localnet.pod_port(),
         )?;
-        self.secondaries.push(names.clone());
+        self.secondaries.push(localnet.clone());
         self.sync()?;
-        self.wait_for_patch_ports(std::iter::once(names.patch_port()))?;
-        Ok(names)
+        self.wait_for_patch_ports(std::iter::once(localnet.patch_port()))?;
+        Ok(localnet)
     }
 
     /// Adds an address to the external host.
@@ -435,7 +440,7 @@ impl Lab {
         };
         // Take the connection out of the pool instead of holding the lock. Concurrent callers open
         // their own connection.
-        let connection = match self.disconnect(daemon) {
+        let connection = match self.take_connection(daemon) {
             Some(connection) => connection,
             None => Database::connect(&self.socket(daemon), name)?,
         };

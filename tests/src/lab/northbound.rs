@@ -63,7 +63,7 @@ pub(crate) fn add_policy(northbound: &Database) -> Result<()> {
         insert(
             "Copp",
             "policy",
-            json!({"name": POLICY, "meters": pairs(&meters)}),
+            json!({"name": POLICY, "meters": string_map(&meters)}),
         ),
     ];
     operations.extend(meters.map(|(_, name)| {
@@ -174,7 +174,7 @@ fn udn_external_ids(network: Network) -> Vec<(&'static str, String)> {
     ]
 }
 
-fn pairs(pairs: &[(&str, String)]) -> Value {
+fn string_map(pairs: &[(&str, String)]) -> Value {
     let pairs: Vec<_> = pairs
         .iter()
         .map(|(key, value)| json!([key, value]))
@@ -187,6 +187,8 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
     let mut rows = Vec::new();
     let mut nat = Vec::new();
     let mut routes = Vec::new();
+
+    // The pod subnet, SNAT address, default route and gateway for each IP family.
     let mut families = vec![(
         "10.100.0.0/16",
         network.snat_ipv4().to_string(),
@@ -216,8 +218,9 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
         for (family, subnet) in subnets(options.ipv6).enumerate() {
             let name = format!("masquerade{id}_{family}");
             let port = network.external_port();
+            let (next_hop, _mac) = subnet.next_hop;
             routes.push(named(&name));
-            let row = json!({"ip_prefix": subnet.prefix, "nexthop": subnet.next_hop.0, "output_port": port,
+            let row = json!({"ip_prefix": subnet.prefix, "nexthop": next_hop, "output_port": port,
                 "external_ids": map([("k8s.ovn.org/node-masquerade-subnet", String::new())])});
             rows.push(insert("Logical_Router_Static_Route", &name, row));
             rows.extend(
@@ -279,7 +282,7 @@ fn external_port(network: Network, options: &RouterOptions) -> Value {
         "name": network.external_port(),
         "mac": BRIDGE_MAC.to_string(),
         "networks": set(&networks),
-        "external_ids": pairs(&external_ids),
+        "external_ids": string_map(&external_ids),
     })
 }
 
@@ -298,7 +301,7 @@ fn router_options(network: Network, options: &RouterOptions) -> Value {
     } else {
         entries.push(("disable_garp_rarp", "true".to_owned()));
     }
-    pairs(&entries)
+    string_map(&entries)
 }
 
 fn router_external_ids(network: Network, options: &RouterOptions) -> Value {
@@ -315,7 +318,7 @@ fn router_external_ids(network: Network, options: &RouterOptions) -> Value {
         }
     }
     entries.push(("physical_ips", addresses.join(",")));
-    pairs(&entries)
+    string_map(&entries)
 }
 
 fn switches(network: Network, vlan: Option<u16>) -> Vec<Value> {
@@ -331,7 +334,7 @@ fn switches(network: Network, vlan: Option<u16>) -> Vec<Value> {
     }
     let port = |uuid_name: &str, row: Value| insert("Logical_Switch_Port", uuid_name, row);
     let switch = |name: String, ports: [Value; 2]| {
-        let external_ids = pairs(&udn_external_ids(network));
+        let external_ids = string_map(&udn_external_ids(network));
         json!({"op": "insert", "table": "Logical_Switch",
             "row": {"name": name, "ports": set(&ports), "external_ids": external_ids}})
     };
@@ -344,7 +347,7 @@ fn switches(network: Network, vlan: Option<u16>) -> Vec<Value> {
         port(
             &to_external,
             json!({"name": format!("etor-{}", network.gateway_router()), "type": "router",
-                "addresses": BRIDGE_MAC.to_string(), "options": pairs(&external_options)}),
+                "addresses": BRIDGE_MAC.to_string(), "options": string_map(&external_options)}),
         ),
         port(
             &to_join,

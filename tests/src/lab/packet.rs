@@ -95,10 +95,12 @@ impl Lab {
         let output = output(&mut command, "")?;
         let text = String::from_utf8_lossy(&output.stdout);
         match output.status.code() {
-            Some(0) => round_trip(&text).map(Some).ok_or(LabError::Unexpected {
-                what: "the output of ping",
-                text: text.into_owned(),
-            }),
+            Some(0) => parse_round_trip(&text)
+                .map(Some)
+                .ok_or(LabError::Unexpected {
+                    what: "the output of ping",
+                    text: text.into_owned(),
+                }),
             // Exit code 1 means there was no reply. Any other code means ping itself failed.
             Some(1) => Ok(None),
             _ => Err(LabError::Command {
@@ -112,7 +114,7 @@ impl Lab {
 
 /// Parses the round-trip time from a line like
 /// `64 bytes from 172.18.0.1: icmp_seq=1 ttl=63 time=12.3 ms`.
-fn round_trip(text: &str) -> Option<Duration> {
+fn parse_round_trip(text: &str) -> Option<Duration> {
     let (_, rest) = text.split_once("time=")?;
     let milliseconds: f64 = rest.split_whitespace().next()?.parse().ok()?;
     Some(Duration::from_secs_f64(milliseconds / 1e3))
@@ -173,7 +175,9 @@ impl Capture {
         };
         match ready_rx.recv() {
             Ok(result) => result.map(|()| capture),
-            Err(_) => Err(LabError::Other("a capture ended as it began".to_owned())),
+            Err(_) => Err(LabError::Other(
+                "the capture thread exited during startup".to_owned(),
+            )),
         }
     }
 

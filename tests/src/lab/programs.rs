@@ -84,8 +84,11 @@ impl OvnVersion {
     }
 
     /// Returns the version that the environment selects, or the default.
-    pub(crate) fn of_environment() -> Result<Self> {
-        std::env::var(VERSION_VARIABLE).map_or(Ok(Self::default()), |name| name.parse())
+    pub(crate) fn from_env() -> Result<Self> {
+        match std::env::var(VERSION_VARIABLE) {
+            Ok(name) => name.parse(),
+            Err(_) => Ok(Self::default()),
+        }
     }
 
     /// Parses a release name such as `26.03`.
@@ -169,17 +172,18 @@ impl Programs {
 
     /// Returns the path of the wrapper script for an Open vSwitch or OVN program.
     pub(crate) fn path(&self, program: &str) -> PathBuf {
-        self.folder().join(program)
+        self.bin_dir().join(program)
     }
 
     /// Returns the directory to prepend to `PATH`.
-    pub(crate) fn folder(&self) -> PathBuf {
+    pub(crate) fn bin_dir(&self) -> PathBuf {
         self.tree.join(WRAPPERS)
     }
 
     /// Returns the path to a schema file.
     pub(crate) fn schema(&self, schema: Schema) -> PathBuf {
-        self.tree.join(schema.installed().trim_start_matches('/'))
+        self.tree
+            .join(schema.install_path().trim_start_matches('/'))
     }
 }
 

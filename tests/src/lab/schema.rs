@@ -14,7 +14,7 @@ pub enum Schema {
 
 impl Schema {
     /// Returns the path at which Debian's packages install the schema.
-    pub(crate) fn installed(self) -> &'static str {
+    pub(crate) fn install_path(self) -> &'static str {
         match self {
             Self::OpenVswitch => "/usr/share/openvswitch/vswitch.ovsschema",
             Self::Northbound => "/usr/share/ovn/ovn-nb.ovsschema",

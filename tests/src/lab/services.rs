@@ -18,7 +18,7 @@ impl Lab {
         for address in addresses {
             flows += &self.service_flow(Network::DEFAULT, *address, self.state.vlan)?;
         }
-        self.set_flows_and(FlowSet::Legacy, &flows)
+        self.set_flows_with_extra(FlowSet::Legacy, &flows)
     }
 
     /// Renders the ARP bypass flow for a service address in `ovs-ofctl` syntax. The flow forwards
@@ -33,29 +33,30 @@ impl Lab {
         vlan: Option<u16>,
     ) -> Result<String> {
         let ports = self.bridge_ports()?;
-        let mut others: Vec<_> = ports
+        let mut other_ports: Vec<_> = ports
             .patches
             .iter()
             .filter(|(other, _)| *other != network)
             .map(|(_, port)| *port)
             .collect();
         for localnet in &self.secondaries {
-            others.push(self.ofport(&localnet.patch_port())?);
+            other_ports.push(self.ofport(&localnet.patch_port())?);
         }
-        let outputs = others
+        let outputs = other_ports
             .iter()
             .map(|port| format!("output:{port},"))
             .collect::<String>();
+
         let request = match address {
             IpAddr::V4(address) => format!("arp,arp_op=1,arp_tpa={address}"),
             IpAddr::V6(address) => format!("icmp6,icmp_type=135,icmp_code=0,nd_target={address}"),
         };
-        let (tag, strip) = match vlan {
+        let (vlan_match, strip) = match vlan {
             Some(vlan) => (format!("dl_vlan={vlan},"), "strip_vlan,"),
-            None => Default::default(),
+            None => (String::new(), ""),
         };
         Ok(format!(
-            "cookie=0x25223f00bbd09464,priority=110,in_port={},{tag}{request},\
+            "cookie=0x25223f00bbd09464,priority=110,in_port={},{vlan_match}{request},\
              actions={strip}{outputs}LOCAL\n",
             ports.uplink
         ))

@@ -67,16 +67,18 @@ impl Lab {
             for (table, column) in COLUMNS {
                 for row in northbound.select(table, json!([]), &["_uuid", column])? {
                     let text = to.substitute(&row[column].to_string());
-                    let value: Value = serde_json::from_str(&text).map_err(|_| {
-                        let what = "a northbound row";
-                        LabError::Unexpected { what, text }
-                    })?;
+                    let value: Value =
+                        serde_json::from_str(&text).map_err(|_| LabError::Unexpected {
+                            what: "a northbound row",
+                            text,
+                        })?;
                     updates.push(json!({"op": "update", "table": table,
                         "where": [["_uuid", "==", row["_uuid"]]], "row": {column: value}}));
                 }
             }
             northbound.transact(updates)
         })?;
+
         let Addresses { mac, ipv4, ipv6 } = to;
         self.remove_static_fdb_entry()?;
         let hwaddr = format!("other_config:hwaddr=\"{mac}\"");
@@ -92,6 +94,7 @@ impl Lab {
             uplink = self.uplink()
         ))?;
         self.masquerade_host(self.networks())?;
+
         let entry = ["fdb/add", BRIDGE, BRIDGE, "0", &mac.to_string()];
         self.appctl(Daemon::Vswitchd, &entry)?;
         self.manage_flows(&to.substitute(&render(FlowSet::Legacy, &self.bridge_ports()?)))?;

@@ -101,6 +101,7 @@ impl StaticBinding {
     /// Returns whether this is one of [`Lab::masquerade_bindings`].
     #[must_use]
     pub fn is_masquerade(&self) -> bool {
+        // Any UDN will do, since they all have the same rows.
         SUBNETS
             .iter()
             .flat_map(|subnet| subnet.rows(Network(1)))

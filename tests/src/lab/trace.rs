@@ -54,8 +54,10 @@ impl Trace {
             if let Some(name) = bridge_heading(text) {
                 bridges.retain(|(column, _)| *column < indent);
                 bridges.push((indent, name.to_owned()));
-                entered += usize::from(name != external);
-            } else if let Some(lookup) = lookup(text) {
+                if name != external {
+                    entered += 1;
+                }
+            } else if let Some(lookup) = parse_lookup(text) {
                 lookups += 1;
                 // Table numbers are right-aligned, so their indent can differ from the bridge
                 // heading's by one column.
@@ -75,8 +77,10 @@ impl Trace {
                 }
             } else if text.starts_with("controller(") {
                 // Skip the agent's packet-ins. Unlike OVN's, they specify a controller ID.
-                learned +=
-                    usize::from(!text.split(['(', ',']).any(|field| field.starts_with("id=")));
+                let is_for_agent = text.split(['(', ',']).any(|field| field.starts_with("id="));
+                if !is_for_agent {
+                    learned += 1;
+                }
             } else if let Some(actions) = text.strip_prefix("Datapath actions: ") {
                 datapath_actions = actions.to_owned();
             }
@@ -112,7 +116,7 @@ fn bridge_heading(text: &str) -> Option<&str> {
 }
 
 /// Parses a line such as `36. reg0=0x1,metadata=0x2, priority 100, cookie 0xab`, or `0. No match.`
-fn lookup(text: &str) -> Option<Lookup> {
+fn parse_lookup(text: &str) -> Option<Lookup> {
     let (table, rest) = text.split_once(". ")?;
     let table = table.parse().ok()?;
     let mut priority = None;

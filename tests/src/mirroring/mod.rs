@@ -45,7 +45,7 @@ pub struct Mirroring {
     /// Selects which of the source's neighbours are reported as in use by every follower.
     pub is_used: fn(IpAddr) -> bool,
     followers: Vec<Arc<str>>,
-    report_at: Instant,
+    next_report: Instant,
     monitor: Monitor,
     driver: JoinHandle<()>,
 }
@@ -104,7 +104,7 @@ impl Mirroring {
             mirrors: Mirrors::new(client, lock, clock, settings),
             is_used: |_| true,
             followers: Vec::new(),
-            report_at: Instant::now(),
+            next_report: Instant::now(),
             monitor,
             driver,
         };
@@ -136,7 +136,7 @@ impl Mirroring {
         }
         self.mirrors
             .set_shared_lookup(&[BRIDGE.into()].into(), &used);
-        self.report_at = Instant::now() + Duration::from_millis(100);
+        self.next_report = Instant::now() + Duration::from_millis(100);
     }
 
     /// Replaces the group's members.
@@ -160,8 +160,9 @@ impl Mirroring {
             event = self.monitor.next() => Wakeup::Event(event.context("the client has ended")?),
             done = self.mirrors.finished() => Wakeup::Done(done),
             () = due(deadline) => Wakeup::Due,
-            () = due(Some(self.report_at)) => Wakeup::Due,
+            () = due(Some(self.next_report)) => Wakeup::Due,
         };
+
         let turn = match wakeup {
             Wakeup::Event(Event::Changes(batch)) => {
                 self.mirrors.apply(&batch.changes, batch.conditions);
@@ -189,11 +190,12 @@ impl Mirroring {
             }
             Wakeup::Due => Turn::Other,
         };
+
         // Report new neighbours as used immediately, so that a fault injected by a test lands in
         // the middle of the resulting writes.
         let has_new_neighbour =
             matches!(&turn, Turn::Changes(batch) if batch.changes.iter().any(is_new_neighbour));
-        if has_new_neighbour || self.report_at <= Instant::now() {
+        if has_new_neighbour || self.next_report <= Instant::now() {
             self.report_used_pairs();
         }
         self.mirrors.pump();
@@ -203,8 +205,9 @@ impl Mirroring {
     /// Whether the mirror has nothing to write.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        let mirror = self.mirrors.of_bridge(BRIDGE);
-        mirror.is_some_and(|mirror| mirror.is_idle())
+        self.mirrors
+            .of_bridge(BRIDGE)
+            .is_some_and(|mirror| mirror.is_idle())
     }
 
     /// The mirror's state.

@@ -16,7 +16,7 @@ pub(super) struct Announced {
 
 impl Announced {
     /// Reads the sender of an ARP request, reply or announcement (RFC 826; RFC 5227, 1.1).
-    pub(super) fn by_arp(kind: Kind, body: &[u8]) -> Option<Self> {
+    pub(super) fn from_arp(kind: Kind, body: &[u8]) -> Option<Self> {
         if !matches!(
             kind,
             Kind::ArpRequest | Kind::ArpReply | Kind::ArpAnnouncement
@@ -33,7 +33,7 @@ impl Announced {
 
     /// Extracts the target of an NA. The MACs come from the Ethernet source and, if it is the first
     /// option, the target link-layer address option.
-    pub(super) fn by_advertisement(kind: Kind, message: &[u8], source: [u8; 6]) -> Option<Self> {
+    pub(super) fn from_advertisement(kind: Kind, message: &[u8], source: [u8; 6]) -> Option<Self> {
         if kind != Kind::NeighborAdvertisement {
             return None;
         }

@@ -3,6 +3,8 @@
 use etherparse::ArpPacketSlice;
 use neighsteer_common::{Kind, Notes};
 
+use super::link::is_multicast;
+
 const ARP_LEN: usize = 28;
 /// The hardware type, protocol type and address lengths for IPv4 over Ethernet.
 const ETHERNET_IPV4: [u8; 6] = [0, 1, 8, 0, 6, 4];
@@ -11,7 +13,7 @@ const REPLY: u16 = 2;
 
 /// Classifies an ARP body. Flows match any frame with the ARP EtherType, but Open vSwitch only
 /// parses the fields for IPv4 over Ethernet.
-pub(super) fn read(body: &[u8], source: [u8; 6]) -> (Kind, Notes) {
+pub(super) fn parse(body: &[u8], source: [u8; 6]) -> (Kind, Notes) {
     let mut notes = Notes::default();
     if body.len() < ARP_LEN {
         notes |= Notes::TRUNCATED;
@@ -33,7 +35,7 @@ pub(super) fn read(body: &[u8], source: [u8; 6]) -> (Kind, Notes) {
     if sender != source {
         notes |= Notes::SENDER_MAC_DIFFERS;
     }
-    if sender.first().is_some_and(|byte| byte & 1 == 1) || sender.iter().all(|byte| *byte == 0) {
+    if is_multicast(sender) || sender.iter().all(|byte| *byte == 0) {
         notes |= Notes::ODD_SENDER;
     }
 

@@ -11,21 +11,30 @@ use neighsteer_common::{Kind, Notes, wire::MAX_EXTENSION_HEADERS};
 use super::datapath::Datapath;
 
 const NOT_NDP: Kind = Kind::NotNeighbour;
+const HEADER_LEN: usize = 40;
+
+// Next-header values.
+const HOP_BY_HOP: u8 = 0;
+const ROUTING: u8 = 43;
+const FRAGMENT: u8 = 44;
+const AUTHENTICATION: u8 = 51;
+const ICMPV6: u8 = 58;
+const DESTINATION_OPTIONS: u8 = 60;
 
 /// Classifies a packet, and also returns its message if it is NDP.
-pub(super) fn read(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
-    if packet.len() < 40 {
+pub(super) fn parse(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
+    if packet.len() < HEADER_LEN {
         return (NOT_NDP, Notes::TRUNCATED, &[]);
     }
     // etherparse rejects other IP versions, but neither datapath checks that field.
-    let mut header_bytes = packet[..40].to_vec();
+    let mut header_bytes = packet[..HEADER_LEN].to_vec();
     header_bytes[0] = 0x60 | (header_bytes[0] & 0x0f);
     let Ok(header) = Ipv6HeaderSlice::from_slice(&header_bytes) else {
         return (NOT_NDP, Notes::TRUNCATED, &[]);
     };
 
     let declared_len = usize::from(header.payload_length());
-    let payload = &packet[40..];
+    let payload = &packet[HEADER_LEN..];
     let payload = match datapath {
         // The kernel ignores the payload length field.
         Datapath::Kernel => payload,
@@ -42,7 +51,7 @@ pub(super) fn read(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
         Ok(message) => {
             let extensions_len = payload.len() - message.len();
             let declared_len = declared_len.saturating_sub(extensions_len);
-            let (kind, notes) = ndp(message, declared_len, header.hop_limit());
+            let (kind, notes) = classify_icmp(message, declared_len, header.hop_limit());
             (kind, notes, message)
         }
         Err(WalkEnd::NoIcmp(notes)) => (NOT_NDP, notes, &[]),
@@ -81,25 +90,29 @@ fn walk<'a>(
     let mut next = first;
     let mut rest = payload;
     loop {
-        // 0: hop-by-hop, 43: routing, 44: fragment, 51: AH, 60: destination options; 58: ICMPv6.
-        let is_extension = matches!(next, 0 | 43 | 44 | 51 | 60);
+        let is_extension = matches!(
+            next,
+            HOP_BY_HOP | ROUTING | FRAGMENT | AUTHENTICATION | DESTINATION_OPTIONS
+        );
         if is_extension && *header_count == MAX_EXTENSION_HEADERS && datapath == Datapath::Kernel {
             return Err(WalkEnd::NoIcmp(Notes::TOO_MANY_EXTENSION_HEADERS));
         }
         *header_count += 1;
         let length = match next {
-            58 => return Ok(rest),
-            0 | 43 | 60 => match Ipv6RawExtHeaderSlice::from_slice(rest) {
-                Ok(header) => {
-                    next = header.next_header().0;
-                    header.slice().len()
+            ICMPV6 => return Ok(rest),
+            HOP_BY_HOP | ROUTING | DESTINATION_OPTIONS => {
+                match Ipv6RawExtHeaderSlice::from_slice(rest) {
+                    Ok(header) => {
+                        next = header.next_header().0;
+                        header.slice().len()
+                    }
+                    Err(_) => {
+                        next = next_header_of_truncated(rest)?;
+                        rest.len()
+                    }
                 }
-                Err(_) => {
-                    next = next_header_of_truncated(rest)?;
-                    rest.len()
-                }
-            },
-            51 => match (IpAuthHeaderSlice::from_slice(rest), rest.get(..8)) {
+            }
+            AUTHENTICATION => match (IpAuthHeaderSlice::from_slice(rest), rest.get(..8)) {
                 (Ok(header), _) => {
                     next = header.next_header().0;
                     header.slice().len()
@@ -115,7 +128,7 @@ fn walk<'a>(
                     rest.len()
                 }
             },
-            44 => {
+            FRAGMENT => {
                 next_header_of_truncated(rest)?;
                 // In an atomic fragment, the offset, reserved bits and "more fragments" flag are
                 // all zero.
@@ -171,7 +184,7 @@ fn next_header_of_truncated<'a>(rest: &[u8]) -> Result<u8, WalkEnd<'a>> {
 }
 
 /// Classifies an ICMPv6 message. `declared_len` is its length according to the IPv6 header.
-fn ndp(message: &[u8], declared_len: usize, hop_limit: u8) -> (Kind, Notes) {
+fn classify_icmp(message: &[u8], declared_len: usize, hop_limit: u8) -> (Kind, Notes) {
     // Flows do not match a message shorter than 8 bytes as ICMPv6.
     let Ok(icmp) = Icmpv6Slice::from_slice(message) else {
         return (NOT_NDP, Notes::TRUNCATED);

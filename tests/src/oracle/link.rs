@@ -22,15 +22,25 @@ pub(super) struct Link<'a> {
 const MAX_TAGS: usize = 2;
 const TPIDS: [u16; 2] = [0x8100, 0x88a8];
 
-pub(super) fn read(
+const ETHERNET_HEADER_LEN: usize = 14;
+const VLAN_TAG_LEN: usize = 4;
+const VLAN_ID_MASK: u16 = 0x0fff;
+const MIN_ETHERTYPE: u16 = 0x0600;
+
+/// Returns whether a MAC has the group bit set.
+pub(super) fn is_multicast(mac: &[u8]) -> bool {
+    mac.first().is_some_and(|byte| byte & 1 == 1)
+}
+
+pub(super) fn parse(
     frame: &[u8],
     outer_tag: Option<OuterTag>,
     datapath: Datapath,
 ) -> Result<Link<'_>, Notes> {
     let header = Ethernet2HeaderSlice::from_slice(frame).map_err(|_| Notes::TRUNCATED)?;
     let mut ethertype = header.ether_type().0;
-    let mut payload = frame.get(14..).unwrap_or_default();
-    let mut vlan_ids: Vec<u16> = outer_tag.iter().map(|tag| tag.tci & 0x0fff).collect();
+    let mut payload = frame.get(ETHERNET_HEADER_LEN..).unwrap_or_default();
+    let mut vlan_ids: Vec<u16> = outer_tag.iter().map(|tag| tag.tci & VLAN_ID_MASK).collect();
     let mut notes = Notes::default();
 
     while vlan_ids.len() < MAX_TAGS && TPIDS.contains(&ethertype) {
@@ -41,12 +51,12 @@ pub(super) fn read(
         };
         vlan_ids.push(tag.vlan_identifier().value());
         ethertype = tag.ether_type().0;
-        payload = payload.get(4..).unwrap_or_default();
+        payload = payload.get(VLAN_TAG_LEN..).unwrap_or_default();
     }
 
     // Parse LLC/SNAP (RFC 1042) by hand, since etherparse does not support it. The kernel ignores
     // the control byte.
-    if ethertype < 0x0600 {
+    if ethertype < MIN_ETHERTYPE {
         ethertype = match payload.split_first_chunk::<8>() {
             Some(([0xaa, 0xaa, control, 0, 0, 0, high, low], rest))
                 if *control == 3 || datapath == Datapath::Kernel =>
@@ -57,7 +67,7 @@ pub(super) fn read(
             _ => 0,
         };
         // A value below 0x0600 is a length, not an EtherType.
-        if ethertype < 0x0600 {
+        if ethertype < MIN_ETHERTYPE {
             ethertype = 0;
         }
     }

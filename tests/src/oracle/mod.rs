@@ -13,8 +13,11 @@ mod link;
 
 use neighsteer_common::{Decision, Kind, Notes, OuterTag, Policy, Verdict};
 
-use self::announced::Announced;
+use self::{announced::Announced, link::is_multicast};
 pub use datapath::Datapath;
+
+const ETHERTYPE_ARP: u16 = 0x0806;
+const ETHERTYPE_IPV6: u16 = 0x86dd;
 
 /// The fields that could be parsed from a frame.
 struct ParsedFrame {
@@ -43,7 +46,7 @@ impl ParsedFrame {
 /// Returns the verdict that the classifier is expected to produce.
 #[must_use]
 pub fn verdict(frame: &[u8], outer_tag: Option<OuterTag>, policy: Option<&Policy>) -> Verdict {
-    let mut parsed_frame = read(frame, outer_tag, Datapath::Kernel);
+    let mut parsed_frame = parse(frame, outer_tag, Datapath::Kernel);
     if let (Some(announced), Some(policy)) = (&parsed_frame.announced, policy)
         && announced.claims_node_address(parsed_frame.vlan_id, policy)
     {
@@ -64,30 +67,30 @@ pub fn decision(
     policy: &Policy,
     datapath: Datapath,
 ) -> Decision {
-    decide(&read(frame, outer_tag, datapath), policy)
+    decide(&parse(frame, outer_tag, datapath), policy)
 }
 
-fn read(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> ParsedFrame {
-    let link = match link::read(frame, outer_tag, datapath) {
+fn parse(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> ParsedFrame {
+    let link = match link::parse(frame, outer_tag, datapath) {
         Ok(link) => link,
         Err(notes) => return ParsedFrame::unreadable(notes),
     };
     let mut announced = None;
     let (kind, mut notes) = match link.ethertype {
-        0x0806 => {
-            let (kind, notes) = arp::read(link.payload, link.source);
-            announced = Announced::by_arp(kind, link.payload);
+        ETHERTYPE_ARP => {
+            let (kind, notes) = arp::parse(link.payload, link.source);
+            announced = Announced::from_arp(kind, link.payload);
             (kind, notes)
         }
-        0x86dd => {
-            let (kind, notes, message) = ipv6::read(link.payload, datapath);
-            announced = Announced::by_advertisement(kind, message, link.source);
+        ETHERTYPE_IPV6 => {
+            let (kind, notes, message) = ipv6::parse(link.payload, datapath);
+            announced = Announced::from_advertisement(kind, message, link.source);
             (kind, notes)
         }
         _ => (Kind::NotNeighbour, link.notes),
     };
-    let [first, ..] = link.source;
-    if kind != Kind::NotNeighbour && (first & 1 == 1 || link.source == [0; 6]) {
+
+    if kind != Kind::NotNeighbour && (is_multicast(&link.source) || link.source == [0; 6]) {
         notes |= Notes::ODD_SENDER;
     }
     ParsedFrame {
@@ -104,11 +107,7 @@ fn decide(parsed_frame: &ParsedFrame, policy: &Policy) -> Decision {
     if parsed_frame.kind == Kind::NotNeighbour {
         return Decision::Normal;
     }
-    if parsed_frame
-        .destination
-        .first()
-        .is_some_and(|byte| byte & 1 == 1)
-    {
+    if is_multicast(&parsed_frame.destination) {
         return Decision::Flood;
     }
     let matches_vlan = match policy.gateway_vlan {

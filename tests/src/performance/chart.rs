@@ -20,18 +20,27 @@ const HEADER: u32 = 66;
 const GROUP_WIDTH: i32 = 120;
 
 /// A light-theme colour and the CSS colour that replaces it in the dark theme.
-type ThemeColour = (RGBColor, &'static str);
+struct ThemeColour {
+    light: RGBColor,
+    dark: &'static str,
+}
 
-const BACKGROUND: ThemeColour = (RGBColor(0xff, 0xff, 0xff), "#0d1117");
-const TEXT: ThemeColour = (RGBColor(0x1f, 0x23, 0x28), "#e6edf3");
-const GRID: ThemeColour = (RGBColor(0xd1, 0xd9, 0xe0), "#30363d");
+impl ThemeColour {
+    const fn new(light: RGBColor, dark: &'static str) -> Self {
+        Self { light, dark }
+    }
+}
+
+const BACKGROUND: ThemeColour = ThemeColour::new(RGBColor(0xff, 0xff, 0xff), "#0d1117");
+const TEXT: ThemeColour = ThemeColour::new(RGBColor(0x1f, 0x23, 0x28), "#e6edf3");
+const GRID: ThemeColour = ThemeColour::new(RGBColor(0xd1, 0xd9, 0xe0), "#30363d");
 /// A colour-blind-safe palette for the series. Each series also has a distinct marker.
 const SERIES: [ThemeColour; 5] = [
-    (RGBColor(0xb9, 0x4a, 0x00), "#ff9a4d"),
-    (RGBColor(0x9a, 0x3f, 0x78), "#e79acb"),
-    (RGBColor(0x00, 0x68, 0xa8), "#5cb8f2"),
-    (RGBColor(0x00, 0x7a, 0x55), "#3fcf9c"),
-    (RGBColor(0x59, 0x63, 0x6e), "#9aa4af"),
+    ThemeColour::new(RGBColor(0xb9, 0x4a, 0x00), "#ff9a4d"),
+    ThemeColour::new(RGBColor(0x9a, 0x3f, 0x78), "#e79acb"),
+    ThemeColour::new(RGBColor(0x00, 0x68, 0xa8), "#5cb8f2"),
+    ThemeColour::new(RGBColor(0x00, 0x7a, 0x55), "#3fcf9c"),
+    ThemeColour::new(RGBColor(0x59, 0x63, 0x6e), "#9aa4af"),
 ];
 
 /// Returns a variant's colour and marker. The marker is a polygon centred on the origin.
@@ -46,11 +55,11 @@ fn style(name: &str) -> (RGBColor, Vec<(i32, i32)>) {
         _ if variant::BASELINES.contains(&name) => (4, &[(0, 6), (5, -4), (-5, -4)]),
         _ => (2, &[(-2, -4), (2, -4), (5, 0), (2, 4), (-2, 4), (-5, 0)]),
     };
-    (SERIES[index].0, marker.to_vec())
+    (SERIES[index].light, marker.to_vec())
 }
 
 fn font(size: u32) -> TextStyle<'static> {
-    ("sans-serif", size).into_font().color(&TEXT.0)
+    ("sans-serif", size).into_font().color(&TEXT.light)
 }
 
 /// Renders the tables as a single SVG with two charts per row. The background is opaque so that the
@@ -65,24 +74,26 @@ pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
     let mut svg = String::new();
     {
         let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
-        root.fill(&BACKGROUND.0)?;
+        root.fill(&BACKGROUND.light)?;
         for (table, area) in tables.iter().zip(root.split_evenly((rows, columns))) {
             let (top, plot) = area.split_vertically(HEADER);
-            header(&top, table)?;
+            draw_header(&top, table)?;
             if table.chart.is_bars {
-                bars(&plot, table)?;
+                draw_bars(&plot, table)?;
             } else {
-                lines(&plot, table)?;
+                draw_lines(&plot, table)?;
             }
         }
         root.present()?;
     }
+
     let mut dark_css = String::from("\n<style>@media(prefers-color-scheme:dark){");
-    for (RGBColor(r, g, b), to) in [BACKGROUND, TEXT, GRID].into_iter().chain(SERIES) {
+    for ThemeColour { light, dark } in [BACKGROUND, TEXT, GRID].into_iter().chain(SERIES) {
+        let RGBColor(r, g, b) = light;
         for property in ["fill", "stroke"] {
             write!(
                 dark_css,
-                "[{property}=\"#{r:02X}{g:02X}{b:02X}\"]{{{property}:{to}}}"
+                "[{property}=\"#{r:02X}{g:02X}{b:02X}\"]{{{property}:{dark}}}"
             )?;
         }
     }
@@ -94,7 +105,7 @@ pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
 }
 
 /// Draws the title with a two-column legend below it.
-fn header(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
+fn draw_header(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     area.draw_text(&table.title(), &font(17), (12, 10))?;
     let left = text_anchor::Pos::new(text_anchor::HPos::Left, text_anchor::VPos::Center);
     for (index, name) in (0..).zip(&table.variants) {
@@ -134,7 +145,7 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
 
 /// Draws a log-log line chart of the medians, with error bars for the ranges. A cross at the top
 /// marks an event that never happened.
-fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
+fn draw_lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let size = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
     let sizes: Vec<_> = table.columns.iter().map(|x| size(x)).collect();
     let ticks = log_ticks(
@@ -151,14 +162,15 @@ fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let mut chart = builder(area).build_cartesian_2d(x.with_key_points(sizes), y)?;
     chart
         .configure_mesh()
-        .bold_line_style(GRID.0)
+        .bold_line_style(GRID.light)
         .light_line_style(TRANSPARENT)
-        .axis_style(GRID.0)
+        .axis_style(GRID.light)
         .label_style(font(14))
         .x_desc(format!("{} (both axes logarithmic)", table.chart.x))
         .x_label_formatter(&|x| number(*x))
         .y_label_formatter(&|y| number(*y))
         .draw()?;
+
     for name in &table.variants {
         let (colour, marker) = style(name);
         let figures = table.columns.iter().filter_map(|x| table.get(name, x));
@@ -188,7 +200,7 @@ fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
 }
 
 /// Draws a zero-based bar chart of the medians, with one group of bars per column.
-fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
+fn draw_bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let medians = table.figures.iter().filter_map(|figure| figure.median);
     let max = medians.fold(0.0, f64::max);
     let groups = i32::try_from(table.columns.len())?;
@@ -210,22 +222,24 @@ fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         .disable_x_mesh()
         .y_labels(6)
         .max_light_lines(0)
-        .bold_line_style(GRID.0)
-        .axis_style(GRID.0)
+        .bold_line_style(GRID.light)
+        .axis_style(GRID.light)
         .label_style(font(14))
         .x_desc(table.chart.x)
         .x_label_formatter(&label)
         .y_label_formatter(&|y| number(*y))
         .draw()?;
+
     let width = GROUP_WIDTH * 4 / 5 / i32::try_from(table.variants.len())?;
     for (index, name) in (0..).zip(&table.variants) {
+        let (colour, _marker) = style(name);
         chart.draw_series((0..).zip(&table.columns).filter_map(|(group, x)| {
             let left = group * GROUP_WIDTH + GROUP_WIDTH / 10 + index * width;
             let corners = [
                 (left + 1, 0.0),
                 (left + width - 1, table.get(name, x)?.median?),
             ];
-            Some(Rectangle::new(corners, style(name).0.filled()))
+            Some(Rectangle::new(corners, colour.filled()))
         }))?;
     }
     Ok(())

@@ -112,15 +112,17 @@ fn report(
     }
     write_version(&mut text, run)?;
     write_summary(&mut text, run)?;
+
     let origin = match edition {
         Edition::Manual => ORIGIN,
         Edition::Complete => "",
     };
     write!(text, "## Method\n\n{origin}| | |\n| --- | --- |\n")?;
-    for (name, value) in run.facts() {
+    for (name, value) in run.metadata() {
         writeln!(text, "| {name} | {} |", escape(&value))?;
     }
     write!(text, "\n{LEGEND}\n\n{VARIANTS}")?;
+
     let (visible, hidden): (Vec<_>, Vec<_>) = run
         .scenarios()
         .partition(|scenario| scenario.charts.iter().any(|chart| edition.includes(chart)));
@@ -144,6 +146,7 @@ fn report(
             write_table(&mut text, table)?;
         }
     }
+
     if edition == Edition::Manual {
         write!(text, "\n{MORE}")?;
     }
@@ -171,19 +174,19 @@ fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {
     write!(
         text,
         "These figures were measured with {}.",
-        escape(&run.machine.code())
+        escape(&run.machine.revision())
     )?;
     let mut earlier = BTreeMap::<_, Vec<_>>::new();
     for (scenario, machine) in &run.earlier {
         earlier
-            .entry(machine.code())
+            .entry(machine.revision())
             .or_default()
             .push(scenario.as_str());
     }
-    for (code, scenarios) in earlier {
-        let code = escape(&code);
+    for (revision, scenarios) in earlier {
+        let revision = escape(&revision);
         let scenarios = escape(&scenarios.join(", "));
-        write!(text, " Scenarios kept from {code}: {scenarios}.")?;
+        write!(text, " Scenarios kept from {revision}: {scenarios}.")?;
     }
     writeln!(text, "\n")
 }
@@ -216,6 +219,7 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
             size.size()?
         ))
     });
+
     let rows: String = rows.collect();
     if rows.is_empty() {
         return Ok(());

@@ -35,7 +35,7 @@ impl Run {
             };
             let labels = [&mut figure.variant, &mut figure.unit].into_iter();
             for label in labels.chain(name).chain(&mut figure.note) {
-                if let Some(current) = variant::current(&figure.scenario, label) {
+                if let Some(current) = variant::renamed_label(&figure.scenario, label) {
                     current.clone_into(label);
                 }
             }
@@ -99,9 +99,9 @@ impl Run {
             ovn,
             ..
         } = machine;
-        let code = machine.code();
+        let revision = machine.revision();
         Some(format!(
-            "From an earlier run: {code}, {date}, {processors} × {processor}, OVN {ovn}."
+            "From an earlier run: {revision}, {date}, {processors} × {processor}, OVN {ovn}."
         ))
     }
 
@@ -147,7 +147,7 @@ impl Run {
     }
 
     /// Returns `(label, value)` pairs describing the machine and the run.
-    fn facts(&self) -> [(&'static str, String); 9] {
+    fn metadata(&self) -> [(&'static str, String); 9] {
         let machine = &self.machine;
         let minutes = number(f64::from(u32::try_from(self.seconds).unwrap_or(u32::MAX)) / 60.0);
         let kind = if self.quick { " with --quick" } else { "" };

@@ -64,7 +64,7 @@ pub struct Machine {
 
 impl Machine {
     /// Formats the version and commit that were measured.
-    pub(super) fn code(&self) -> String {
+    pub(super) fn revision(&self) -> String {
         match &self.version {
             Some(version) => format!("neighsteer {version} (commit {})", self.commit),
             None => format!("commit {}", self.commit),

@@ -20,25 +20,29 @@ pub(super) struct Table<'a> {
 
 /// Builds a scenario's tables, skipping empty ones.
 pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table<'a>> {
-    let tables = scenario.charts.iter().map(|chart| {
-        let figures: Vec<_> = run
-            .figures
-            .iter()
-            .filter(|figure| figure.scenario == chart.name)
-            .collect();
-        let mut variants = distinct(figures.iter().map(|figure| figure.variant.as_str()));
-        variants.sort_by_key(|name| variant::rank(chart.name, name));
-        let mut columns = distinct(figures.iter().map(|figure| &figure.x));
-        // The sort is stable, so named columns keep their original order.
-        columns.sort_by_key(|x| x.size());
-        Table {
-            chart,
-            figures,
-            variants,
-            columns,
-        }
-    });
-    tables.filter(|table| !table.figures.is_empty()).collect()
+    scenario
+        .charts
+        .iter()
+        .map(|chart| {
+            let figures: Vec<_> = run
+                .figures
+                .iter()
+                .filter(|figure| figure.scenario == chart.name)
+                .collect();
+            let mut variants = distinct(figures.iter().map(|figure| figure.variant.as_str()));
+            variants.sort_by_key(|name| variant::rank(chart.name, name));
+            let mut columns = distinct(figures.iter().map(|figure| &figure.x));
+            // The sort is stable, so named columns keep their original order.
+            columns.sort_by_key(|x| x.size());
+            Table {
+                chart,
+                figures,
+                variants,
+                columns,
+            }
+        })
+        .filter(|table| !table.figures.is_empty())
+        .collect()
 }
 
 fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
@@ -114,12 +118,13 @@ Compare ratios: absolute numbers depend on the machine.";
 /// Renders all tables as plain text for the terminal.
 pub(super) fn text(run: &Run) -> String {
     let mut text = String::new();
-    for (name, value) in run.facts() {
+    for (name, value) in run.metadata() {
         let _ = writeln!(text, "{name}: {value}");
     }
     for paragraph in run.warning().into_iter().chain([LEGEND]) {
         let _ = writeln!(text, "\n{paragraph}");
     }
+
     for scenario in run.scenarios() {
         let _ = writeln!(text, "\n== {}: {} ==", scenario.name, scenario.title);
         if let Some(origin) = run.origin(scenario) {

@@ -65,7 +65,7 @@ pub(super) fn rank(chart: &str, variant: &str) -> usize {
 }
 
 /// Maps a label from an older run to its current name, or returns `None` if it has not changed.
-pub(super) fn current(chart: &str, label: &str) -> Option<&'static str> {
+pub(super) fn renamed_label(chart: &str, label: &str) -> Option<&'static str> {
     Some(match label {
         "neighsteer" if !chart.starts_with("program-") => ALL,
         "mirror all" => ALL,

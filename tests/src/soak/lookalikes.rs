@@ -37,7 +37,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Lookalikes {
     routers: [PeerNode; 2],
     drained: PeerNode,
-    wire: OwnedFd,
+    socket: OwnedFd,
 }
 
 impl Lookalikes {
@@ -77,11 +77,11 @@ impl Lookalikes {
         for address in drained.addresses() {
             lab.import_node_route(address)?;
         }
-        let (wire, _) = outside.enter(|| packet_socket(EXTERNAL_INTERFACE))??;
+        let (socket, _) = outside.enter(|| packet_socket(EXTERNAL_INTERFACE))??;
         Ok(Self {
             routers,
             drained,
-            wire,
+            socket,
         })
     }
 
@@ -91,7 +91,7 @@ impl Lookalikes {
         let virtual_mac = macs[0];
         let mut buffer = [0; 2048];
         while is_running() {
-            let length = match recv(self.wire.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
+            let length = match recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
                 Err(Errno::EAGAIN | Errno::EINTR) => continue,
                 received => received?,
             };
@@ -105,14 +105,15 @@ impl Lookalikes {
                 continue;
             } else if destination.is_multicast() {
                 macs.reverse();
-                vec![(macs[0], macs[0])]
+                let [next_router, _] = macs;
+                vec![(next_router, next_router)]
             } else {
                 vec![(destination, destination)]
             };
             for (source, mac) in replies {
                 let reply = Arp::reply(mac, target, BRIDGE_MAC, sender).frame(BRIDGE_MAC);
                 let frame = EthernetFrame { source, ..reply }.to_bytes();
-                send(self.wire.as_raw_fd(), &frame, MsgFlags::empty())?;
+                send(self.socket.as_raw_fd(), &frame, MsgFlags::empty())?;
             }
         }
         Ok(())
@@ -131,7 +132,8 @@ impl Lookalikes {
             })
         };
 
-        let family = usize::from(round % 2 == 1);
+        // Index 0 is IPv4, and index 1 is IPv6.
+        let family = (round % 2) as usize;
         let firewall = addresses(1)[family];
         for address in [BALANCED.into(), PAIRED.into(), firewall] {
             reach(address)?;
@@ -172,6 +174,7 @@ fn parse_request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
     Some((Mac(link.destination()), sender, target))
 }
 
+/// Returns the IPv4 and IPv6 addresses of an external host.
 pub(super) fn addresses(host: u8) -> [IpAddr; 2] {
     let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host.into());
     [Ipv4Addr::new(172, 18, 7, host).into(), ipv6.into()]

@@ -68,12 +68,14 @@ pub fn run(
     time: Duration,
     alarm: impl Fn(&str),
 ) -> Result<Report> {
-    let builder = Lab::builder()
+    let udns = if steers { STEERED_UDNS } else { OBSERVED_UDNS };
+    let mut lab = Lab::builder()
         .release(ovnkube)
         .version(version)
-        .age_threshold(AGE_THRESHOLD);
-    let udns = if steers { STEERED_UDNS } else { OBSERVED_UDNS };
-    let mut lab = builder.udns(udns).pods(0..=udns).start()?;
+        .age_threshold(AGE_THRESHOLD)
+        .udns(udns)
+        .pods(0..=udns)
+        .start()?;
     lab.set_flows_with_service(&SERVICE)?;
     let lookalikes = Lookalikes::new(&lab)?;
     for host in (1..=HOSTS).flat_map(addresses) {
@@ -115,6 +117,8 @@ pub fn run(
             pings
         });
         let replies = scope.spawn(|| lookalikes.reply(|| has_traffic.load(Ordering::Relaxed)));
+
+        // Poll the commands and the alerts for as long as the traffic runs.
         while is_running() && !traffic.is_finished() {
             let mut alarms = Vec::new();
             for (name, command) in COMMANDS.iter().zip(&mut commands) {
@@ -142,6 +146,7 @@ pub fn run(
             report.rounds += 1;
             thread::sleep(ROUND);
         }
+
         replies
             .join()
             .ok()
@@ -166,13 +171,15 @@ fn keep_busy(
     let mut pings = 0;
     for event in (0_u32..).take_while(|_| is_running()) {
         let host = rng.u8(1..=HOSTS);
-        let targets = match rng.u8(..4) {
+        let [ipv4, ipv6] = match rng.u8(..4) {
             0 => [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()],
             _ => addresses(host),
         };
         let network = Network(rng.u16(..=udns));
-        let target = targets[usize::from(rng.bool())];
-        pings += usize::from(lab.ping(network, target, Duration::from_secs(2))?.is_some());
+        let target = if rng.bool() { ipv6 } else { ipv4 };
+        if lab.ping(network, target, Duration::from_secs(2))?.is_some() {
+            pings += 1;
+        }
 
         let mac = Mac([2, 0, 0, 0, 8, host]);
         let ip = Ipv4Addr::new(172, 18, 8, host);

@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 use std::path::Path;
+use std::thread;
 use std::time::Duration;
-use std::{mem, thread};
 
 use anyhow::{Result, ensure};
 use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
@@ -30,8 +30,8 @@ const STATUS_AGE: Duration = Duration::from_secs(1);
 impl Node {
     pub(super) fn agent_step(&mut self, step: AgentStep, has_peer: bool) -> Result<()> {
         self.check_agent()?;
-        let before = self.phase;
-        self.phase = before.after(step);
+        let before = self.agent_state;
+        self.agent_state = before.after(step);
         let steers = self.mode != Mode::Observe;
         match (before, step) {
             (Agent::Dead, AgentStep::Expire) => self.wait_for_expiry()?,
@@ -147,7 +147,8 @@ impl Node {
         }
         bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
         let has_fabric = self.wire.state().hosts.has_fabric();
-        let is_first_start = !mem::replace(&mut self.needs_cleanup, true);
+        let is_first_start = !self.needs_cleanup;
+        self.needs_cleanup = true;
         // Static bindings are only written once the MAC is confirmed. On a real node, tunnel
         // traffic confirms it immediately.
         let expects_rows = steers && has_peer && is_first_start && !has_fabric;

@@ -80,17 +80,18 @@ impl Campaign {
         let next = AtomicUsize::new(0);
         let failed = AtomicBool::new(false);
         let outcomes = Mutex::new(Vec::new());
-        let cases = by_size(cases);
+        let cases = sorted_by_size(cases);
         let modes: Vec<_> = iter::once(Mode::NoAgent)
             .chain(self.modes.iter().copied())
             .collect();
+
         let work = || {
             let mut nodes = Vec::new();
             while !failed.load(Ordering::Relaxed)
                 && let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed))
             {
                 self.ensure_labs(&mut nodes, &modes, case)?;
-                let case_outcomes = self.examine(&mut nodes, case);
+                let case_outcomes = self.run_case(&mut nodes, case);
                 for outcome in
                     case_outcomes.with_context(|| format!("{}: {}", case.name, case.history))?
                 {
@@ -122,7 +123,7 @@ impl Campaign {
         report: impl Fn(&Case, &Diagnoses) + Sync,
     ) -> Result<Diagnoses> {
         let next = AtomicUsize::new(0);
-        let cases = by_size(cases);
+        let cases = sorted_by_size(cases);
         let sums = in_parallel(0..self.jobs.min(cases.len()), |_| {
             let mut nodes = Vec::new();
             let mut sum = Diagnoses::default();
@@ -166,14 +167,17 @@ impl Campaign {
     }
 
     /// Plays a case on all nodes, and compares each with the first node, which has no agent.
-    fn examine(&self, nodes: &mut [Node], case: &Case) -> Result<Vec<Outcome>> {
+    fn run_case(&self, nodes: &mut [Node], case: &Case) -> Result<Vec<Outcome>> {
         let history = &case.history;
         let records = in_parallel(nodes.iter_mut(), |node| node.play(history))?;
         let (baseline, nodes) = nodes.split_first_mut().context("no lab")?;
         let (without, records) = records.split_first().context("no record")?;
         let mut outcomes = Vec::new();
         for ((node, with), mode) in nodes.iter_mut().zip(records).zip(&self.modes) {
-            let mut twins = Twins([&mut *baseline, node]);
+            let mut twins = Twins {
+                baseline: &mut *baseline,
+                under_test: node,
+            };
             let first = twins.compare(history, without, with)?;
             let (finding, unconfirmed_plays) = match twins.confirm(&first)? {
                 Reruns::Confirmed(difference, play) => {
@@ -239,7 +243,7 @@ impl Play {
 
     /// Returns this play's difference that matches `suspect`, if it also appears against all
     /// `baselines`.
-    fn reproduces(&self, suspect: &Difference, baselines: &[Record]) -> Option<Difference> {
+    fn find_reproduction(&self, suspect: &Difference, baselines: &[Record]) -> Option<Difference> {
         let against = |without| {
             judge(&self.history, without, &self.with)
                 .differences
@@ -263,12 +267,16 @@ enum Reruns {
     Unconfirmed(usize),
 }
 
-/// The baseline lab (no agent), followed by the lab under test.
-struct Twins<'a>([&'a mut Node; 2]);
+/// The baseline lab (no agent) and the lab under test.
+struct Twins<'a> {
+    baseline: &'a mut Node,
+    under_test: &'a mut Node,
+}
 
 impl Twins<'_> {
     fn play(&mut self, history: &History) -> Result<Play> {
-        let records = in_parallel(&mut self.0, |node| node.play(history))?;
+        let nodes = [&mut *self.baseline, &mut *self.under_test];
+        let records = in_parallel(nodes, |node| node.play(history))?;
         self.compare(history, &records[0], &records[1])
     }
 
@@ -276,8 +284,7 @@ impl Twins<'_> {
     fn compare(&mut self, history: &History, without: &Record, with: &Record) -> Result<Play> {
         let mut without = without.clone();
         if let Some(control) = judge(history, &without, with).control {
-            let [baseline, _] = &mut self.0;
-            let control_record = baseline.play(&control.history(history))?;
+            let control_record = self.baseline.play(&control.history(history))?;
             control.add_to(&mut without, history, &control_record);
         }
         Ok(Play::new(history, &without, with))
@@ -295,38 +302,42 @@ impl Twins<'_> {
             let Some(last) = suspects.iter().map(|suspect| suspect.step).max() else {
                 break;
             };
-            let play = self.play(&first.history.keeping(|index, _| index <= last))?;
+            let play = self.play(&first.history.filter_steps(|index, _| index <= last))?;
             baselines.push(play.without.clone());
             reruns.push(play);
+
             let reproductions = |suspect| {
                 reruns
                     .iter()
-                    .filter_map(|rerun| rerun.reproduces(suspect, &baselines))
+                    .filter_map(|rerun| rerun.find_reproduction(suspect, &baselines))
                     .count()
             };
             for suspect in &suspects {
                 if reproductions(suspect) >= CONFIRMATIONS
                     && let Some(play) = reruns.last()
-                    && let Some(difference) = play.reproduces(suspect, &baselines)
+                    && let Some(difference) = play.find_reproduction(suspect, &baselines)
                 {
                     return Ok(Reruns::Confirmed(difference, Box::new(play.clone())));
                 }
             }
             suspects.retain(|suspect| reproductions(suspect) + reruns_left >= CONFIRMATIONS);
         }
+
         let plays = iter::once(first).chain(&reruns).filter(|play| {
             first
                 .verdict
                 .differences
                 .iter()
-                .any(|suspect| play.reproduces(suspect, &baselines).is_some())
+                .any(|suspect| play.find_reproduction(suspect, &baselines).is_some())
         });
         Ok(Reruns::Unconfirmed(plays.count()))
     }
 
     fn shorten(&mut self, difference: Difference, play: Play, time: Duration) -> Result<Finding> {
         let start = Instant::now();
-        let history = play.history.keeping(|index, _| index <= difference.step);
+        let history = play
+            .history
+            .filter_steps(|index, _| index <= difference.step);
         let kind = difference.kind;
         let address = difference.address;
         let mut shortest = Ok((difference, play));
@@ -362,7 +373,7 @@ impl Twins<'_> {
 }
 
 /// Sorts cases by size, so that consecutive cases can share labs.
-fn by_size(cases: &[Case]) -> Vec<&Case> {
+fn sorted_by_size(cases: &[Case]) -> Vec<&Case> {
     let mut cases: Vec<_> = cases.iter().collect();
     cases.sort_by_key(|case| case.history.size());
     cases

@@ -10,14 +10,14 @@ use anyhow::{Result, ensure};
 use super::campaign::{Campaign, Case};
 use super::history::History;
 use super::node::Mode;
-use super::summary::{Summary, command};
+use super::summary::{Summary, replay_command};
 use crate::lab::{OvnVersion, Release};
 
 /// Selects the histories to play and the lab configuration.
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Seeds and ranges of seeds, such as 7 or 0..200
-    #[arg(long, value_delimiter = ',', value_parser = seeds, default_value = "0..20")]
+    #[arg(long, value_delimiter = ',', value_parser = parse_seeds, default_value = "0..20")]
     seeds: Vec<Range<u64>>,
     /// Play this history instead, and print what each step did. Repeatable
     #[arg(long, value_name = "HISTORY", conflicts_with = "seeds")]
@@ -54,12 +54,12 @@ pub struct Options {
     verbose: bool,
 }
 
-fn seeds(text: &str) -> Result<Range<u64>> {
+fn parse_seeds(text: &str) -> Result<Range<u64>> {
     let range = match text.split_once("..") {
         Some((start, end)) => start.parse()?..end.parse()?,
         None => text.parse().map(|seed: u64| seed..seed.saturating_add(1))?,
     };
-    ensure!(!range.is_empty(), "the range has no seed");
+    ensure!(!range.is_empty(), "the range is empty");
     Ok(range)
 }
 
@@ -75,6 +75,7 @@ impl Options {
             }
             return ExitCode::SUCCESS;
         }
+
         let start = Instant::now();
         let failed = if self.diagnoses {
             self.diagnose(cases)
@@ -87,7 +88,11 @@ impl Options {
         match failed {
             Ok(failed) => {
                 println!("{} s", start.elapsed().as_secs());
-                ExitCode::from(u8::from(failed))
+                if failed {
+                    ExitCode::FAILURE
+                } else {
+                    ExitCode::SUCCESS
+                }
             }
             Err(error) => {
                 eprintln!("neighsteer-lab: {error:#}");
@@ -120,6 +125,7 @@ impl Options {
             // A crowded bridge drops broadcasts, which would be a real fault that no step injected.
             case.history.crowd = false;
         }
+
         let mut failed = false;
         let setups = self
             .ovn
@@ -143,7 +149,7 @@ impl Options {
                 }
                 if !found.false_diagnoses.is_empty() {
                     let history = &case.history;
-                    let command = command(self.ovnkube);
+                    let command = replay_command(self.ovnkube);
                     println!(
                         "  {command} --diagnoses --ovn {version} --mirror {mode} \
                          --replay '{history}'"

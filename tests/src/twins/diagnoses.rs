@@ -10,7 +10,9 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::faults::{Fault, Faults};
-use super::history::{Address, AgentStep, History, Networks, Step, USUAL_THRESHOLD, USUAL_UDNS};
+use super::history::{
+    Address, AgentStep, DEFAULT_THRESHOLD, DEFAULT_UDNS, History, Networks, Step,
+};
 use super::node::Node;
 use crate::lab::Network;
 
@@ -29,6 +31,11 @@ const ALL_FAULTS: [Fault; 4] = [
     Fault::OldMac,
     Fault::UselessReplies,
 ];
+
+// Exit codes of `why`.
+const EXIT_OK: usize = 0;
+const EXIT_FAULT: usize = 1;
+const EXIT_UNKNOWN: usize = 2;
 
 /// Results of checking the agent's diagnoses.
 #[derive(Debug, Clone, Default)]
@@ -74,7 +81,7 @@ impl fmt::Display for Diagnoses {
 
 /// A loss of connectivity that `why` may have caused: pings succeeded before it ran and failed
 /// afterwards.
-struct Harm {
+struct SuspectedLoss {
     /// The step's index.
     index: usize,
     address: Address,
@@ -89,27 +96,27 @@ struct Harm {
 /// If the lab fails, or the agent fails to start or exits unexpectedly.
 pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
     // Skip address blocks, since `why` and incidents each cover a single address.
-    let history = &history.keeping(|_, step| !step.address().is_some_and(Address::is_block));
-    let (mut result, harms) = play(node, history, None)?;
-    for mut harm in harms {
+    let history = &history.filter_steps(|_, step| !step.address().is_some_and(Address::is_block));
+    let (mut result, suspects) = play(node, history, None)?;
+    for mut suspect in suspects {
         // Routers refresh their rows by broadcast, so they can learn a proxy's MAC even if `why`
         // never runs.
         for _ in 0..MAX_CONTROLS {
-            let (_, losses) = play(node, history, Some(&harm))?;
-            for loss in losses.iter().filter(|loss| loss.index == harm.index) {
-                harm.networks = &harm.networks - &loss.networks;
+            let (_, losses) = play(node, history, Some(&suspect))?;
+            for loss in losses.iter().filter(|loss| loss.index == suspect.index) {
+                suspect.networks = &suspect.networks - &loss.networks;
             }
-            if harm.networks.is_empty() {
+            if suspect.networks.is_empty() {
                 break;
             }
         }
-        if harm.networks.is_empty() {
+        if suspect.networks.is_empty() {
             result.losses_without_why += 1;
         } else {
-            let lost = harm.networks;
-            let address = harm.address;
+            let lost = suspect.networks;
+            let address = suspect.address;
             let text = format!("networks {lost:?} reached {address} before why, and no longer do");
-            result.false_diagnoses.push((harm.index, text));
+            result.false_diagnoses.push((suspect.index, text));
         }
     }
     Ok(result)
@@ -120,13 +127,13 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
 fn play(
     node: &mut Node,
     history: &History,
-    control: Option<&Harm>,
-) -> Result<(Diagnoses, Vec<Harm>)> {
+    control: Option<&SuspectedLoss>,
+) -> Result<(Diagnoses, Vec<SuspectedLoss>)> {
     node.reset(history)?;
     let mut play = Play {
         control,
-        harms: Vec::new(),
-        has_timers: history.threshold < USUAL_THRESHOLD,
+        suspects: Vec::new(),
+        has_timers: history.threshold < DEFAULT_THRESHOLD,
         drops_before: node.fan_out_drops()?,
         node,
         addresses: history.addresses().into_iter().collect(),
@@ -139,7 +146,7 @@ fn play(
     let end = [Step::Wait(FINAL_WAIT_SECONDS), Step::Agent(AgentStep::Stop)];
     for (index, step) in history.steps.iter().chain(&end).enumerate() {
         play.index = index;
-        play.faults.note(step);
+        play.faults.record(step);
         match step {
             Step::Ping(address, networks, _) => play.ping(*address, networks)?,
             Step::Churn(_) => {}
@@ -157,13 +164,13 @@ fn play(
         }
     }
     play.step(&Step::Churn(0))?;
-    Ok((play.result, play.harms))
+    Ok((play.result, play.suspects))
 }
 
 struct Play<'a> {
     node: &'a mut Node,
-    control: Option<&'a Harm>,
-    harms: Vec<Harm>,
+    control: Option<&'a SuspectedLoss>,
+    suspects: Vec<SuspectedLoss>,
     /// Whether routers refresh their rows during the history.
     has_timers: bool,
     addresses: Vec<Address>,
@@ -185,7 +192,7 @@ impl Play<'_> {
             .echoes
             .keys()
             .copied()
-            .filter(|network| seen.all_replied(*network).is_none())
+            .filter(|network| seen.time_to_all_replies(*network).is_none())
             .collect();
         let has_reply = lost.len() < seen.echoes.len();
 
@@ -206,7 +213,7 @@ impl Play<'_> {
         let mut addresses = self.addresses.iter();
         let has_two_replies = self.has_timers
             && addresses.any(|address| self.faults.has(*address, &[Fault::TwoOwners]));
-        Ok((self.node.udns() > USUAL_UDNS || has_two_replies)
+        Ok((self.node.udns() > DEFAULT_UDNS || has_two_replies)
             && self.node.fan_out_drops()? > self.drops_before)
     }
 
@@ -227,12 +234,12 @@ impl Play<'_> {
         let network = *lost.first().or(networks.last()).context("no network")?;
         let destination = self.node.numbering().destination(address).to_string();
         let start = Instant::now();
-        let (answer, code) = match self.control.filter(|harm| harm.index == self.index) {
-            Some(harm) => {
+        let (answer, code) = match self.control.filter(|suspect| suspect.index == self.index) {
+            Some(suspect) => {
                 // Sleep for as long as `why` took, so that OVN's timers advance equally in the
                 // control run.
-                thread::sleep(harm.time);
-                (Value::Null, 2)
+                thread::sleep(suspect.time);
+                (Value::Null, EXIT_UNKNOWN)
             }
             None => self
                 .node
@@ -241,7 +248,7 @@ impl Play<'_> {
         let time = start.elapsed();
         let lost_after = self.ping_until_reported(address, networks)?;
         if pings_first {
-            self.check_unharmed(address, &lost_after - &lost, time)?;
+            self.record_persistent_loss(address, &lost_after - &lost, time)?;
         }
 
         let is_lost = lost_after.contains(&network);
@@ -251,9 +258,10 @@ impl Play<'_> {
             .get_mut(code)
             .context("an exit code above 2")? += 1;
         let is_correct = match code {
-            0 => !is_lost,
-            1 => {
-                let is_repaired = reports_two_replies(&answer) && self.faults.owners(address) < 2;
+            EXIT_OK => !is_lost,
+            EXIT_FAULT => {
+                let is_repaired =
+                    reports_two_replies(&answer) && self.faults.owner_count(address) < 2;
                 let reports_real_fault =
                     self.faults.has(address, reported_faults(&answer)) && !is_repaired;
                 is_lost
@@ -265,7 +273,7 @@ impl Play<'_> {
         };
         if !is_correct {
             self.report_false(format!(
-                "why ends with {code} for network {network}, whose ping says otherwise: {answer}"
+                "why exited with {code} for network {network}, which contradicts the ping result: {answer}"
             ));
         }
         Ok(())
@@ -315,7 +323,7 @@ impl Play<'_> {
 
     /// Retries from the networks whose pings failed right after `why`, and records the loss if it
     /// persists.
-    fn check_unharmed(
+    fn record_persistent_loss(
         &mut self,
         address: Address,
         networks: Networks,
@@ -326,7 +334,7 @@ impl Play<'_> {
         }
         let networks = self.step(&Step::Ping(address, networks, 1))?;
         if !networks.is_empty() {
-            self.harms.push(Harm {
+            self.suspects.push(SuspectedLoss {
                 index: self.index,
                 address,
                 networks,
@@ -342,14 +350,14 @@ impl Play<'_> {
         let destination = self.node.numbering().destination(address).to_string();
         let name = Network(network.into()).name();
         let (answer, code) = self.node.json(&["why", &name, &destination, "--passive"])?;
-        if code == 0
+        if code == EXIT_OK
             && !self
                 .step(&Step::Ping(address, [network].into(), 1))?
                 .is_empty()
         {
             self.report_false(format!(
-                "why --passive ends with 0 for network {network}, \
-                 whose loss is an incident: {answer}"
+                "why --passive exited with 0 for network {network}, \
+                 despite an open incident: {answer}"
             ));
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use super::history::Address;
-use super::record::Seen;
+use super::record::Observation;
 use crate::frames::Mac;
 
 /// A known reason for the node to behave differently with the agent.
@@ -58,7 +58,7 @@ pub(super) struct Excuse {
 }
 
 impl Limit {
-    pub(super) fn lasting(self, outage: Duration) -> Excuse {
+    pub(super) fn excuse_for(self, outage: Duration) -> Excuse {
         Excuse {
             limit: self,
             outage,
@@ -67,14 +67,14 @@ impl Limit {
 }
 
 /// The ping results for one network and one step, from both labs.
-pub(super) struct Moment<'a> {
+pub(super) struct PingComparison<'a> {
     pub(super) address: Address,
     pub(super) network: u8,
-    pub(super) without: &'a Seen,
-    pub(super) with: &'a Seen,
+    pub(super) without: &'a Observation,
+    pub(super) with: &'a Observation,
 }
 
-impl Moment<'_> {
+impl PingComparison<'_> {
     /// The time from the step's start to `end`, on the lab with the agent.
     pub(super) fn until(&self, end: Duration) -> Duration {
         end.saturating_sub(self.with.at)

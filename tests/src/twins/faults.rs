@@ -8,7 +8,7 @@ use super::hosts::Hosts;
 
 /// How many times an address can fail over within one short history before it is considered to be
 /// flapping.
-const ORDINARY_MOVES: u8 = 2;
+const MAX_ORDINARY_MOVES: u8 = 2;
 
 /// What can be wrong with an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,15 +38,17 @@ pub(super) struct Faults {
 
 impl Faults {
     /// Records the faults that a step injects.
-    pub(super) fn note(&mut self, step: &Step) {
+    pub(super) fn record(&mut self, step: &Step) {
         if let Step::Send(address, _, Form::Announcement) = step
             && self.agent != Agent::Dead
         {
             self.silent.remove(address);
         }
+        // A move that is not announced in the very next step leaves the routers with an old MAC.
         let silent = std::mem::take(&mut self.silent).into_iter();
         self.injected
             .extend(silent.map(|address| (address, Fault::OldMac)));
+
         match *step {
             Step::Agent(step) => self.agent = self.agent.after(step),
             Step::Move(address, owner) => {
@@ -55,7 +57,7 @@ impl Faults {
                     *self.moves.entry(address).or_default() += 1;
                 }
                 let moves = *self.moves.entry(address).or_default();
-                if moves > ORDINARY_MOVES {
+                if moves > MAX_ORDINARY_MOVES {
                     self.inject(address, Fault::TwoOwners);
                 }
                 if address.is_peer() {
@@ -102,7 +104,7 @@ impl Faults {
     }
 
     /// Returns the number of hosts that currently own `address`.
-    pub(super) fn owners(&self, address: Address) -> usize {
+    pub(super) fn owner_count(&self, address: Address) -> usize {
         self.hosts.owners(address).len()
     }
 
@@ -158,14 +160,15 @@ impl History {
                 Step::Agent(_) => vec![step.clone(), Step::Agent(AgentStep::Start)],
                 Step::Move(address, owner) if !address.is_peer() => {
                     let first = address.first_owner().map(|host| host.0);
-                    let former = owners
+                    let former_owners = owners
                         .entry(address)
                         .or_insert_with(|| first.into_iter().collect::<Vec<_>>());
-                    if former.contains(&owner.host.0) || former.len() > usize::from(ORDINARY_MOVES)
+                    if former_owners.contains(&owner.host.0)
+                        || former_owners.len() > usize::from(MAX_ORDINARY_MOVES)
                     {
                         continue;
                     }
-                    former.push(owner.host.0);
+                    former_owners.push(owner.host.0);
                     let owner = if owner.mac == MacKind::VirtualMac {
                         Owner::switch(owner.host)
                     } else {
@@ -203,7 +206,7 @@ mod tests {
     fn injected_faults(history: &History) -> BTreeSet<(Address, Fault)> {
         let mut faults = Faults::default();
         for step in &history.steps {
-            faults.note(step);
+            faults.record(step);
         }
         faults.injected
     }

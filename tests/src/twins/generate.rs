@@ -5,8 +5,8 @@ use clap::ValueEnum as _;
 use fastrand::Rng;
 
 use super::history::{
-    Address, Agent, AgentStep, BUFFERED, Form, HOSTS, History, Host, MAX_CONNECTIONS, MAX_UDNS,
-    MacKind, Networks, Owner, Reply, SOURCE, Step, USUAL_THRESHOLD, USUAL_UDNS,
+    Address, Agent, AgentStep, DEFAULT_THRESHOLD, DEFAULT_UDNS, Form, HOSTS, History, Host,
+    MAX_BUFFERED, MAX_CONNECTIONS, MAX_UDNS, MacKind, Networks, Owner, Reply, SOURCE, Step,
 };
 use super::hosts::Hosts;
 
@@ -50,7 +50,7 @@ pub fn generate(seed: u64) -> History {
     let has_block = kind == 4;
     let crowd = kind == 5;
     let fabric = rng.u8(..12) == 0;
-    let udns = if is_large { MAX_UDNS } else { USUAL_UDNS };
+    let udns = if is_large { MAX_UDNS } else { DEFAULT_UDNS };
     let mut generator = Generator {
         rng,
         hosts: Hosts::default(),
@@ -60,13 +60,13 @@ pub fn generate(seed: u64) -> History {
         udns,
     };
     let mut addresses: Vec<_> = (0..generator.rng.u8(1..=2))
-        .map(|_| generator.address())
+        .map(|_| generator.random_address())
         .collect();
     if fabric && generator.chance(60) {
         addresses[0] = generator.one_of(&[Address::Peer4, Address::Peer6]);
     }
     if generator.chance(70) {
-        generator.start();
+        generator.ensure_agent_running();
     }
 
     let is_slow = timers || is_large || has_block || crowd;
@@ -77,11 +77,11 @@ pub fn generate(seed: u64) -> History {
             generator.pass_time(address);
         }
         if generator.chance(40) {
-            generator.start();
+            generator.ensure_agent_running();
         }
     }
 
-    generator.start();
+    generator.ensure_agent_running();
     if crowd {
         generator.resolve_node();
     }
@@ -104,7 +104,7 @@ pub fn generate(seed: u64) -> History {
         threshold: if timers {
             SHORT_THRESHOLD.into()
         } else {
-            USUAL_THRESHOLD
+            DEFAULT_THRESHOLD
         },
         udns,
         fabric,
@@ -140,7 +140,7 @@ impl Generator {
         choices[self.rng.u32(..choices.len() as u32) as usize]
     }
 
-    fn address(&mut self) -> Address {
+    fn random_address(&mut self) -> Address {
         let choices = match self.rng.u8(..10) {
             0 => [Address::Peer4, Address::Peer6].as_slice(),
             1 | 2 => &[Address::Gateway4, Address::Gateway6],
@@ -149,10 +149,11 @@ impl Generator {
         self.one_of(choices)
     }
 
-    fn networks(&mut self) -> Networks {
+    fn random_networks(&mut self) -> Networks {
         if self.chance(50) {
             return [self.rng.u8(..=self.udns)].into();
         }
+        // Draw a non-empty bitmask with one bit per network.
         let bits = self.rng.u32(1..2 << self.udns);
         (0..=self.udns)
             .filter(|network| bits >> network & 1 == 1)
@@ -200,16 +201,16 @@ impl Generator {
     }
 
     fn ping(&mut self, address: Address) {
-        let networks = if self.udns > USUAL_UDNS && self.chance(50) {
+        let networks = if self.udns > DEFAULT_UDNS && self.chance(50) {
             (1..=self.one_of(&[6, 7, 12, MAX_UDNS])).collect()
         } else {
-            self.networks()
+            self.random_networks()
         };
         self.ping_from(address, networks);
     }
 
     fn ping_from(&mut self, address: Address, networks: Networks) {
-        let max_each = (1..=BUFFERED)
+        let max_each = (1..=MAX_BUFFERED)
             .rfind(|each| usize::from(*each) * networks.len() <= MAX_SIMULTANEOUS)
             .unwrap_or(1);
         let each = self.one_of(&[1, 1, max_each.min(2), max_each]);
@@ -219,7 +220,7 @@ impl Generator {
     /// Moves a block of several hundred in-use addresses to another host.
     fn move_block(&mut self) {
         let block = self.one_of(&[Address::Block4, Address::Block6]);
-        let mut networks = self.networks();
+        let mut networks = self.random_networks();
         if self.chance(50) {
             networks.insert(0);
         }
@@ -296,7 +297,7 @@ impl Generator {
         }
     }
 
-    fn start(&mut self) {
+    fn ensure_agent_running(&mut self) {
         match self.agent {
             Agent::Running => {}
             Agent::Paused => self.push(Step::Agent(AgentStep::Resume)),
@@ -484,7 +485,7 @@ impl Generator {
         // Expire the rows of all networks, except those that keep sending.
         let mut networks: Networks = (0..=self.udns).collect();
         if self.chance(70) {
-            let active = self.networks();
+            let active = self.random_networks();
             networks.retain(|network| !active.contains(network));
             // A follower's row only outlives the source's if the agent sees traffic using it.
             if networks.contains(&SOURCE) {
@@ -529,7 +530,7 @@ impl Generator {
     }
 
     fn pass_time(&mut self, address: Address) {
-        let networks = self.networks();
+        let networks = self.random_networks();
         // A row that was in use lasts for two thresholds, and for three if OVN probes it.
         let thresholds = self.one_of(&[1, 1, 2, 3]);
         let seconds = thresholds * SHORT_THRESHOLD + 2;

@@ -7,11 +7,11 @@ use std::ops::Range;
 use clap::ValueEnum;
 
 /// Default number of UDNs. Low enough for OVN's meter to pass several fanned-out frames per second.
-pub(super) const USUAL_UDNS: u8 = 3;
+pub(super) const DEFAULT_UDNS: u8 = 3;
 /// Maximum number of UDNs. At this size the meter still passes one fanned-out frame.
 pub(super) const MAX_UDNS: u8 = 20;
 /// Number of packets that OVN buffers per unresolved neighbour.
-pub(super) const BUFFERED: u8 = 4;
+pub(super) const MAX_BUFFERED: u8 = 4;
 /// Maximum number of connections from a pod to one address, modelling a database connection pool.
 pub(super) const MAX_CONNECTIONS: u8 = 20;
 /// Number of addresses in a block.
@@ -22,7 +22,7 @@ const BLOCK_STRIDE: usize = 17;
 pub(super) const HOSTS: u8 = 4;
 /// ovnkube's `mac_binding_age_threshold`. OVN first probes after 3/16 of this time, which is longer
 /// than any history runs.
-pub(super) const USUAL_THRESHOLD: u32 = 300;
+pub(super) const DEFAULT_THRESHOLD: u32 = 300;
 
 /// The default network, whose router is the source.
 pub(super) const SOURCE: u8 = 0;
@@ -48,8 +48,8 @@ pub struct History {
 impl Default for History {
     fn default() -> Self {
         Self {
-            threshold: USUAL_THRESHOLD,
-            udns: USUAL_UDNS,
+            threshold: DEFAULT_THRESHOLD,
+            udns: DEFAULT_UDNS,
             fabric: false,
             crowd: false,
             steps: Vec::new(),
@@ -60,7 +60,7 @@ impl Default for History {
 impl History {
     /// Whether the threshold is short enough for OVN to expire and probe rows during the run.
     pub(super) fn has_timers(&self) -> bool {
-        self.threshold < USUAL_THRESHOLD
+        self.threshold < DEFAULT_THRESHOLD
     }
 
     /// Returns the UDN count and the `crowd` flag. Histories of the same size can share a lab.
@@ -74,13 +74,15 @@ impl History {
     }
 
     /// Returns a copy with only the steps that `wanted` accepts.
-    pub(super) fn keeping(&self, wanted: impl Fn(usize, &Step) -> bool) -> Self {
-        let steps = self.steps.iter().enumerate();
-        let kept = steps.filter(|(index, step)| wanted(*index, step));
-        Self {
-            steps: kept.map(|(_, step)| step.clone()).collect(),
-            ..*self
-        }
+    pub(super) fn filter_steps(&self, wanted: impl Fn(usize, &Step) -> bool) -> Self {
+        let steps = self
+            .steps
+            .iter()
+            .enumerate()
+            .filter(|(index, step)| wanted(*index, step))
+            .map(|(_, step)| step.clone())
+            .collect();
+        Self { steps, ..*self }
     }
 }
 

@@ -23,7 +23,10 @@ impl Owner {
         let number = address as u8 + 1;
         match self.mac {
             MacKind::OwnMac => self.host.mac(),
-            MacKind::VirtualMac => Mac([0, 0, 0x5e, 0, 1 + u8::from(address.is_ipv6()), number]),
+            MacKind::VirtualMac => {
+                let vrrp_family = if address.is_ipv6() { 2 } else { 1 };
+                Mac([0, 0, 0x5e, 0, vrrp_family, number])
+            }
             MacKind::MulticastMac => Mac([0x03, 0xbf, 0, 0, 0, number]),
         }
     }
@@ -48,13 +51,13 @@ pub(super) struct Hosts {
 
 impl Default for Hosts {
     fn default() -> Self {
-        Self::before(&History::default())
+        Self::new(&History::default())
     }
 }
 
 impl Hosts {
     /// Returns the hosts' state before a history's first step.
-    pub(super) fn before(history: &History) -> Self {
+    pub(super) fn new(history: &History) -> Self {
         let owned = Address::value_variants()
             .iter()
             .filter_map(|address| Some((*address, vec![Owner::plain(address.first_owner()?)])));

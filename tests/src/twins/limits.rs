@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::excuse::{Excuse, Limit, Moment};
+use super::excuse::{Excuse, Limit, PingComparison};
 use super::history::{
-    Address, Agent, AgentStep, BUFFERED, Form, History, Host, MAX_UDNS, MacKind, Owner, SOURCE,
+    Address, Agent, AgentStep, Form, History, Host, MAX_BUFFERED, MAX_UDNS, MacKind, Owner, SOURCE,
     Step,
 };
 use super::hosts::Hosts;
 use super::pods::RETRY;
-use super::record::Seen;
+use super::record::Observation;
 use crate::frames::Mac;
 
 /// Maximum number of probes sent to verify one claim to a node's address: three to each of three
@@ -41,7 +41,7 @@ const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// State accumulated from earlier steps, used to decide whether a limit applies.
 #[derive(Debug, Default)]
-pub(super) struct Past {
+pub(super) struct LimitTracker {
     hosts: Hosts,
     agent: Agent,
     /// How long a stale row can survive. OVN may refresh it for one age threshold after the last
@@ -78,17 +78,17 @@ pub(super) struct Past {
     probed_at: BTreeMap<Address, Duration>,
 }
 
-impl Past {
-    pub(super) fn before(history: &History) -> Self {
+impl LimitTracker {
+    pub(super) fn new(history: &History) -> Self {
         Self {
-            hosts: Hosts::before(history),
+            hosts: Hosts::new(history),
             row_lifetime: 2 * Duration::from_secs(history.threshold.into()),
             ..Self::default()
         }
     }
 
     /// Records a step. Must be called before judging its pings.
-    pub(super) fn note(&mut self, step: &Step, without: &Seen, with: &Seen) {
+    pub(super) fn record(&mut self, step: &Step, without: &Observation, with: &Observation) {
         self.hosts.apply(step);
         if matches!(self.agent, Agent::Running | Agent::Dead) {
             self.steered.extend(step.address());
@@ -127,7 +127,7 @@ impl Past {
         }
 
         match *step {
-            Step::Agent(step) => self.note_agent(step, with.at),
+            Step::Agent(step) => self.record_agent_step(step, with.at),
             Step::Stray(address, host, _) | Step::Proxy(address, host) => {
                 self.false_macs.insert(address, host.mac());
             }
@@ -143,9 +143,9 @@ impl Past {
             Step::Send(address, host, form)
                 if form != Form::Probe && self.hosts.owner(address, host).is_some() =>
             {
-                self.note_claim(address, form, with.at);
+                self.record_claim(address, form, with.at);
             }
-            Step::Dispute(address, ..) => self.note_claim(address, Form::Announcement, with.at),
+            Step::Dispute(address, ..) => self.record_claim(address, Form::Announcement, with.at),
             Step::Ping(address, ref networks, _) | Step::Talk(address, ref networks, _)
                 if !with.on_demand || address.is_gateway() =>
             {
@@ -166,8 +166,8 @@ impl Past {
         }
 
         if let Some(address) = step.address() {
-            self.note_proxy(address, without, with);
-            self.note_healing(address, without);
+            self.record_proxy(address, without, with);
+            self.record_healing(address, without);
         }
         if self.agent == Agent::Dead {
             // The replies to these requests did not reach the other followers either.
@@ -175,7 +175,7 @@ impl Past {
         }
     }
 
-    fn note_agent(&mut self, step: AgentStep, at: Duration) {
+    fn record_agent_step(&mut self, step: AgentStep, at: Duration) {
         let was_running = self.agent == Agent::Running;
         self.agent = self.agent.after(step);
         if was_running != (self.agent == Agent::Running) {
@@ -191,7 +191,7 @@ impl Past {
         }
     }
 
-    fn note_healing(&mut self, address: Address, without: &Seen) {
+    fn record_healing(&mut self, address: Address, without: &Observation) {
         let mut used = without
             .echoes
             .keys()
@@ -209,18 +209,18 @@ impl Past {
         }
     }
 
-    fn note_proxy(&mut self, address: Address, without: &Seen, with: &Seen) {
+    fn record_proxy(&mut self, address: Address, without: &Observation, with: &Observation) {
         if self.hosts.proxy(address).is_none() {
             self.proxied.retain(|(proxied, _), _| *proxied != address);
         }
         for &network in with.echoes.keys() {
-            let moment = Moment {
+            let pings = PingComparison {
                 address,
                 network,
                 without,
                 with,
             };
-            if let Some(limit) = self.explains_request_to_proxy(&moment) {
+            if let Some(limit) = self.explains_request_to_proxy(&pings) {
                 // The fan-out delivers the proxy's reply to every router.
                 let recipients = match self.agent {
                     Agent::Running => network..=network,
@@ -232,7 +232,7 @@ impl Past {
         }
     }
 
-    fn note_claim(&mut self, address: Address, form: Form, at: Duration) {
+    fn record_claim(&mut self, address: Address, form: Form, at: Duration) {
         // The fan-out does not deliver NS, or requests for the node's address, to UDN routers.
         let reaches_all_routers = match form {
             Form::RequestForNode | Form::UnicastRequest | Form::Probe => false,
@@ -252,7 +252,7 @@ impl Past {
     }
 
     /// Returns the MAC that a router uses in the lab with the agent, ignoring static bindings.
-    fn mac_in_use(&self, with: &Seen, network: u8) -> Option<Mac> {
+    fn mac_in_use(&self, with: &Observation, network: u8) -> Option<Mac> {
         if let Some(mac) = with.rows.get(&network) {
             return Some(*mac);
         }
@@ -263,18 +263,18 @@ impl Past {
     }
 
     /// Returns the applicable limit that excuses the longest outage.
-    pub(super) fn excuse(&self, moment: &Moment<'_>) -> Option<Excuse> {
-        if moment.network == SOURCE {
-            return self.moved_back(moment);
+    pub(super) fn excuse(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        if pings.network == SOURCE {
+            return self.moved_back(pings);
         }
         let excuses = [
-            self.moved_back(moment),
-            self.silent_move(moment),
-            self.static_binding(moment),
-            self.own_request(moment),
-            self.missed_frame(moment),
-            self.unchecked_stray(moment),
-            self.no_resolver(moment),
+            self.moved_back(pings),
+            self.silent_move(pings),
+            self.static_binding(pings),
+            self.own_request(pings),
+            self.missed_frame(pings),
+            self.unchecked_stray(pings),
+            self.no_resolver(pings),
         ];
         excuses
             .into_iter()
@@ -283,55 +283,56 @@ impl Past {
     }
 
     /// Returns the time left until a row pointing at the previous owner expires.
-    fn until_expiry(&self, moment: &Moment<'_>) -> Duration {
-        let moved_at = self.moved_at.get(&moment.address);
+    fn until_expiry(&self, pings: &PingComparison<'_>) -> Duration {
+        let moved_at = self.moved_at.get(&pings.address);
         moved_at.map_or(Duration::ZERO, |moved_at| {
-            moment.until(*moved_at + self.row_lifetime)
+            pings.until(*moved_at + self.row_lifetime)
         })
     }
 
-    fn silent_move(&self, moment: &Moment<'_>) -> Option<Excuse> {
-        let works = |mac: &Mac| self.hosts.accepts(moment.address, *mac);
-        let mac = self.mac_in_use(moment.with, moment.network)?;
-        let is_stale_copy = !works(&mac) && self.stale_copies.get(&moment.address) == Some(&mac);
+    fn silent_move(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        let works = |mac: &Mac| self.hosts.accepts(pings.address, *mac);
+        let mac = self.mac_in_use(pings.with, pings.network)?;
+        let is_stale_copy = !works(&mac) && self.stale_copies.get(&pings.address) == Some(&mac);
         let can_be_corrected =
-            self.agent == Agent::Running && moment.with.rows.get(&SOURCE).is_some_and(works);
-        let outage = self
-            .until_expiry(moment)
-            .min(self.until_healed(moment, mac));
-        (is_stale_copy && !can_be_corrected).then(|| Limit::SilentMove.lasting(outage))
+            self.agent == Agent::Running && pings.with.rows.get(&SOURCE).is_some_and(works);
+        let outage = self.until_expiry(pings).min(self.until_healed(pings, mac));
+        (is_stale_copy && !can_be_corrected).then(|| Limit::SilentMove.excuse_for(outage))
     }
 
-    fn moved_back(&self, moment: &Moment<'_>) -> Option<Excuse> {
-        let (replaced, successors) = self.healed.get(&moment.address)?;
-        let mac = self.mac_in_use(moment.with, moment.network)?;
-        let is_back = moment.row_without() == Some(*replaced)
+    fn moved_back(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        let (replaced, successors) = self.healed.get(&pings.address)?;
+        let mac = self.mac_in_use(pings.with, pings.network)?;
+        let is_back = pings.row_without() == Some(*replaced)
             && successors.contains(&mac)
-            && !self.hosts.accepts(moment.address, mac)
-            && self.unannounced.contains(&moment.address);
-        let outage = self
-            .until_expiry(moment)
-            .min(self.until_healed(moment, mac));
-        is_back.then(|| Limit::MovedBack.lasting(outage))
+            && !self.hosts.accepts(pings.address, mac)
+            && self.unannounced.contains(&pings.address);
+        let outage = self.until_expiry(pings).min(self.until_healed(pings, mac));
+        is_back.then(|| Limit::MovedBack.excuse_for(outage))
     }
 
     /// Returns the time the agent needs to heal a stale MAC. A MAC that still answers probes is
     /// never healed.
-    fn until_healed(&self, moment: &Moment<'_>, mac: Mac) -> Duration {
-        let is_proxy = self.hosts.proxy(moment.address).map(Host::mac) == Some(mac);
+    fn until_healed(&self, pings: &PingComparison<'_>, mac: Mac) -> Duration {
+        let is_proxy = self.hosts.proxy(pings.address).map(Host::mac) == Some(mac);
         if self.agent != Agent::Running || is_proxy {
             return Duration::MAX;
         }
         let probed_at = self
             .probed_at
-            .get(&moment.address)
-            .filter(|at| **at < moment.with.at);
-        MAX_HEALING_TIME + probed_at.map_or(Duration::ZERO, |at| moment.until(*at + REACHABLE_TIME))
+            .get(&pings.address)
+            .filter(|at| **at < pings.with.at);
+        MAX_HEALING_TIME + probed_at.map_or(Duration::ZERO, |at| pings.until(*at + REACHABLE_TIME))
     }
 
     /// Returns how many healing probes this step's traffic may trigger. None are allowed if the MAC
     /// in use responds.
-    pub(super) fn healing_probes(&mut self, step: &Step, address: Address, with: &Seen) -> usize {
+    pub(super) fn healing_probes(
+        &mut self,
+        step: &Step,
+        address: Address,
+        with: &Observation,
+    ) -> usize {
         if matches!(self.agent, Agent::Absent | Agent::Paused) {
             return 0;
         }
@@ -348,6 +349,7 @@ impl Past {
             Step::Ping(..) | Step::Talk(..) => last_lost,
             _ => return 0,
         };
+
         let owners = self.hosts.responders(address);
         let is_asymmetric = owners
             .iter()
@@ -357,104 +359,107 @@ impl Past {
         if is_asymmetric || is_filtered {
             self.probed_at.insert(address, with.at);
         }
+
         match last_lost {
+            // Allow one attempt, plus another for every two seconds of loss.
             Some(sent) => MAX_HEALING_PROBES * (1 + (sent.as_secs() / 2) as usize),
-            None => is_asymmetric.into(),
+            None if is_asymmetric => 1,
+            None => 0,
         }
     }
 
-    fn static_binding(&self, moment: &Moment<'_>) -> Option<Excuse> {
-        let address = moment.address;
+    fn static_binding(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        let address = pings.address;
         if matches!(self.agent, Agent::Absent | Agent::Paused) || !self.contested.contains(&address)
         {
             return None;
         }
-        let mac = moment.with.static_mac?;
+        let mac = pings.with.static_mac?;
         let is_stale = !self.hosts.accepts(address, mac);
         if is_stale && (self.agent != Agent::Running || self.unannounced.contains(&address)) {
-            return Some(Limit::StaticBinding.lasting(self.until_healed(moment, mac)));
+            return Some(Limit::StaticBinding.excuse_for(self.until_healed(pings, mac)));
         }
         // The agent also probes on startup.
         let claim = self.last_claim.get(&address).copied().unwrap_or_default();
         let end = claim.max(self.agent_changed_at) + NODE_PROBE_INTERVAL;
-        Some(Limit::NodeProbes.lasting(moment.until(end)))
+        Some(Limit::NodeProbes.excuse_for(pings.until(end)))
     }
 
     /// Excuses a follower that had to resolve a neighbour for which the baseline already had a row.
-    fn own_request(&self, moment: &Moment<'_>) -> Option<Excuse> {
-        let proxy = self.hosts.proxy(moment.address).map(Host::mac);
-        if let Some(limit) = self.proxied.get(&(moment.address, moment.network))
-            && moment.row_with().is_none_or(|mac| Some(mac) == proxy)
+    fn own_request(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        let proxy = self.hosts.proxy(pings.address).map(Host::mac);
+        if let Some(limit) = self.proxied.get(&(pings.address, pings.network))
+            && pings.row_with().is_none_or(|mac| Some(mac) == proxy)
         {
             // The proxy answers OVN's probes, so the row lasts as long as the proxy.
-            return Some(limit.lasting(Duration::MAX));
+            return Some(limit.excuse_for(Duration::MAX));
         }
-        let limit = self.explains_requests(moment)?;
-        let is_pool = moment.with.connections(moment.network).len() > BUFFERED.into();
-        is_pool.then(|| limit.lasting(RETRY))
+        let limit = self.explains_requests(pings)?;
+        let is_pool = pings.with.connections(pings.network).len() > MAX_BUFFERED.into();
+        is_pool.then(|| limit.excuse_for(RETRY))
     }
 
     /// Excuses a follower row or redirect that is stale because the update arrived while the agent
     /// was dead.
-    fn missed_frame(&self, moment: &Moment<'_>) -> Option<Excuse> {
-        if !self.unsteered.contains(&moment.address) {
+    fn missed_frame(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        if !self.unsteered.contains(&pings.address) {
             return None;
         }
-        if moment
+        if pings
             .row_with()
-            .is_some_and(|mac| !self.hosts.accepts(moment.address, mac))
+            .is_some_and(|mac| !self.hosts.accepts(pings.address, mac))
         {
-            return Some(Limit::AgentDead.lasting(self.until_expiry(moment)));
+            return Some(Limit::AgentDead.excuse_for(self.until_expiry(pings)));
         }
-        let outage = moment.until(self.agent_changed_at + REDIRECT_TIMEOUT);
-        moment
+        let outage = pings.until(self.agent_changed_at + REDIRECT_TIMEOUT);
+        pings
             .with
             .redirected
-            .then(|| Limit::AgentDead.lasting(outage))
+            .then(|| Limit::AgentDead.excuse_for(outage))
     }
 
     /// Excuses a follower that picks up a stray frame's MAC from the source through a dead agent's
     /// shared lookup.
-    fn unchecked_stray(&self, moment: &Moment<'_>) -> Option<Excuse> {
-        let stray = *self.false_macs.get(&moment.address)?;
-        let is_shared = moment.row_with().is_none()
-            && self.mac_in_use(moment.with, moment.network) == Some(stray);
+    fn unchecked_stray(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        let stray = *self.false_macs.get(&pings.address)?;
+        let is_shared =
+            pings.row_with().is_none() && self.mac_in_use(pings.with, pings.network) == Some(stray);
         let is_unchecked = self.agent != Agent::Running
-            && *self.last_claim.get(&moment.address)? >= self.agent_changed_at;
-        let outage = moment.until(self.agent_changed_at + LOOKUP_TIMEOUT);
-        (is_shared && is_unchecked).then(|| Limit::AgentDead.lasting(outage))
+            && *self.last_claim.get(&pings.address)? >= self.agent_changed_at;
+        let outage = pings.until(self.agent_changed_at + LOOKUP_TIMEOUT);
+        (is_shared && is_unchecked).then(|| Limit::AgentDead.excuse_for(outage))
     }
 
     /// Excuses a follower that resolves a neighbour through a dead agent's flows.
-    fn no_resolver(&self, moment: &Moment<'_>) -> Option<Excuse> {
-        let Moment { network, with, .. } = *moment;
+    fn no_resolver(&self, pings: &PingComparison<'_>) -> Option<Excuse> {
+        let PingComparison { network, with, .. } = *pings;
         if self.agent != Agent::Dead
             || with.at >= self.lease_end
             || self.mac_in_use(with, network).is_some()
         {
             return None;
         }
-        Some(Limit::AgentDead.lasting(moment.until(self.lease_end)))
+        Some(Limit::AgentDead.excuse_for(pings.until(self.lease_end)))
     }
 
     /// Whether the source's row stays wrong because this follower has no need to send the request
     /// that would correct it.
-    pub(super) fn leaves_source_stale(&self, moment: &Moment<'_>) -> bool {
-        let with = moment.with;
+    pub(super) fn leaves_source_stale(&self, pings: &PingComparison<'_>) -> bool {
+        let with = pings.with;
         let source = with.rows.get(&SOURCE);
-        moment.network != SOURCE
-            && source.is_some_and(|mac| !self.hosts.accepts(moment.address, *mac))
-            && (with.static_mac.is_some() || self.mac_in_use(with, moment.network).is_some())
+        pings.network != SOURCE
+            && source.is_some_and(|mac| !self.hosts.accepts(pings.address, *mac))
+            && (with.static_mac.is_some() || self.mac_in_use(with, pings.network).is_some())
     }
 
     /// Returns the limit, if any, that made a follower send a request for a proxied address.
-    pub(super) fn explains_request_to_proxy(&self, moment: &Moment<'_>) -> Option<Limit> {
-        self.hosts.proxy(moment.address)?;
-        self.explains_requests(moment)
+    pub(super) fn explains_request_to_proxy(&self, pings: &PingComparison<'_>) -> Option<Limit> {
+        self.hosts.proxy(pings.address)?;
+        self.explains_requests(pings)
     }
 
     /// Returns how many requests in this step can be attributed to node probes, per address.
-    pub(super) fn node_probes(&self, step: &Step, with: &Seen) -> Vec<(Address, usize)> {
+    pub(super) fn node_probes(&self, step: &Step, with: &Observation) -> Vec<(Address, usize)> {
         let claims = match step {
             Step::Dispute(.., seconds) => 1 + usize::from(*seconds),
             _ => 1,
@@ -479,7 +484,12 @@ impl Past {
     }
 
     /// How many probes of an old MAC a step may cause.
-    pub(super) fn old_mac_probes(&self, step: &Step, address: Address, with: &Seen) -> usize {
+    pub(super) fn old_mac_probes(
+        &self,
+        step: &Step,
+        address: Address,
+        with: &Observation,
+    ) -> usize {
         let is_request = |form| match form {
             Form::RequestForNode | Form::UnicastRequest => true,
             Form::RequestForOther => address.is_ipv6(),
@@ -519,25 +529,24 @@ impl Past {
 
     /// Returns the limit, if any, that explains why a network sent more requests than in the
     /// baseline.
-    pub(super) fn explains_requests(&self, moment: &Moment<'_>) -> Option<Limit> {
-        let lacks_row = moment.row_with().is_none() && moment.row_without().is_some();
-        if !lacks_row || !self.steered.contains(&moment.address) || moment.network == SOURCE {
+    pub(super) fn explains_requests(&self, pings: &PingComparison<'_>) -> Option<Limit> {
+        let lacks_row = pings.row_with().is_none() && pings.row_without().is_some();
+        if !lacks_row || !self.steered.contains(&pings.address) || pings.network == SOURCE {
             None
-        } else if self.unsteered.contains(&moment.address) {
+        } else if self.unsteered.contains(&pings.address) {
             Some(Limit::AgentDead)
-        } else if moment.address.is_gateway() {
+        } else if pings.address.is_gateway() {
             None
-        } else if moment.with.on_demand {
+        } else if pings.with.on_demand {
             Some(Limit::OnDemand)
         } else {
             let has_left = match self.agent {
                 Agent::Running | Agent::Dead => {
-                    self.uncopied.contains(&moment.address)
-                        && !moment.with.rows.contains_key(&SOURCE)
+                    self.uncopied.contains(&pings.address) && !pings.with.rows.contains_key(&SOURCE)
                 }
                 Agent::Absent | Agent::Paused | Agent::Expired => true,
             };
-            if moment.with.shared_lookup && has_left {
+            if pings.with.shared_lookup && has_left {
                 Some(Limit::AgentLeft)
             } else {
                 None

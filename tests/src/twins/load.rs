@@ -31,7 +31,8 @@ impl Threads {
 
     /// Returns the total time the threads have spent waiting for a CPU, or zero if the kernel lacks
     /// scheduler statistics.
-    pub(super) fn stall(&self) -> Duration {
+    pub(super) fn stall_time(&self) -> Duration {
+        // The second field is the time spent on the run queue, in nanoseconds.
         let waits = self
             .read("schedstat")
             .filter_map(|text| text.split(' ').nth(1)?.parse::<u64>().ok());
@@ -40,6 +41,7 @@ impl Threads {
 
     /// Returns whether all threads except the caller are idle.
     pub(super) fn are_idle(&self) -> bool {
+        // The state follows the name: `R` is runnable, and `D` is uninterruptible sleep.
         let busy = self.read("stat").filter(|text| {
             text.rsplit_once(") ")
                 .map(|(_, rest)| rest)

@@ -12,14 +12,14 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use super::history::{
-    Address, Agent, Form, History, Host, Networks, Owner, Step, USUAL_THRESHOLD, USUAL_UDNS,
+    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, Form, History, Host, Networks, Owner, Step,
 };
 use super::hosts::Hosts;
 use super::load::Threads;
 use super::meter::Bucket;
 use super::packets::Numbering;
 use super::pods::{Pace, Pods};
-use super::record::{Record, Seen};
+use super::record::{Observation, Record};
 use super::text::word;
 use super::wire::{Noise, State, Wire};
 use crate::frames::Mac;
@@ -71,7 +71,7 @@ pub struct Node {
     udns: u8,
     crowd: bool,
     /// The agent's state after the steps so far. It is also tracked on a lab without an agent.
-    pub(super) phase: Agent,
+    pub(super) agent_state: Agent,
     /// Whether the agent has run with the fan-out still in place during this history.
     pub(super) has_observed: bool,
     churn: Option<Manager>,
@@ -85,7 +85,7 @@ pub struct Node {
     /// Whether the agent has steered during this history.
     pub(super) has_steered: bool,
     /// The service addresses used by this history.
-    service: Vec<IpAddr>,
+    service_ips: Vec<IpAddr>,
     /// OVN's meter for the packets that make a router send an ARP request.
     resolve_meter: Bucket,
     pub(super) manifests: Manifests,
@@ -101,7 +101,7 @@ impl Node {
     /// # Errors
     /// If the lab fails to start or its pods cannot reach the gateway.
     pub fn start(version: OvnVersion, mode: Mode) -> Result<Self> {
-        Self::with_size(version, Release::LATEST, mode, (USUAL_UDNS, false))
+        Self::with_size(version, Release::LATEST, mode, (DEFAULT_UDNS, false))
     }
 
     pub(super) fn with_size(
@@ -129,16 +129,16 @@ impl Node {
             mode,
             udns,
             crowd,
-            phase: Agent::Absent,
+            agent_state: Agent::Absent,
             has_observed: false,
             churn: None,
-            threshold: USUAL_THRESHOLD,
+            threshold: DEFAULT_THRESHOLD,
             agent: None,
             lock_holder: None,
             started: Instant::now(),
             needs_cleanup: false,
             has_steered: false,
-            service: Vec::new(),
+            service_ips: Vec::new(),
             resolve_meter: Bucket::default(),
             manifests: lab.manifests()?,
             pods: Pods::open(&lab)?,
@@ -152,7 +152,7 @@ impl Node {
             let step = Step::Ping(address, (0..=udns).collect(), 1);
             wait_until(TIMEOUT, format_args!("replies to `{step}`"), || {
                 let seen = node.step(&step, false)?;
-                let mut replies = (0..=udns).map(|network| seen.all_replied(network));
+                let mut replies = (0..=udns).map(|network| seen.time_to_all_replies(network));
                 ensure!(replies.all(|reply| reply.is_some()), "{seen}");
                 Ok(())
             })?;
@@ -266,15 +266,17 @@ impl Node {
             self.lab.clear_no_flood()?;
         }
         let numbering = self.wire.state().numbering.next();
-        let service = history
+        self.service_ips = history
             .addresses()
             .into_iter()
-            .filter(|address| address.is_service());
-        self.service = service.map(|address| numbering.ip(address)).collect();
-        self.lab.set_flows_with_service(&self.service)?;
+            .filter(|address| address.is_service())
+            .map(|address| numbering.ip(address))
+            .collect();
+        self.lab.set_flows_with_service(&self.service_ips)?;
         self.lab.withdraw_node_routes()?;
 
-        if mem::replace(&mut self.threshold, threshold) != threshold {
+        if self.threshold != threshold {
+            self.threshold = threshold;
             let key = "mac_binding_age_threshold";
             let mutations = json!([
                 ["options", "delete", ["set", [key]]],
@@ -289,7 +291,7 @@ impl Node {
             self.lab.restart_daemon(Daemon::Northd)?;
         }
 
-        self.phase = Agent::Absent;
+        self.agent_state = Agent::Absent;
         self.has_observed = false;
         self.has_steered = false;
         // Retry, because a late reply to a probe can recreate a row.
@@ -303,15 +305,15 @@ impl Node {
         })?;
         *self.wire.state() = State {
             numbering,
-            hosts: Hosts::before(history),
+            hosts: Hosts::new(history),
             ..State::default()
         };
         Ok(())
     }
 
-    pub(super) fn step(&mut self, step: &Step, has_peer: bool) -> Result<Seen> {
+    pub(super) fn step(&mut self, step: &Step, has_peer: bool) -> Result<Observation> {
         check_interrupted()?;
-        let mut seen = Seen::default();
+        let mut seen = Observation::default();
         let numbering = self.wire.state().numbering;
         let ips: Vec<_> = match step.address() {
             Some(address) => address
@@ -341,7 +343,7 @@ impl Node {
             }
             Step::Agent(step) => self.agent_step(step, has_peer)?,
             Step::Churn(rate) => self.set_churn(rate)?,
-            Step::ReplaceFlows => self.lab.set_flows_with_service(&self.service)?,
+            Step::ReplaceFlows => self.lab.set_flows_with_service(&self.service_ips)?,
             Step::Drain(address) => {
                 self.lab.import_node_route(numbering.ip(address))?;
                 self.wire.state().hosts.apply(step);
@@ -364,7 +366,7 @@ impl Node {
                     .send(&numbering.unsolicited(address, sender, form))?;
             }
             Step::Dispute(address, host, seconds) => self.dispute(address, host, seconds)?,
-            Step::Noise(rate) => self.wire.state().noise = Noise::at(rate),
+            Step::Noise(rate) => self.wire.state().noise = Noise::with_rate(rate),
             Step::Ping(address, ref networks, each) => {
                 self.echo(address, networks, each, Pace::PING, &mut seen)?;
             }
@@ -381,7 +383,7 @@ impl Node {
         }
         self.settle()?;
         // Start every step with full buckets so that meter drops are comparable between labs.
-        let learning = self.wire.state().learning;
+        let learning = self.wire.state().learning_meter;
         learning.wait_until_full();
         self.resolve_meter.wait_until_full();
         seen.requests = mem::take(&mut self.wire.state().requests);
@@ -407,7 +409,7 @@ impl Node {
         networks: &Networks,
         each: u8,
         pace: Pace,
-        seen: &mut Seen,
+        seen: &mut Observation,
     ) -> Result<()> {
         if self.needs_cleanup && address.is_peer() {
             let ip = self.numbering().ip(address).to_string();
@@ -417,11 +419,11 @@ impl Node {
         }
         seen.redirected = self.needs_cleanup && !redirects::flows(&self.lab)?.is_empty();
         let threads = self.threads();
-        let before = threads.stall();
+        let before = threads.stall_time();
         let destinations = self.numbering().destinations(address);
         seen.at = self.started.elapsed();
         seen.echoes = self.pods.echo(networks, &destinations, each, pace)?;
-        seen.stall = threads.stall().saturating_sub(before);
+        seen.stall = threads.stall_time().saturating_sub(before);
         if !address.is_ipv6() {
             let routers = networks
                 .iter()
@@ -433,7 +435,7 @@ impl Node {
     }
 
     fn delete_rows(&self, networks: &Networks, ips: &[String]) -> Result<()> {
-        let deletions = ports(networks).flat_map(|port| {
+        let deletions = external_ports(networks).flat_map(|port| {
             ips.iter().map(move |ip| {
                 let row = json!([["logical_port", "==", port], ["ip", "==", ip]]);
                 json!({"op": "delete", "table": "MAC_Binding", "where": row})
@@ -458,7 +460,7 @@ impl Node {
                 let rows = self.rows()?;
                 self.lab.with_database(Daemon::Southbound, |southbound| {
                     let mut inserts = Vec::new();
-                    for port in ports(networks) {
+                    for port in external_ports(networks) {
                         let filter = json!([["logical_port", "==", port]]);
                         for binding in southbound.select("Port_Binding", filter, &["datapath"])? {
                             let missing = ips
@@ -544,7 +546,9 @@ impl Node {
             // On a busy machine some thread is always runnable, even if it was only woken by its
             // own timer.
             let idle = threads.are_idle() || last_change.elapsed() >= BUSY_QUIET;
-            if mem::replace(&mut rows, self.rows()?) != rows {
+            let current_rows = self.rows()?;
+            if current_rows != rows {
+                rows = current_rows;
                 last_change = Instant::now();
             } else if idle {
                 return Ok(());
@@ -555,7 +559,7 @@ impl Node {
 }
 
 /// Returns the external router port for each network.
-fn ports(networks: &Networks) -> impl Iterator<Item = String> {
+fn external_ports(networks: &Networks) -> impl Iterator<Item = String> {
     networks
         .iter()
         .map(|network| Network((*network).into()).external_port())

@@ -15,11 +15,9 @@ use crate::frames::ndp::{ALL_NODES, NEIGHBOR_SOLICITATION, solicited_node};
 use crate::frames::{Arp, BROADCAST, EthernetFrame, Mac, Ndp, arp};
 use crate::lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, NODE_IPV4, NODE_IPV6};
 
-/// The unowned (IPv4, IPv6) target for [`Form::RequestForOther`].
-const OTHER: (Ipv4Addr, Ipv6Addr) = (
-    Ipv4Addr::new(172, 18, 0, 77),
-    Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77),
-);
+/// The unowned targets for [`Form::RequestForOther`].
+const OTHER_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
+const OTHER_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77);
 
 /// Number of hosts that send [`noise`].
 const NOISY_HOSTS: u32 = 32;
@@ -122,14 +120,15 @@ impl Numbering {
             return None;
         }
         let to = Mac(link.destination());
-        let Some((sender, target)) = request(&packet) else {
+        let Some((sender, target)) = parse_request(&packet) else {
             let (ip, reply) = echo_reply(&packet)?;
             let gateway = [Address::Gateway4, Address::Gateway6]
                 .into_iter()
                 .find(|gateway| self.destination(*gateway) == ip);
             let owner = hosts.receiver(gateway.or_else(|| self.address_of(ip))?, to)?;
-            let link = [BRIDGE_MAC.0, owner.host.mac().0].concat();
-            return Some(Reaction::Echo([link.as_slice(), reply.get(12..)?].concat()));
+            let macs = [BRIDGE_MAC.0, owner.host.mac().0].concat();
+            let rest = reply.get(macs.len()..)?;
+            return Some(Reaction::Echo([macs.as_slice(), rest].concat()));
         };
         // Ignore ovn-controller's periodic announcements for the node's addresses.
         if sender == target {
@@ -198,7 +197,7 @@ fn unsolicited_arp(ip: Ipv4Addr, mac: Mac, form: Form) -> EthernetFrame {
         Form::Probe => Arp::probe(mac, ip).frame(BROADCAST),
         Form::RequestForNode => Arp::request(mac, ip, NODE_IPV4).frame(BROADCAST),
         Form::UnicastRequest => Arp::request(mac, ip, NODE_IPV4).frame(BRIDGE_MAC),
-        Form::RequestForOther => Arp::request(mac, ip, OTHER.0).frame(BROADCAST),
+        Form::RequestForOther => Arp::request(mac, ip, OTHER_IPV4).frame(BROADCAST),
     }
 }
 
@@ -213,6 +212,7 @@ fn unsolicited_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> Ethernet
         }
         Form::UnicastReply => (announcement, ip, NODE_IPV6),
         Form::NoOverride => {
+            // The first four bytes hold the flags, which are all cleared.
             let body = [[0; 4].as_slice(), &ip.octets()].concat();
             let message = Ndp {
                 body,
@@ -228,7 +228,7 @@ fn unsolicited_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> Ethernet
         ),
         Form::RequestForNode => solicit(NODE_IPV6),
         Form::UnicastRequest => (Ndp::solicitation(NODE_IPV6, mac), ip, NODE_IPV6),
-        Form::RequestForOther => solicit(OTHER.1),
+        Form::RequestForOther => solicit(OTHER_IPV6),
     };
     ndp_frame(&message, mac, from, to)
 }
@@ -248,7 +248,7 @@ fn ndp_frame(message: &Ndp, mac: Mac, from: Ipv6Addr, to: Ipv6Addr) -> EthernetF
 }
 
 /// Parses an ARP request or NS into (sender, target).
-fn request(packet: &SlicedPacket<'_>) -> Option<(IpAddr, IpAddr)> {
+fn parse_request(packet: &SlicedPacket<'_>) -> Option<(IpAddr, IpAddr)> {
     match (packet.net.as_ref()?, &packet.transport) {
         (NetSlice::Arp(body), _) if body.operation().0 == arp::REQUEST => {
             let ip = |bytes| <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from);
@@ -299,9 +299,10 @@ fn echo_reply(packet: &SlicedPacket<'_>) -> Option<(IpAddr, Vec<u8>)> {
                 return None;
             };
             let header = ip.header();
-            let reply = link.ipv4(header.destination(), header.source(), 64);
-            let reply = reply.icmpv4_echo_reply(echo.id, echo.seq);
-            reply.write(&mut frame, icmp.payload()).ok()?;
+            link.ipv4(header.destination(), header.source(), 64)
+                .icmpv4_echo_reply(echo.id, echo.seq)
+                .write(&mut frame, icmp.payload())
+                .ok()?;
             header.destination_addr().into()
         }
         (NetSlice::Ipv6(ip), TransportSlice::Icmpv6(icmp)) => {
@@ -309,9 +310,10 @@ fn echo_reply(packet: &SlicedPacket<'_>) -> Option<(IpAddr, Vec<u8>)> {
                 return None;
             };
             let header = ip.header();
-            let reply = link.ipv6(header.destination(), header.source(), 64);
-            let reply = reply.icmpv6_echo_reply(echo.id, echo.seq);
-            reply.write(&mut frame, icmp.payload()).ok()?;
+            link.ipv6(header.destination(), header.source(), 64)
+                .icmpv6_echo_reply(echo.id, echo.seq)
+                .write(&mut frame, icmp.payload())
+                .ok()?;
             header.destination_addr().into()
         }
         _ => return None,
@@ -363,7 +365,7 @@ mod tests {
 
     #[test]
     fn fabric_answers_all_requests_and_only_accepts_own_mac() {
-        let mut hosts = Hosts::before(&"fabric".parse::<History>().unwrap());
+        let mut hosts = Hosts::new(&"fabric".parse::<History>().unwrap());
         let vacant = NUMBERING.ipv4(Address::A4);
         let fabric = Host(9).mac();
         let reply = arp_reply(fabric, vacant, BRIDGE_MAC, NODE_IPV4);

@@ -146,6 +146,7 @@ impl Pods {
                 .iter()
                 .all(|connection| connection.is_done(pace))
         {
+            // Send the next round of requests if it is due.
             if round < pace.count && start.elapsed() >= pace.interval * round {
                 let [high, low] = self.sequence.to_be_bytes();
                 // An echo request is type 128 in ICMPv6 and 8 in ICMP. The kernel fills in the
@@ -167,6 +168,7 @@ impl Pods {
                 round += 1;
             }
 
+            // Wait for a reply, the next round or the deadline.
             let next = if round < pace.count {
                 (pace.interval * round).min(end)
             } else {
@@ -178,13 +180,15 @@ impl Pods {
                 .collect();
             wait_for_input(&mut poll_fds, next.saturating_sub(start.elapsed()))?;
 
+            // Match each reply to its request by sequence number.
             for (socket, socket_connections) in sockets
                 .iter()
                 .zip(connections.chunks_mut(destinations.len()))
             {
                 let mut reply = [0; 8];
                 while let Ok((_, from)) = socket.recv_from(&mut reply) {
-                    let nth = u16::from_be_bytes([reply[6], reply[7]]).wrapping_sub(first_sequence);
+                    let [.., high, low] = reply;
+                    let nth = u16::from_be_bytes([high, low]).wrapping_sub(first_sequence);
                     let connection = socket_connections
                         .iter_mut()
                         .find(|connection| connection.destination == from.ip());

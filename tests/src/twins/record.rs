@@ -5,25 +5,25 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::history::{Address, USUAL_UDNS};
+use super::history::{Address, DEFAULT_UDNS};
 use crate::frames::Mac;
 
 /// The observations for every step in a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Record {
-    pub(super) steps: Vec<Seen>,
+    pub(super) steps: Vec<Observation>,
 }
 
 /// The observations for a single step.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct Observation {
     /// When the pings started, relative to lab startup. For steps without pings, when the action
     /// finished.
     pub(super) at: Duration,
     /// For a node address, the MAC in its static binding when the pings started.
     pub(super) static_mac: Option<Mac>,
     /// The same step in the [control](super::control), if one was played.
-    pub(super) control: Option<Box<Seen>>,
+    pub(super) control: Option<Box<Observation>>,
     /// Each network's `MAC_Binding` for the address before the step ran. Blocks use their last
     /// address.
     pub(super) rows: BTreeMap<u8, Mac>,
@@ -51,7 +51,7 @@ pub(super) struct Echo {
     pub(super) answered: Option<Duration>,
 }
 
-impl Seen {
+impl Observation {
     pub(super) fn connections(&self, network: u8) -> &[Vec<Echo>] {
         self.echoes.get(&network).map_or(&[], Vec::as_slice)
     }
@@ -71,7 +71,7 @@ impl Seen {
 
     /// Returns the time by which every connection had received a reply, or `None` if some never
     /// did.
-    pub(super) fn all_replied(&self, network: u8) -> Option<Duration> {
+    pub(super) fn time_to_all_replies(&self, network: u8) -> Option<Duration> {
         let times = self.first_replies(network);
         let is_complete = times.len() == self.connections(network).len();
         if is_complete {
@@ -86,20 +86,22 @@ impl Seen {
     }
 }
 
-impl fmt::Display for Seen {
+impl fmt::Display for Observation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Abbreviate each MAC as a host (`h1`), multicast (`mc`) or virtual router (`vr`).
         let row = |network| match self.rows.get(&network) {
             None => "-".to_owned(),
             Some(Mac([0x02, .., host])) => format!("h{host}"),
             Some(mac) if mac.is_multicast() => "mc".to_owned(),
             Some(_) => "vr".to_owned(),
         };
+
         let mut parts = Vec::new();
         if !self.rows.is_empty() {
             let last = self
                 .rows
                 .keys()
-                .fold(USUAL_UDNS, |last, network| last.max(*network));
+                .fold(DEFAULT_UDNS, |last, network| last.max(*network));
             let rows: Vec<_> = (0..=last).map(row).collect();
             parts.push(format!("rows {}", rows.join(" ")));
         }
@@ -112,6 +114,7 @@ impl fmt::Display for Seen {
         if let Some(mac) = self.static_mac {
             parts.push(format!("static {mac}"));
         }
+
         for &network in self.echoes.keys() {
             let sent = self.echoes_of(network).count();
             let answered = self
@@ -124,6 +127,7 @@ impl fmt::Display for Seen {
             };
             parts.push(format!("{network}: {answered}/{sent}{slowest}"));
         }
+
         let requests: usize = self.requests.values().sum();
         if requests > 0 {
             parts.push(format!("requests {requests}"));

@@ -1,6 +1,6 @@
 //! Shrinks a failing history to a short one that still reproduces the difference.
 
-use super::history::{History, Networks, Owner, Step, USUAL_THRESHOLD};
+use super::history::{DEFAULT_THRESHOLD, History, Networks, Owner, Step};
 
 /// Removes and simplifies steps for as long as `reproduces` returns `Some(true)`. Returning `None`
 /// signals a timeout and stops the search.
@@ -14,6 +14,7 @@ pub fn shrink(
     history
 }
 
+/// Shrinks `history` in place. Returns `None` if the search timed out.
 fn reduce(
     history: &mut History,
     reproduces: &mut impl FnMut(&History) -> Option<bool>,
@@ -35,14 +36,14 @@ fn reduce(
 
     // Try without each address, without OVN's timers, and without the fabric.
     for address in history.addresses() {
-        let candidate = history.keeping(|_, step| step.address() != Some(address));
+        let candidate = history.filter_steps(|_, step| step.address() != Some(address));
         if !candidate.addresses().is_empty() {
             try_candidate(history, candidate)?;
         }
     }
     let candidate = History {
-        threshold: USUAL_THRESHOLD,
-        ..history.keeping(|_, step| !matches!(step, Step::Wait(_)))
+        threshold: DEFAULT_THRESHOLD,
+        ..history.filter_steps(|_, step| !matches!(step, Step::Wait(_)))
     };
     try_candidate(history, candidate)?;
     let candidate = History {
@@ -70,7 +71,7 @@ fn reduce(
             let should_keep = |index, _: &Step| {
                 !removed.contains(&index) || (no_later_agent_step && index == first_agent_step)
             };
-            try_candidate(history, history.keeping(should_keep))?;
+            try_candidate(history, history.filter_steps(should_keep))?;
             end = removed.start;
         }
         if size == 1 && history.steps.len() == before {
@@ -82,7 +83,7 @@ fn reduce(
     // Simplify each remaining step.
     for index in 0..history.steps.len() {
         'simpler: loop {
-            for step in simpler(&history.steps[index]) {
+            for step in simpler_variants(&history.steps[index]) {
                 let mut candidate = history.clone();
                 candidate.steps[index] = step;
                 if try_candidate(history, candidate)? {
@@ -96,7 +97,7 @@ fn reduce(
 }
 
 /// Returns simpler variants of a step.
-fn simpler(step: &Step) -> Vec<Step> {
+fn simpler_variants(step: &Step) -> Vec<Step> {
     let fewer = |networks: &Networks| -> Vec<Networks> {
         let without = |excluded| {
             networks
@@ -123,9 +124,10 @@ fn simpler(step: &Step) -> Vec<Step> {
             .map(|owner| Step::Share(address, owner))
             .into(),
         Step::Ping(address, ref networks, each) => {
-            let single = (1..each).map(|count| Step::Ping(address, networks.clone(), count));
+            let fewer_connections =
+                (1..each).map(|count| Step::Ping(address, networks.clone(), count));
             let fewer = fewer(networks).into_iter();
-            single
+            fewer_connections
                 .chain(fewer.map(|networks| Step::Ping(address, networks, each)))
                 .collect()
         }

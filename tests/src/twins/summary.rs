@@ -16,7 +16,7 @@ use crate::vm;
 const HISTORIES_PER_UNCONFIRMED: usize = 20;
 
 /// Returns the command for replaying histories in the current environment (VM or host).
-pub(super) fn command(ovnkube: Release) -> String {
+pub(super) fn replay_command(ovnkube: Release) -> String {
     match vm::kernel() {
         Some(kernel) => format!("cargo xtask vm twins --kernel {kernel} --ovnkube {ovnkube}"),
         None => format!("cargo xtask twins --ovnkube {ovnkube}"),
@@ -67,7 +67,7 @@ impl fmt::Display for Outcome {
         let version = self.version;
         let mode = self.mode;
         write!(f, "{}, OVN {version}, {mode}: ", self.name)?;
-        let command = command(self.ovnkube);
+        let command = replay_command(self.ovnkube);
         match (&self.finding, &self.first) {
             (Some(finding), _) => write!(
                 f,
@@ -131,8 +131,10 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut groups: BTreeMap<_, Vec<&Outcome>> = BTreeMap::new();
         for outcome in &self.outcomes {
-            let group = groups.entry((outcome.version, outcome.mode));
-            group.or_default().push(outcome);
+            groups
+                .entry((outcome.version, outcome.mode))
+                .or_default()
+                .push(outcome);
         }
         writeln!(
             f,

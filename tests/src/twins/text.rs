@@ -8,19 +8,20 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
 
 use super::history::{
-    Address, HOSTS, History, Host, MAX_CONNECTIONS, MAX_UDNS, Networks, Owner, Step,
-    USUAL_THRESHOLD, USUAL_UDNS,
+    Address, DEFAULT_THRESHOLD, DEFAULT_UDNS, HOSTS, History, Host, MAX_CONNECTIONS, MAX_UDNS,
+    Networks, Owner, Step,
 };
 
 /// Returns the keyword for an enum variant.
 pub(super) fn word(value: &impl ValueEnum) -> String {
-    let word = value.to_possible_value();
-    word.map(|word| word.get_name().to_owned())
+    value
+        .to_possible_value()
+        .map(|word| word.get_name().to_owned())
         .unwrap_or_default()
 }
 
 /// Formats networks as a list such as `0,2,5-9`.
-fn list(networks: &Networks) -> String {
+fn format_networks(networks: &Networks) -> String {
     let numbers: Vec<_> = networks.iter().collect();
     numbers
         .chunk_by(|a, b| **a + 1 == **b)
@@ -71,23 +72,33 @@ impl fmt::Display for Step {
             Self::Stray(address, host, form) => write!(f, "stray {address} {host} {}", word(form)),
             Self::Drain(address) => write!(f, "drain {address}"),
             Self::Connect(address, networks, seconds) => {
-                write!(f, "connect {address} {} {seconds}", list(networks))
+                write!(
+                    f,
+                    "connect {address} {} {seconds}",
+                    format_networks(networks)
+                )
             }
             Self::Leave(address, host) => write!(f, "leave {address} {host}"),
             Self::Send(address, host, form) => write!(f, "send {address} {host} {}", word(form)),
             Self::Dispute(address, host, seconds) => {
                 write!(f, "dispute {address} {host} {seconds}")
             }
-            Self::Ping(address, networks, 1) => write!(f, "ping {address} {}", list(networks)),
-            Self::Ping(address, networks, each) => {
-                write!(f, "ping {address} {} x{each}", list(networks))
+            Self::Ping(address, networks, 1) => {
+                write!(f, "ping {address} {}", format_networks(networks))
             }
-            Self::Learn(address, networks) => write!(f, "learn {address} {}", list(networks)),
+            Self::Ping(address, networks, each) => {
+                write!(f, "ping {address} {} x{each}", format_networks(networks))
+            }
+            Self::Learn(address, networks) => {
+                write!(f, "learn {address} {}", format_networks(networks))
+            }
             Self::Noise(rate) => write!(f, "noise {rate}"),
             Self::Talk(address, networks, seconds) => {
-                write!(f, "talk {address} {} {seconds}", list(networks))
+                write!(f, "talk {address} {} {seconds}", format_networks(networks))
             }
-            Self::Age(address, networks) => write!(f, "age {address} {}", list(networks)),
+            Self::Age(address, networks) => {
+                write!(f, "age {address} {}", format_networks(networks))
+            }
             Self::Wait(seconds) => write!(f, "wait {seconds}"),
         }
     }
@@ -96,10 +107,10 @@ impl fmt::Display for Step {
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut lines = Vec::new();
-        if self.udns != USUAL_UDNS {
+        if self.udns != DEFAULT_UDNS {
             lines.push(format!("udns {}", self.udns));
         }
-        if self.threshold != USUAL_THRESHOLD {
+        if self.threshold != DEFAULT_THRESHOLD {
             lines.push(format!("threshold {}", self.threshold));
         }
         if self.fabric {
@@ -120,7 +131,7 @@ impl FromStr for History {
         let mut history = Self::default();
         for line in text.split([';', '\n']).map(str::trim) {
             history
-                .read(&mut Words(line.split_whitespace()))
+                .parse_line(&mut Words(line.split_whitespace()))
                 .map_err(|error| anyhow!("`{line}`: {error}"))?;
         }
         Ok(history)
@@ -128,7 +139,7 @@ impl FromStr for History {
 }
 
 impl History {
-    fn read(&mut self, words: &mut Words<'_>) -> Result<()> {
+    fn parse_line(&mut self, words: &mut Words<'_>) -> Result<()> {
         match words.0.next() {
             None => {}
             Some("threshold") => self.threshold = words.next()?.parse()?,
@@ -145,12 +156,13 @@ impl History {
             Some(verb) => self.steps.push(words.step(verb, self.udns)?),
         }
         match words.0.next() {
-            Some(word) => bail!("`{word}` is a word too many"),
+            Some(word) => bail!("unexpected argument `{word}`"),
             None => Ok(()),
         }
     }
 }
 
+/// A parser over the remaining words of one line.
 struct Words<'a>(SplitWhitespace<'a>);
 
 impl Words<'_> {
@@ -182,7 +194,7 @@ impl Words<'_> {
     }
 
     fn next(&mut self) -> Result<&str> {
-        self.0.next().context("a word is missing")
+        self.0.next().context("missing argument")
     }
 
     fn variant<T: ValueEnum>(&mut self) -> Result<T> {
@@ -194,7 +206,7 @@ impl Words<'_> {
         (1..=HOSTS)
             .map(Host)
             .find(|host| host.to_string() == word)
-            .with_context(|| format!("`{word}` is none of h1 to h{HOSTS}"))
+            .with_context(|| format!("`{word}` is not one of h1 to h{HOSTS}"))
     }
 
     fn owner(&mut self) -> Result<Owner> {
@@ -213,7 +225,7 @@ impl Words<'_> {
         let word = self.0.next().unwrap_or("x1");
         (1..=MAX_CONNECTIONS)
             .find(|count| format!("x{count}") == word)
-            .with_context(|| format!("`{word}` is none of x1 to x{MAX_CONNECTIONS}"))
+            .with_context(|| format!("`{word}` is not one of x1 to x{MAX_CONNECTIONS}"))
     }
 
     fn networks(&mut self, udns: u8) -> Result<Networks> {
@@ -235,7 +247,7 @@ impl Words<'_> {
 fn variant<T: ValueEnum>(text: &str) -> Result<T> {
     T::from_str(text, false).map_err(|_| {
         let words: Vec<_> = T::value_variants().iter().map(word).collect();
-        anyhow!("`{text}` is none of {}", words.join(", "))
+        anyhow!("`{text}` is not one of {}", words.join(", "))
     })
 }
 
@@ -256,12 +268,12 @@ mod tests {
         for (text, reason) in [
             ("ping a4 4", "the networks are 0 to 3"),
             ("ping a4 1-9", "the networks are 0 to 3"),
-            ("ping a4 1 x21", "`x21` is none of x1 to x20"),
+            ("ping a4 1 x21", "`x21` is not one of x1 to x20"),
             ("udns 20", "it must come before all steps"),
-            ("ping c4 1", "`c4` is none of a4, b4"),
-            ("leave a4 h9", "`h9` is none of h1 to h4"),
-            ("send a4 h1", "a word is missing"),
-            ("wait 1 s", "`s` is a word too many"),
+            ("ping c4 1", "`c4` is not one of a4, b4"),
+            ("leave a4 h9", "`h9` is not one of h1 to h4"),
+            ("send a4 h1", "missing argument"),
+            ("wait 1 s", "unexpected argument `s`"),
             ("jump", "no such step"),
         ] {
             let error = format!("agent start\n{text}").parse::<History>();

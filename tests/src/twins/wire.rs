@@ -47,7 +47,7 @@ pub(super) struct State {
     /// Whether the node has sent a unicast ARP reply or NA.
     pub(super) has_replied: bool,
     /// OVN's meter for the ARP frames that routers learn from.
-    pub(super) learning: Bucket,
+    pub(super) learning_meter: Bucket,
     pub(super) noise: Option<Noise>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Noise {
 
 impl Noise {
     /// Starts noise at `rate` frames per second, or returns `None` if `rate` is 0.
-    pub(super) fn at(rate: u16) -> Option<Self> {
+    pub(super) fn with_rate(rate: u16) -> Option<Self> {
         (rate > 0).then(|| Self {
             rate,
             start: Instant::now(),
@@ -74,8 +74,11 @@ impl Noise {
     fn due(&mut self) -> Range<u32> {
         let frames = self.start.elapsed().as_millis() * u128::from(self.rate) / 1000;
         let end = u32::try_from(frames).unwrap_or(u32::MAX);
-        let start = mem::replace(&mut self.sent, end);
-        start.max(end.saturating_sub(u32::from(self.rate).div_ceil(20)))..end
+        let first_unsent = mem::replace(&mut self.sent, end);
+        // Catch up by at most 50 ms of frames.
+        let max_burst = u32::from(self.rate).div_ceil(20);
+        let start = first_unsent.max(end.saturating_sub(max_burst));
+        start..end
     }
 }
 
@@ -166,7 +169,9 @@ impl Shared {
 
     fn send(&self, frame: &[u8]) -> Result<()> {
         if frame.get(12..14) == Some(&ETHERTYPE_ARP.to_be_bytes()) {
-            self.state().learning.take(self.routers, Instant::now());
+            self.state()
+                .learning_meter
+                .take(self.routers, Instant::now());
         }
         self.transmit(frame)
     }
@@ -204,6 +209,7 @@ impl Shared {
                 Err(Errno::EAGAIN | Errno::EINTR) => continue,
                 result => result.context("the hosts cannot receive")?,
             };
+
             let mut state = self.state();
             let numbering = state.numbering;
             match numbering.react(&mut state.hosts, &buffer[..length]) {
@@ -234,7 +240,8 @@ fn is_reply(frame: &[u8]) -> bool {
     let is_advertisement = has(12, &ETHERTYPE_IPV6.to_be_bytes())
         && has(20, &[ipv6::ICMPV6])
         && has(54, &[ndp::NEIGHBOR_ADVERTISEMENT]);
-    frame.first().is_some_and(|byte| byte & 1 == 0) && (is_arp || is_advertisement)
+    let is_unicast = frame.first().is_some_and(|byte| byte & 1 == 0);
+    is_unicast && (is_arp || is_advertisement)
 }
 
 /// Returns once a socket is readable, or after the timeout.

@@ -33,8 +33,7 @@ fn skip_reason(program: &Path) -> Option<String> {
             program.display()
         ));
     }
-    let mut qemu = Command::new(QEMU);
-    let error = qemu.arg("--version").output().err()?;
+    let error = Command::new(QEMU).arg("--version").output().err()?;
     Some(format!(
         "cannot run {QEMU}: {error}; cargo xtask setup fetches it"
     ))
@@ -47,16 +46,24 @@ fn corpus_verdicts_match_on_arm64() {
         neighsteer_tests::skip(reason);
         return;
     }
+
     let corpus = corpus::load().unwrap();
-    let frames = corpus.iter().map(|entry| hex(&entry.case.on_the_wire()));
-    let lines: Vec<String> = frames.collect();
+    let lines: Vec<String> = corpus
+        .iter()
+        .map(|entry| hex(&entry.case.on_the_wire()))
+        .collect();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("frames");
     fs::write(&file, lines.join("\n") + "\n").unwrap();
-    let mut emulator = Command::new("timeout");
-    emulator.args([TIMEOUT, QEMU]).arg(program);
-    let output = emulator.stdin(File::open(file).unwrap()).output().unwrap();
+
+    let output = Command::new("timeout")
+        .args([TIMEOUT, QEMU])
+        .arg(program)
+        .stdin(File::open(file).unwrap())
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
+
     let arm64_output = String::from_utf8(output.stdout).unwrap();
     let native_verdicts: Vec<String> = lines.iter().map(|line| judge::judge(line)).collect();
     assert!(native_verdicts.len() > 50);

@@ -12,6 +12,9 @@ use neighsteer_tests::lab::binary;
 const SECTION: [u32; 7] = [0x0a0d_0d0a, 28, 0x1a2b_3c4d, 1, u32::MAX, u32::MAX, 28];
 const INTERFACE: [u32; 5] = [1, 20, 1, 0, 20];
 
+const CAPTURE_BYTES: usize = 400_000_000;
+const MEMORY_LIMIT_KIB: u64 = 40_000;
+
 fn bytes(words: &[u32]) -> Vec<u8> {
     words.iter().copied().flat_map(u32::to_le_bytes).collect()
 }
@@ -37,7 +40,7 @@ fn excess_interface_blocks_are_rejected_in_bounded_memory() {
     let interfaces = bytes(&INTERFACE).repeat(10_000);
     let mut max_kib = 0;
 
-    for _ in 0..400_000_000 / interfaces.len() {
+    for _ in 0..CAPTURE_BYTES / interfaces.len() {
         // The command may already have rejected the input and exited.
         if input.write_all(&interfaces).is_err() {
             break;
@@ -52,5 +55,5 @@ fn excess_interface_blocks_are_rejected_in_bounded_memory() {
     assert_eq!(classify.wait().unwrap().code(), Some(2), "{stderr}");
     assert!(stderr.contains("more than 65536 interfaces"), "{stderr}");
     println!("{max_kib} KiB");
-    assert!((1..40_000).contains(&max_kib), "{max_kib} KiB");
+    assert!((1..MEMORY_LIMIT_KIB).contains(&max_kib), "{max_kib} KiB");
 }

@@ -145,6 +145,7 @@ fn parse(frame: &[u8]) -> Parsed {
 
 /// Replaces an LLC/SNAP header, which etherparse does not parse, with a plain EtherType.
 fn without_snap(frame: &[u8]) -> Vec<u8> {
+    // Skip the MACs and any VLAN tags.
     let mut offset = 12;
     while matches!(
         frame.get(offset..offset + 2),
@@ -153,6 +154,7 @@ fn without_snap(frame: &[u8]) -> Vec<u8> {
         offset += 4;
     }
     match frame.get(offset..offset + 10) {
+        // An 802.3 length, the SNAP SAPs, a control byte, a zero OUI and the EtherType.
         Some([0..=5, _, 0xaa, 0xaa, _, 0, 0, 0, _, _]) => {
             [&frame[..offset], &frame[offset + 8..]].concat()
         }
@@ -199,7 +201,9 @@ fn frame_is_dropped_iff_it_violates_a_rule() {
                     } else {
                         prop_assert!(!verdict.is_invalid());
                     }
-                    dropped.update(|count| count + u32::from(verdict.is_invalid()));
+                    if verdict.is_invalid() {
+                        dropped.update(|count| count + 1);
+                    }
                 }
                 Parsed::NotNdp if verdict.is_invalid() => {
                     malformed.update(|count| count + 1);
@@ -210,6 +214,7 @@ fn frame_is_dropped_iff_it_violates_a_rule() {
             Ok(())
         })
         .unwrap_or_else(|error| panic!("{error}"));
+
     let dropped = dropped.get();
     let malformed = malformed.get();
     let ndp = ndp.get();
@@ -240,6 +245,7 @@ fn short_solicitation_with_ip_version_4_is_safely_dropped() {
 /// except a fragment header, and optional VLAN tags.
 fn valid_ndp() -> impl Strategy<Value = Vec<u8>> {
     let unicast = any::<[u8; 16]>().prop_map(|mut octets| {
+        // Force the address into 2000::/3.
         octets[0] = 0x20 | octets[0] & 0x1f;
         Ipv6Addr::from(octets)
     });

@@ -48,7 +48,7 @@ fn classifier_matches_oracle_on_generated_frames() {
             prop_assert_eq!(
                 native_verdict(&case, true),
                 expected,
-                "left is the classifier, right the expectation"
+                "left: classifier, right: oracle"
             );
             Ok(())
         })
@@ -98,7 +98,7 @@ fn classifier_matches_corpus() {
         assert_eq!(
             native_verdict(&entry.case, true),
             entry.verdict,
-            "left is the classifier, right the file {}: {}",
+            "left: classifier, right: corpus file {}: {}",
             entry.name,
             entry.description
         );

@@ -19,14 +19,16 @@ const ACK: u8 = 0x10;
 
 /// Builds a TCP segment. Each endpoint is `(MAC, IP address, port)`.
 fn segment(from: ([u8; 6], &str, u16), to: ([u8; 6], &str, u16), flags: u8) -> Vec<u8> {
-    let builder = PacketBuilder::ethernet2(from.0, to.0);
-    let builder = match [from.1, to.1].map(|address| address.parse().unwrap()) {
+    let (source_mac, source_ip, source_port) = from;
+    let (dest_mac, dest_ip, dest_port) = to;
+    let builder = PacketBuilder::ethernet2(source_mac, dest_mac);
+    let builder = match [source_ip, dest_ip].map(|address| address.parse().unwrap()) {
         [IpAddr::V4(from), IpAddr::V4(to)] => builder.ipv4(from.octets(), to.octets(), 64),
         [IpAddr::V6(from), IpAddr::V6(to)] => builder.ipv6(from.octets(), to.octets(), 64),
         mixed => panic!("{mixed:?}"),
     };
     let mut frame = Vec::new();
-    let builder = builder.tcp(from.2, to.2, 1, 65_000);
+    let builder = builder.tcp(source_port, dest_port, 1, 65_000);
     builder.write_to_vec(&mut frame, &[]).unwrap();
     // The flags precede the window, the checksum and the urgent pointer, which take 6 bytes.
     let index = frame.len() - 7;
@@ -47,19 +49,35 @@ fn receive(node: &str, host: &str, port: u16, flags: u8) {
     ));
 }
 
-/// Returns the unanswered SYNs to `host` as (total, those sent to a port that has replied before).
-fn counts(pair: &VethPair, host: &str) -> Option<(u32, u32)> {
+/// The number of unanswered SYNs sent to one host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Unanswered {
+    total: u32,
+    /// SYNs sent to a port that has replied before.
+    to_open_ports: u32,
+}
+
+impl Unanswered {
+    fn new(total: u32, to_open_ports: u32) -> Self {
+        Self {
+            total,
+            to_open_ports,
+        }
+    }
+}
+
+fn unanswered_syns(pair: &VethPair, host: &str) -> Option<Unanswered> {
     let host: IpAddr = host.parse().unwrap();
     let found = datapath::destinations(UPLINK, &pair.bpffs())
         .unwrap()
         .into_iter()
         .find(|destination| IpAddr::from(destination.attempts.address).to_canonical() == host)?;
-    Some((found.attempts.count, found.expected.count))
+    Some(Unanswered::new(found.attempts.count, found.expected.count))
 }
 
-fn wait_for(pair: &VethPair, host: &str, expected: (u32, u32)) {
-    wait_until(DEADLINE, format!("{expected:?}"), || {
-        let counts = counts(pair, host);
+fn wait_for(pair: &VethPair, host: &str, expected: Unanswered) {
+    wait_until(TIMEOUT, format!("{expected:?}"), || {
+        let counts = unanswered_syns(pair, host);
         if counts == Some(expected) {
             Ok(())
         } else {
@@ -75,22 +93,22 @@ fn reply_is_only_expected_from_known_open_ports() {
     datapath::attach(&pair.options(Hook::Tc)).unwrap();
     for [node, egress_ip, host, _] in FAMILIES {
         connect(node, host, 80);
-        wait_for(&pair, host, (1, 0));
+        wait_for(&pair, host, Unanswered::new(1, 0));
         receive(node, host, 80, SYN | ACK);
-        wait_for(&pair, host, (0, 0));
+        wait_for(&pair, host, Unanswered::new(0, 0));
         // The ports that have replied are remembered across an agent restart.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
         connect(node, host, 81);
         connect(egress_ip, host, 80);
-        wait_for(&pair, host, (2, 0));
+        wait_for(&pair, host, Unanswered::new(2, 0));
         connect(node, host, 80);
-        wait_for(&pair, host, (3, 1));
-        wait_until(DEADLINE, "a filtered port", || {
+        wait_for(&pair, host, Unanswered::new(3, 1));
+        wait_until(TIMEOUT, "a filtered port", || {
             receive(node, host, 22, ACK);
-            wait_for(&pair, host, (0, 0));
+            wait_for(&pair, host, Unanswered::new(0, 0));
             connect(node, host, 80);
-            let counts = counts(&pair, host);
-            if counts == Some((1, 0)) {
+            let counts = unanswered_syns(&pair, host);
+            if counts == Some(Unanswered::new(1, 0)) {
                 Ok(())
             } else {
                 Err(format!("{counts:?}"))
@@ -116,12 +134,12 @@ fn data_amid_other_traffic_clears_attempts_only_after_retry() {
         }
         receive(node, host, 22, ACK);
         connect(node, host, 80);
-        wait_for(&pair, host, (2, 0));
+        wait_for(&pair, host, Unanswered::new(2, 0));
         for _ in 0..200 {
             outside.send(&other_hosts_ack).unwrap();
         }
         receive(node, host, 22, ACK);
-        wait_for(&pair, host, (0, 0));
+        wait_for(&pair, host, Unanswered::new(0, 0));
     }
 }
 
@@ -133,10 +151,10 @@ fn unsolicited_syn_ack_does_not_mark_port_as_open() {
         connect(node, host, 80);
         receive(node, host, 80, SYN | ACK);
         receive(node, host, 81, SYN | ACK);
-        wait_for(&pair, host, (0, 0));
+        wait_for(&pair, host, Unanswered::new(0, 0));
         connect(node, host, 81);
         connect(node, host, 80);
-        wait_for(&pair, host, (2, 1));
+        wait_for(&pair, host, Unanswered::new(2, 1));
     }
 }
 
@@ -152,10 +170,10 @@ fn attempts_outside_gateway_vlan_are_ignored() {
             let mut frame = segment((BRIDGE_MAC, node, 40_000), (SENDER_MAC, host, 80), SYN);
             let tag = vlan.map(|vlan: u16| [[0x81, 0], vlan.to_be_bytes()].concat());
             frame.splice(12..12, tag.unwrap_or_default());
-            let before = counts(&pair, host).unwrap_or_default().0;
+            let before = unanswered_syns(&pair, host).unwrap_or_default().total;
             // The egress program runs before `send` returns.
             uplink.send(&frame).unwrap();
-            let new_attempts = counts(&pair, host).unwrap_or_default().0 - before;
+            let new_attempts = unanswered_syns(&pair, host).unwrap_or_default().total - before;
             assert_eq!(new_attempts, u32::from(vlan == gateway_vlan), "{vlan:?}");
         }
     }

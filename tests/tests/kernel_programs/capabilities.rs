@@ -30,13 +30,13 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
 
     // Mounting needs CAP_SYS_ADMIN, so on a real node the host mounts bpffs.
     fs::create_dir(pair.bpffs()).unwrap();
-    let none = None::<&str>;
+
     mount(
         Some("bpf"),
         &pair.bpffs(),
         Some("bpf"),
         MsFlags::empty(),
-        none,
+        None::<&str>,
     )
     .unwrap();
     rerun_with_three_capabilities(
@@ -46,12 +46,12 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
 }
 
 fn attach_replace_and_detach(options: &AttachOptions) {
-    for is_second in [false, true] {
+    for is_reattach in [false, true] {
         let attached =
             datapath::attach(options).unwrap_or_else(|error| panic!("{}", chain(&error)));
         assert_eq!(
             (attached.replaced, attached.counters_kept),
-            (is_second, is_second)
+            (is_reattach, is_reattach)
         );
         let attachments = datapath::attachments(&options.bpffs).unwrap();
         let states: Vec<_> = attachments

@@ -2,6 +2,7 @@
 
 use neighsteer::datapath::{self, Direction, Hook, Mode, Warning, packet::PacketSocket};
 use neighsteer_common::{Decision, Kind, Policy, Validate};
+use neighsteer_tests::frames::{ipv6, ndp::NEIGHBOR_ADVERTISEMENT};
 
 use crate::veth::*;
 
@@ -52,7 +53,7 @@ fn vlan_handling_is_identical_on_all_hooks() {
                 };
                 let before = pair.packets(Kind::ArpReply, decision);
                 send(&tagged_arp_reply(BRIDGE_MAC, tags));
-                pair.expect(Kind::ArpReply, decision, before + 1);
+                pair.wait_for_packets(Kind::ArpReply, decision, before + 1);
             }
             let total_before = pair.all_packets();
             // Triple-tagged ARP is not counted, so follow it with a broadcast to detect when it has
@@ -62,7 +63,7 @@ fn vlan_handling_is_identical_on_all_hooks() {
                 &[(C_TAG, 5), (C_TAG, 5), (C_TAG, 5)],
             ));
             send(&arp_reply(BROADCAST));
-            pair.expect(Kind::ArpReply, Decision::Flood, 1);
+            pair.wait_for_packets(Kind::ArpReply, Decision::Flood, 1);
             assert_eq!(
                 pair.all_packets(),
                 total_before + 1,
@@ -82,10 +83,10 @@ fn egress_and_ingress_are_counted_separately() {
         options.validate = Validate::Drop;
         datapath::attach(&options).unwrap();
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         let egress_socket = PacketSocket::open(UPLINK).unwrap();
         egress_socket.send(&arp_reply(BRIDGE_MAC)).unwrap();
-        pair.expect(Kind::ArpReply, Decision::Undecided, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::Undecided, 1);
         let directions: Vec<_> = pair
             .counters()
             .iter()
@@ -107,7 +108,7 @@ fn byte_count_includes_stripped_vlan_tag() {
     for hook in [Hook::Tc, Hook::Xdp] {
         pair.attach(hook);
         send(&tagged_arp_reply(BRIDGE_MAC, &[(C_TAG, 5)]));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         assert_eq!(pair.counters()[0].bytes, 46, "{hook}");
         pair.detach();
     }
@@ -120,26 +121,30 @@ fn headers_in_nonlinear_data_are_parsed() {
     // skb fragments.
     let mut arp = arp_reply(BRIDGE_MAC);
     arp.resize(6000, 0);
+
+    // The EtherType and an IPv6 header, followed by its two addresses.
     let mut ndp = [BRIDGE_MAC, SENDER_MAC].concat();
     ndp.extend([0x86, 0xdd, 0x60, 0, 0, 0, 0x17, 0x50, 0, 255]);
     ndp.extend([0xfd; 32]);
 
     // Two destination options of 2,048 bytes, then a Neighbor Advertisement.
-    for next in [60, 58] {
+    for next in [ipv6::DESTINATION_OPTIONS, ipv6::ICMPV6] {
         ndp.extend([next, 255]);
         ndp.extend([0; 2046]);
     }
-    ndp[20] = 60;
-    ndp.extend([136, 0, 0, 0]);
+    let next_header_offset = 20;
+    ndp[next_header_offset] = ipv6::DESTINATION_OPTIONS;
+    ndp.extend([NEIGHBOR_ADVERTISEMENT, 0, 0, 0]);
     ndp.resize(6000, 0);
+
     for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
         let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
         send(&arp);
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         send(&ndp);
-        pair.expect(Kind::NeighborAdvertisement, Decision::SteerNa, 1);
+        pair.wait_for_packets(Kind::NeighborAdvertisement, Decision::SteerNa, 1);
         let bytes: u64 = pair.counters().iter().map(|counter| counter.bytes).sum();
         assert_eq!(bytes, 12_000, "{hook}");
         pair.detach();
@@ -189,7 +194,7 @@ fn counted_frames_are_passed_on() {
         let before = rx_packets();
         send(&arp_reply(BRIDGE_MAC));
         send(&arp_reply(BROADCAST));
-        pair.expect(Kind::ArpReply, Decision::Flood, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::Flood, 1);
         assert_eq!(rx_packets(), before + 2, "{hook}");
         pair.detach();
     }

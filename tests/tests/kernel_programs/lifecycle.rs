@@ -25,8 +25,8 @@ fn attach_mounts_bpffs_creates_pins_and_counts_frames() {
 
     send(&arp_reply(BRIDGE_MAC));
     send(&arp_reply(BROADCAST));
-    pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
-    pair.expect(Kind::ArpReply, Decision::Flood, 1);
+    pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
+    pair.wait_for_packets(Kind::ArpReply, Decision::Flood, 1);
     let counters = pair.counters();
     assert_eq!(counters.len(), 2);
 
@@ -79,7 +79,7 @@ fn reattach_replaces_program_and_keeps_counters() {
         let first = datapath::attach(&options).unwrap();
         assert_eq!(first.mode, mode);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
 
         options.policy = Some(Policy {
             bridge_mac: SENDER_MAC,
@@ -90,8 +90,8 @@ fn reattach_replaces_program_and_keeps_counters() {
         assert_eq!(second.mode, mode);
         assert_ne!(second.program_id, first.program_id);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::Normal, 1);
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::Normal, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         assert_eq!(pair.all_packets(), 2, "{mode} must count each frame once");
         assert_eq!(entry_count(&pair.pins()), pin_names(mode).len());
         pair.detach();
@@ -105,13 +105,13 @@ fn frames_are_counted_exactly_once_during_replacement() {
         let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
-        let sent = sent_while(&arp_reply(BRIDGE_MAC), || {
+        let sent = send_during(&arp_reply(BRIDGE_MAC), || {
             for _ in 0..vm::cases(5).max(2) {
                 assert!(datapath::attach(&options).unwrap().replaced);
             }
         });
         assert!(sent > 0);
-        pair.expect(Kind::ArpReply, Decision::SteerArp, sent);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, sent);
         pair.detach();
     }
 }
@@ -133,7 +133,7 @@ fn changing_the_hook_leaves_one_program() {
         options.clsact = clsact;
         assert_eq!(datapath::attach(&options).unwrap().mode, mode);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, sent);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, sent);
     }
     assert_eq!(pair.all_packets(), 7);
 }
@@ -144,7 +144,7 @@ fn stale_pins_from_deleted_interface_are_replaced() {
     for hook in [Hook::Tc, Hook::Xdp] {
         let first = pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         ip(&["link", "del", UPLINK]);
         assert_eq!(
             datapath::attachments(&pair.bpffs()).unwrap()[0].state,
@@ -155,7 +155,7 @@ fn stale_pins_from_deleted_interface_are_replaced() {
         assert!(!second.replaced);
         assert_ne!(second.interface_index, first.interface_index);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 2);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 2);
         assert_eq!(pair.counters().len(), 2, "one for each interface index");
         pair.detach();
     }
@@ -184,7 +184,7 @@ fn attach_after_rename_replaces_existing_program() {
 
         pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         rename(UPLINK, RENAMED);
         let attached = datapath::attach(&options).unwrap();
         assert!(attached.replaced);
@@ -194,14 +194,14 @@ fn attach_after_rename_replaces_existing_program() {
             let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
             // A clsact filter has no BPF link, so its old counters cannot be found after the
             // rename.
-            let expected = 1 + u64::from(attached.mode != Mode::Clsact);
+            let expected = if attached.mode == Mode::Clsact { 1 } else { 2 };
             if packets == expected {
                 Ok(())
             } else {
                 Err(packets.to_string())
             }
         };
-        wait_until(DEADLINE, "each frame to be counted once", check_count).unwrap();
+        wait_until(TIMEOUT, "each frame to be counted once", check_count).unwrap();
         assert!(datapath::detach(RENAMED, &pair.bpffs()).unwrap());
         pair.detach();
         assert!(pair.is_clean());
@@ -238,11 +238,11 @@ fn attach_recovers_pins_after_crash() {
     for hook in [Hook::Tc, Hook::Xdp] {
         let attached = pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         let _ = fs::remove_file(pins.join("link"));
         // The kernel frees a link some time after its pin is removed. After a real crash, it is
         // long gone.
-        wait_until(DEADLINE, "the link to be freed", || {
+        wait_until(TIMEOUT, "the link to be freed", || {
             let tcx = SchedClassifier::query_tcx(UPLINK, TcAttachType::Ingress);
             let has_xdp = run("ip", &["link", "show", UPLINK]).contains("xdp");
             let is_attached = has_xdp || tcx.is_ok_and(|(_, programs)| !programs.is_empty());
@@ -256,7 +256,7 @@ fn attach_recovers_pins_after_crash() {
         fs::rename(pins.join("program"), pins.join("program-next")).unwrap();
         assert!(pair.attach(hook).counters_kept);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 2);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 2);
         assert_eq!(entry_count(&pins), pin_names(attached.mode).len());
         pair.detach();
     }
@@ -269,7 +269,7 @@ fn attach_recovers_pins_after_crash() {
     let attached = datapath::attach(&options).unwrap();
     assert!(attached.replaced && !attached.counters_kept);
     send(&arp_reply(BRIDGE_MAC));
-    pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+    pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
 }
 
 #[test]
@@ -290,5 +290,5 @@ fn hardware_offload_requires_existing_ingress_qdisc() {
     attach(true).unwrap();
     assert!(!datapath::netlink::is_in_clsact(UPLINK));
     send(&arp_reply(BRIDGE_MAC));
-    pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+    pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
 }

@@ -6,7 +6,7 @@ use neighsteer::datapath::netlink::LinkWatch;
 use neighsteer_tests::vm;
 use tokio::time::timeout;
 
-use crate::veth::{DEADLINE, VethPair, ip};
+use crate::veth::{TIMEOUT, VethPair, ip};
 
 /// Enough veth pairs to overflow the netlink socket: each causes about 10 kB of notifications, and
 /// the default buffer holds 20 times that. More would slow down other tests, because each pair
@@ -33,8 +33,8 @@ fn watch_resyncs_after_socket_overflow() {
                 .collect()
         };
         for (verb, expected) in [("add", PAIRS), ("del", 0)] {
-            batch(&lines(verb));
-            let result = timeout(vm::scaled(DEADLINE), async {
+            run_ip_batch(&lines(verb));
+            let result = timeout(vm::scaled(TIMEOUT), async {
                 while count_test_links(&mut watch) != expected {
                     watch.changed().await.unwrap();
                 }
@@ -50,15 +50,15 @@ fn watch_resyncs_after_socket_overflow() {
 }
 
 fn count_test_links(watch: &mut LinkWatch) -> usize {
-    let table = watch.table();
-    table
+    watch
+        .table()
         .values()
         .filter(|link| link.name.starts_with("many-"))
         .count()
 }
 
 /// Runs these commands with `ip -batch` and waits for it to exit.
-fn batch(lines: &str) {
+fn run_ip_batch(lines: &str) {
     let mut ip = std::process::Command::new("ip")
         .args(["-batch", "-"])
         .stdin(Stdio::piped())
@@ -82,7 +82,7 @@ fn index_survives_rename_but_not_recreation() {
     runtime.block_on(async {
         let mut watch = LinkWatch::start().await.unwrap();
         let mut index_of = async |name: &'static str| {
-            let found = timeout(vm::scaled(DEADLINE), async {
+            let found = timeout(vm::scaled(TIMEOUT), async {
                 loop {
                     let table = watch.table();
                     if let Some((index, link)) = table.iter().find(|(_, link)| &*link.name == name)

@@ -37,7 +37,7 @@ fn tagged(frame: &[u8], vlan: u8) -> Vec<u8> {
 }
 
 /// Sends frames from `outside`, and waits until the program on `interface` has counted them.
-fn deliver(pair: &VethPair, (outside, interface): (&str, &str), frames: &[Vec<u8>]) {
+fn deliver(pair: &VethPair, outside: &str, interface: &str, frames: &[Vec<u8>]) {
     let packet_count = || {
         let counters = datapath::counters(interface, &pair.bpffs()).unwrap();
         counters.iter().map(|counter| counter.packets).sum::<u64>()
@@ -56,12 +56,12 @@ fn deliver(pair: &VethPair, (outside, interface): (&str, &str), frames: &[Vec<u8
                 Err(packet_count())
             }
         };
-        wait_until(DEADLINE, "counted frames", probe).unwrap();
+        wait_until(TIMEOUT, "counted frames", probe).unwrap();
     }
 }
 
 fn receive(pair: &VethPair, frames: &[Vec<u8>]) {
-    deliver(pair, (OUTSIDE, UPLINK), frames);
+    deliver(pair, OUTSIDE, UPLINK, frames);
 }
 
 /// Drains the reports, waiting until at least `count` have arrived.
@@ -76,7 +76,7 @@ fn take_reports(pair: &VethPair, count: usize) -> Vec<MacChange> {
             Err(changes.len())
         }
     };
-    wait_until(DEADLINE, format!("{count} reports"), probe).unwrap();
+    wait_until(TIMEOUT, format!("{count} reports"), probe).unwrap();
     changes
 }
 
@@ -141,7 +141,7 @@ fn irrelevant_frames_neither_trigger_nor_suppress_reports() {
         with_byte(icmpv6_type_offset, 134),
     ];
     receive(&pair, &ignored);
-    deliver(&pair, (UPLINK, UPLINK), &[request(A)]);
+    deliver(&pair, UPLINK, UPLINK, &[request(A)]);
     let reported = [solicitation, frames::who_has(A, IPV4, IPV4)];
     receive(&pair, &reported);
     expect_reports(&pair, &reported);
@@ -177,8 +177,11 @@ fn changes_lost_to_overflow_are_reported_on_next_frame() {
 fn report_wakes_reader_and_includes_age() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    runtime.enable_all().build().unwrap().block_on(async {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
         #[expect(
             deprecated,
             reason = "its successor is unsafe, and the reader owns its descriptor"
@@ -190,7 +193,7 @@ fn report_wakes_reader_and_includes_age() {
         for mac in [A, B] {
             let sent = Instant::now();
             send(&request(mac));
-            let ready = tokio::time::timeout(DEADLINE, reader.readable_mut()).await;
+            let ready = tokio::time::timeout(TIMEOUT, reader.readable_mut()).await;
             let mut ready = ready.unwrap().unwrap();
             let change = ready.get_inner_mut().next().unwrap();
             assert!(!change.age.is_zero() && change.age <= sent.elapsed());
@@ -231,16 +234,23 @@ fn reports_are_only_available_on_uplinks() {
 
 #[test]
 fn bond_members_share_reports_until_removed() {
-    /// A second veth pair, as (outside end, uplink end).
-    const SECOND: (&str, &str) = ("outside2", "uplink2");
+    const SECOND_OUTSIDE: &str = "outside2";
+    const SECOND_UPLINK: &str = "uplink2";
     let Some(pair) = VethPair::new() else { return };
     ip(&[
-        "link", "add", SECOND.0, "type", "veth", "peer", "name", SECOND.1,
+        "link",
+        "add",
+        SECOND_OUTSIDE,
+        "type",
+        "veth",
+        "peer",
+        "name",
+        SECOND_UPLINK,
     ]);
-    for name in [SECOND.0, SECOND.1] {
+    for name in [SECOND_OUTSIDE, SECOND_UPLINK] {
         ip(&["link", "set", name, "up"]);
     }
-    let bond = [UPLINK, SECOND.1].map(str::to_owned);
+    let bond = [UPLINK, SECOND_UPLINK].map(str::to_owned);
 
     for member in &bond {
         let options = AttachOptions {
@@ -251,14 +261,14 @@ fn bond_members_share_reports_until_removed() {
     }
 
     let maps = |interface| MacChangeMaps::of(interface, &pair.bpffs()).unwrap();
-    assert_eq!(maps(UPLINK), maps(SECOND.1));
+    assert_eq!(maps(UPLINK), maps(SECOND_UPLINK));
     receive(&pair, &[request(A)]);
-    deliver(&pair, SECOND, &[A, B].map(request));
+    deliver(&pair, SECOND_OUTSIDE, SECOND_UPLINK, &[A, B].map(request));
     receive(&pair, &[request(A)]);
     expect_reports(&pair, &[A, B, A].map(request));
 
     pair.attach(Hook::Tc);
-    deliver(&pair, SECOND, &[request(B)]);
+    deliver(&pair, SECOND_OUTSIDE, SECOND_UPLINK, &[request(B)]);
     receive(&pair, &[request(A)]);
     expect_reports(&pair, &[request(A)]);
 }

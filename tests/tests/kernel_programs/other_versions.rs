@@ -18,7 +18,7 @@ const ATTACH_METHODS: [(Hook, bool); 3] = [(Hook::Tc, false), (Hook::Tc, true), 
 /// neighbour and event maps.
 fn move_pins_to_version(pair: &VethPair, version: &str) -> PathBuf {
     let other_pins = pair.bpffs().join("neighsteer").join(version);
-    fs::rename(pair.version(), &other_pins).unwrap();
+    fs::rename(pair.version_dir(), &other_pins).unwrap();
     let pins = other_pins.join("uplink%2e5");
     if ["v1", "v2"].contains(&version) {
         fs::remove_file(pins.join("checks")).unwrap();
@@ -46,7 +46,7 @@ fn frames_are_counted_exactly_once_during_version_change() {
         let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
-        let sent = sent_while(&arp_reply(BRIDGE_MAC), || {
+        let sent = send_during(&arp_reply(BRIDGE_MAC), || {
             for version in ["v1", "v2", "v3", "v4", "v6"] {
                 let other_pins = move_pins_to_version(&pair, version);
                 let attached = datapath::attach(&options).unwrap();
@@ -55,7 +55,7 @@ fn frames_are_counted_exactly_once_during_version_change() {
             }
         });
         assert!(sent > 0);
-        pair.expect(Kind::ArpReply, Decision::SteerArp, sent);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, sent);
         pair.detach();
         assert!(pair.is_clean());
     }
@@ -74,7 +74,7 @@ fn upgrade_to_different_hook_leaves_one_program() {
         options.clsact = clsact;
         assert!(datapath::attach(&options).unwrap().replaced);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, sent);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, sent);
     }
     assert_eq!(pair.all_packets(), 6);
 }
@@ -91,7 +91,7 @@ fn attach_resets_incompatible_counters() {
         let attached = pair.attach(hook);
         assert!(attached.replaced && !attached.counters_kept);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         assert_eq!(entry_count(&pair.pins()), pin_names(attached.mode).len());
         pair.detach();
         assert!(pair.is_clean());
@@ -123,7 +123,7 @@ fn upgrade_handles_renamed_interface() {
         }
         pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
-        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.wait_for_packets(Kind::ArpReply, Decision::SteerArp, 1);
         move_pins_to_version(&pair, "v2");
         ip(&["link", "set", UPLINK, "down"]);
         ip(&["link", "set", UPLINK, "name", RENAMED]);
@@ -145,7 +145,7 @@ fn upgrade_handles_renamed_interface() {
                 packets => Err(packets.to_string()),
             }
         };
-        wait_until(DEADLINE, "two frames", check_count).unwrap();
+        wait_until(TIMEOUT, "two frames", check_count).unwrap();
 
         assert!(datapath::detach(RENAMED, &bpffs).unwrap());
         assert!(pair.is_clean());

@@ -99,7 +99,7 @@ fn wait_for_count(bpffs: &Path, interface: &str, expected: usize) {
             Err(packets.to_string())
         }
     };
-    wait_until(DEADLINE, format!("{expected} frames by {interface}"), probe)
+    wait_until(TIMEOUT, format!("{expected} frames by {interface}"), probe)
         .unwrap_or_else(|error| panic!("{error}"));
 }
 
@@ -141,7 +141,7 @@ fn pins_and_counters_follow_cyclic_renames() {
                 send_frames(number, 1);
                 wait_for_count(&bpffs, names[(number + 1) % names.len()], number + 2);
             }
-            assert_eq!(entry_count(&pair.version()), names.len());
+            assert_eq!(entry_count(&pair.version_dir()), names.len());
             for name in names {
                 assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
             }
@@ -163,7 +163,7 @@ fn detach_works_directly_after_cyclic_renames() {
         for (remaining, name) in (0..NAMES.len()).rev().zip(NAMES) {
             assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
             assert_nothing_attached(&[name]);
-            assert_eq!(entry_count(&pair.version()), remaining);
+            assert_eq!(entry_count(&pair.version_dir()), remaining);
         }
         assert!(pair.is_clean());
         delete_pairs(&NAMES);
@@ -236,8 +236,8 @@ fn pins_moved_aside_are_recovered_after_crash() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     let put_aside = |name: &str| {
-        let aside = pair.version().join(format!("%aside-{name}"));
-        fs::rename(pair.version().join(name), aside).unwrap();
+        let aside = pair.version_dir().join(format!("%aside-{name}"));
+        fs::rename(pair.version_dir().join(name), aside).unwrap();
     };
     for hook in hooks() {
         create_pairs(&NAMES[..2]);
@@ -250,7 +250,7 @@ fn pins_moved_aside_are_recovered_after_crash() {
         send_frames(0, 1);
         wait_for_count(&bpffs, "p1", 2);
         wait_for_count(&bpffs, "p0", 2);
-        assert_eq!(entry_count(&pair.version()), 2);
+        assert_eq!(entry_count(&pair.version_dir()), 2);
 
         // `cleanup` detaches every listed interface, so the list must include pins that were moved
         // aside.
@@ -277,7 +277,7 @@ fn unremovable_pin_only_fails_its_own_interface() {
         attach(&bpffs, name, Hook::Xdp);
     }
     ip(&["link", "del", "outside1"]);
-    fs::create_dir(pair.version().join("p1/unmovable")).unwrap();
+    fs::create_dir(pair.version_dir().join("p1/unmovable")).unwrap();
     rename("p0", "p1");
     let error = datapath::attach(&options(&bpffs, "p1", Hook::Xdp)).unwrap_err();
     assert!(error.to_string().contains("p1/unmovable"), "{error}");
@@ -286,8 +286,8 @@ fn unremovable_pin_only_fails_its_own_interface() {
     let error = datapath::detach("p1", &bpffs).unwrap_err();
     assert!(error.to_string().contains("p1/unmovable"), "{error}");
     assert_nothing_attached(&["p1"]);
-    assert!(!pair.version().join("p0").exists());
-    fs::remove_dir(pair.version().join("p1/unmovable")).unwrap();
+    assert!(!pair.version_dir().join("p0").exists());
+    fs::remove_dir(pair.version_dir().join("p1/unmovable")).unwrap();
     datapath::detach("p1", &bpffs).unwrap();
     assert!(pair.is_clean());
 }

@@ -13,7 +13,7 @@ use neighsteer::{
 
 use crate::veth::*;
 
-fn run_stats(pair: &VethPair, json: bool) -> (String, anyhow::Result<()>) {
+fn run_stats(pair: &VethPair, format: Format) -> (String, anyhow::Result<()>) {
     let arguments = StatsArgs {
         interface: None,
         bpffs: BpffsArgs {
@@ -22,7 +22,7 @@ fn run_stats(pair: &VethPair, json: bool) -> (String, anyhow::Result<()>) {
     };
     let mut bytes = Vec::new();
     let mut output = Output {
-        format: if json { Format::Json } else { Format::Text },
+        format,
         writer: &mut bytes,
     };
     let result = stats(&arguments, &mut output).map(drop);
@@ -33,16 +33,18 @@ fn run_stats(pair: &VethPair, json: bool) -> (String, anyhow::Result<()>) {
 fn empty_pin_directory_is_skipped() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    fs::create_dir(pair.version().join("empty")).unwrap();
-    let (text, result) = run_stats(&pair, false);
+    fs::create_dir(pair.version_dir().join("empty")).unwrap();
+    let (text, result) = run_stats(&pair, Format::Text);
     result.unwrap();
     assert!(text.starts_with(UPLINK), "{text}");
     assert!(!text.contains("empty"), "{text}");
+
     pair.detach();
-    fs::create_dir_all(pair.version().join("empty")).unwrap();
+    fs::create_dir_all(pair.version_dir().join("empty")).unwrap();
     let hint = "nothing is attached to any interface; `neighsteer attach INTERFACE` attaches the eBPF program, \
                    and so does an agent unless it has --datapath none\n";
-    assert_eq!(run_stats(&pair, false).0, hint);
+    let (text, _) = run_stats(&pair, Format::Text);
+    assert_eq!(text, hint);
 }
 
 #[test]
@@ -54,15 +56,16 @@ fn unreadable_counters_do_not_hide_other_interfaces() {
         ..pair.options(Hook::Tc)
     })
     .unwrap();
-    fs::remove_file(pair.version().join(OUTSIDE).join("counters")).unwrap();
+    fs::remove_file(pair.version_dir().join(OUTSIDE).join("counters")).unwrap();
+
     let assert_failed = |result: anyhow::Result<()>| {
         let error = result.unwrap_err().to_string();
         assert!(error.contains("outside/counters is missing"), "{error}");
     };
-    let (text, result) = run_stats(&pair, false);
+    let (text, result) = run_stats(&pair, Format::Text);
     assert_failed(result);
     assert!(text.starts_with(UPLINK), "{text}");
-    let (text, result) = run_stats(&pair, true);
+    let (text, result) = run_stats(&pair, Format::Json);
     assert_failed(result);
     let interfaces: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert_eq!(interfaces.as_array().unwrap().len(), 1);

@@ -87,10 +87,14 @@ struct Receiver {
 
 impl Receiver {
     fn open(interface: &str) -> Self {
-        let family = AddressFamily::Packet;
-        let kind = SockType::Raw;
-        let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, SockProtocol::EthIpv6).unwrap();
-        let timeout = TimeVal::new(vm::scaled(DEADLINE).as_secs().cast_signed(), 0);
+        let socket = socket(
+            AddressFamily::Packet,
+            SockType::Raw,
+            SockFlag::SOCK_CLOEXEC,
+            SockProtocol::EthIpv6,
+        )
+        .unwrap();
+        let timeout = TimeVal::new(vm::scaled(TIMEOUT).as_secs().cast_signed(), 0);
         setsockopt(&socket, sockopt::ReceiveTimeout, &timeout).unwrap();
         // Pin this thread to one CPU so that frames are delivered in order.
         let mut current_cpu = CpuSet::new();
@@ -149,6 +153,7 @@ fn drop_mode_only_drops_invalid_advertisements() {
             let case = format!("{} {validate}", attached.mode);
             let before = checks(&pair, method.interface);
             let receiver = Receiver::open(method.interface);
+
             let invalid = advertisement(64, 1);
             let valid = advertisement(255, 2);
             outside.send(&invalid).unwrap();
@@ -158,6 +163,7 @@ fn drop_mode_only_drops_invalid_advertisements() {
             }
             // Delivery is in order, so this also proves that a dropped frame never arrived.
             assert_eq!(receiver.next().unwrap(), valid, "{case}");
+
             let after = checks(&pair, method.interface);
             let expected_failures = u64::from(validate != Validate::Off);
             assert_eq!(

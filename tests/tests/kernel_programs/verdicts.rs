@@ -189,7 +189,9 @@ fn verdict_matches_native_when_kernel_strips_vlan_tag() {
             "the kernel (left) differs for {name} {case:?}"
         );
         assert_eq!(length as usize, frame.len(), "{name} {case:?}");
-        tagged_frames += u32::from(case.outer_tag.is_some());
+        if case.outer_tag.is_some() {
+            tagged_frames += 1;
+        }
     };
 
     for entry in corpus::load().unwrap() {
@@ -228,6 +230,7 @@ fn shipped_programs_count_and_pass_frames() {
         if verdict.kind != Kind::NotNeighbour {
             let key = (verdict.kind as u8, verdict.decision as u8);
             let (packets, bytes) = expected.entry(key).or_default();
+            // The frame is counted once by tc and once by XDP.
             *packets += 2;
             *bytes += 2 * frame.len() as u64;
         }
@@ -347,6 +350,7 @@ fn validation_drops_and_counters_match_native() {
                 "{validate}: {name} {}",
                 hex(frame)
             );
+            // Both programs update the same counters.
             for _ in [tc, xdp] {
                 if validate != Validate::Off {
                     expected.count(verdict.notes, is_dropped);

@@ -37,7 +37,7 @@ pub const POLICY: Policy = Policy {
     node_addresses: NodeAddresses::NONE,
 };
 
-pub const DEADLINE: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct VethPair {
     /// Temporary directory containing the bpffs mount point.
@@ -98,11 +98,11 @@ impl VethPair {
     }
 
     pub fn pins(&self) -> PathBuf {
-        self.version().join("uplink%2e5")
+        self.version_dir().join("uplink%2e5")
     }
 
     /// Returns the pin directory for the current ABI version.
-    pub fn version(&self) -> PathBuf {
+    pub fn version_dir(&self) -> PathBuf {
         let version = abi::VERSION;
         self.bpffs().join(format!("neighsteer/v{version}"))
     }
@@ -152,12 +152,12 @@ impl VethPair {
     }
 
     /// Waits until a counter equals `expected` exactly.
-    pub fn expect(&self, kind: Kind, decision: Decision, expected: u64) {
+    pub fn wait_for_packets(&self, kind: Kind, decision: Decision, expected: u64) {
         let probe = || match self.packets(kind, decision) {
             packets if packets == expected => Ok(()),
             packets => Err(format!("{packets}; all: {:?}", self.counters())),
         };
-        wait_until(DEADLINE, format!("{expected} × {kind} {decision}"), probe)
+        wait_until(TIMEOUT, format!("{expected} × {kind} {decision}"), probe)
             .unwrap_or_else(|error| panic!("{error}"));
     }
 }
@@ -248,12 +248,14 @@ pub fn send(frame: &[u8]) {
 }
 
 /// Sends a frame repeatedly while `action` runs. Returns the number of frames sent.
-pub fn sent_while(frame: &[u8], action: impl FnOnce()) -> u64 {
+pub fn send_during(frame: &[u8], action: impl FnOnce()) -> u64 {
     let sender = sender();
     let stream = |stop: &AtomicBool| {
         let mut sent = 0;
         while !stop.load(Ordering::Relaxed) {
-            sent += u64::from(sender.try_send(frame).unwrap());
+            if sender.try_send(frame).unwrap() {
+                sent += 1;
+            }
             // Without a pause, the frames would saturate an emulated CPU.
             if let Some(pause) = vm::pause() {
                 thread::sleep(pause);
@@ -261,7 +263,8 @@ pub fn sent_while(frame: &[u8], action: impl FnOnce()) -> u64 {
         }
         sent
     };
-    with_background_task(stream, action).0
+    let (sent, ()) = with_background_task(stream, action);
+    sent
 }
 
 /// Returns the number of entries in a directory, or 0 if it does not exist.

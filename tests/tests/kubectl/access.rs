@@ -11,32 +11,43 @@ use crate::{
     plugin::{Plugin, PluginOutput, binary},
 };
 
-pub fn shipped_rights() -> [Vec<Right>; 2] {
-    rights_in(include_str!("../../../deploy/krew/rbac.yaml"))
+/// The permissions granted by an RBAC manifest.
+pub struct Roles {
+    pub role: Vec<Right>,
+    pub cluster_role: Vec<Right>,
 }
 
-/// Parses an RBAC manifest and returns the permissions as `[Role, ClusterRole]`.
-pub fn rights_in(file: &str) -> [Vec<Right>; 2] {
+pub fn shipped_rights() -> Roles {
+    parse_roles(include_str!("../../../deploy/krew/rbac.yaml"))
+}
+
+/// Parses an RBAC manifest that contains a Role followed by a ClusterRole.
+pub fn parse_roles(file: &str) -> Roles {
     let (role, cluster_role) = file.split_once("\n---\n").unwrap();
-    [role, cluster_role].map(|text| {
-        let role: Value = serde_saphyr::from_str(text).unwrap();
-        let words = |list: &Value| serde_json::from_value::<Vec<String>>(list.clone()).unwrap();
-        let mut rights = Vec::new();
-        for rule in role["rules"].as_array().unwrap() {
-            for resource in words(&rule["resources"]) {
-                rights.extend(words(&rule["verbs"]).into_iter().map(|verb| Right {
-                    namespace: role["metadata"]["namespace"].as_str().map(str::to_owned),
-                    verb,
-                    resource: resource.clone(),
-                }));
-            }
+    Roles {
+        role: parse_rights(role),
+        cluster_role: parse_rights(cluster_role),
+    }
+}
+
+fn parse_rights(text: &str) -> Vec<Right> {
+    let role: Value = serde_saphyr::from_str(text).unwrap();
+    let strings = |list: &Value| serde_json::from_value::<Vec<String>>(list.clone()).unwrap();
+    let mut rights = Vec::new();
+    for rule in role["rules"].as_array().unwrap() {
+        for resource in strings(&rule["resources"]) {
+            rights.extend(strings(&rule["verbs"]).into_iter().map(|verb| Right {
+                namespace: role["metadata"]["namespace"].as_str().map(str::to_owned),
+                verb,
+                resource: resource.clone(),
+            }));
         }
-        rights
-    })
+    }
+    rights
 }
 
 fn with_rights(rights: Option<Vec<Right>>) -> Plugin {
-    let mut cluster = cluster(100, |_, words| old_agent(words));
+    let mut cluster = cluster(100, |_, args| old_agent(args));
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
     cluster.rights = rights;
@@ -51,7 +62,7 @@ fn assert_one_line_error(output: PluginOutput, text: &str) {
 
 #[test]
 fn shipped_role_suffices_and_missing_permissions_are_reported() {
-    let [role, cluster_role] = shipped_rights();
+    let Roles { role, cluster_role } = shipped_rights();
     for missing in &role {
         let mut rights = role.clone();
         rights.retain(|right| right != missing);

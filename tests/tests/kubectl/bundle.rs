@@ -8,7 +8,7 @@ use neighsteer_tests::apiserver::Exec;
 use serde_json::{Value, json};
 use tar::{EntryType, Header};
 
-use crate::{cluster, fails, old_agent, plugin::Plugin, recorded};
+use crate::{cluster, error_reply, old_agent, plugin::Plugin, recorded};
 
 /// Builds a single-entry archive whose header declares `size` bytes.
 fn archive(path: &str, kind: EntryType, size: u64, content: &[u8]) -> Vec<u8> {
@@ -40,10 +40,10 @@ fn file_names(dir: &Path) -> Vec<String> {
 
 #[test]
 fn only_complete_and_safe_archives_are_saved() {
-    let mut cluster = cluster(14, |number, words| {
+    let mut cluster = cluster(14, |number, args| {
         let valid_archive = file("node/status.json");
         let bytes = match number {
-            1 => return old_agent(words),
+            1 => return old_agent(args),
             2 => file("node/../../evil"),
             3 => file("/etc/evil"),
             4 => archive("node/link", EntryType::Symlink, 0, b""),
@@ -53,12 +53,12 @@ fn only_complete_and_safe_archives_are_saved() {
             8 => [valid_archive, file(r"..\hidden")].concat(),
             9 => return Exec::Disconnects(valid_archive),
             10 => return Exec::Endless,
-            11 => return fails("no database answers"),
+            11 => return error_reply("no database answers"),
             12 => b"not an archive".to_vec(),
             13 => valid_archive.repeat(4_097),
             _ => valid_archive,
         };
-        assert_eq!(words, ["bundle", "-"]);
+        assert_eq!(args, ["bundle", "-"]);
         Exec::Exits(bytes, String::new(), 0)
     });
     cluster.add_agent("../evil", |pod| pod["metadata"]["name"] = json!("agent-0"));

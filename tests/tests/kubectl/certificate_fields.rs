@@ -19,6 +19,13 @@ const PERMITTED: u8 = 0xa0;
 const EXCLUDED: u8 = 0xa1;
 const NULL: &[u8] = b"\x05\x00";
 
+// Extension IDs under the OID 2.5.29.
+const SUBJECT_ALT_NAME: u64 = 17;
+const NAME_CONSTRAINTS: u64 = 30;
+const CERTIFICATE_POLICIES: u64 = 32;
+const POLICY_CONSTRAINTS: u64 = 36;
+const UNKNOWN_EXTENSION: u64 = 99;
+
 /// Encodes a DER element with fewer than 128 bytes.
 fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     [&[tag, content.len().try_into().unwrap()], content].concat()
@@ -38,7 +45,7 @@ fn extension(id: u64, is_critical: bool, value: &[u8]) -> impl Fn(&mut Certifica
 /// Sets two subject alternative names: the server's address and `name`.
 fn with_alt_name(tag: u8, name: &[u8]) -> impl Fn(&mut CertificateParams) + use<> {
     let names = [der(IP, &[127, 0, 0, 1]), der(tag, name)].concat();
-    let add = extension(17, false, &sequence(&names));
+    let add = extension(SUBJECT_ALT_NAME, false, &sequence(&names));
     move |params| {
         params.subject_alt_names.clear();
         add(params);
@@ -53,7 +60,7 @@ fn constraint(
     is_critical: bool,
 ) -> impl Fn(&mut CertificateParams) + use<> {
     extension(
-        30,
+        NAME_CONSTRAINTS,
         is_critical,
         &sequence(&der(list, &sequence(&der(tag, base)))),
     )
@@ -61,11 +68,15 @@ fn constraint(
 
 #[test]
 fn unknown_extensions_and_critical_policies_are_accepted() {
-    let unknown = extension(99, false, NULL);
+    let unknown = extension(UNKNOWN_EXTENSION, false, NULL);
     compare_chain(&[&[CA, &unknown], &[CA, &unknown], &[&unknown]], true);
-    // 32 is certificatePolicies, and 36 is policyConstraints.
-    let policy = extension(32, true, &sequence(&sequence(&der(6, &[42, 1]))));
-    let required = extension(36, false, &sequence(&der(0x80, &[0])));
+
+    let policy = extension(
+        CERTIFICATE_POLICIES,
+        true,
+        &sequence(&sequence(&der(6, &[42, 1]))),
+    );
+    let required = extension(POLICY_CONSTRAINTS, false, &sequence(&der(0x80, &[0])));
     compare_chain(&[&[CA], &[CA, &required, &policy], &[&policy]], true);
 }
 
@@ -96,6 +107,7 @@ fn unknown_name_constraint_is_ignored_unless_critical() {
 fn name_constraints_apply_to_all_hostnames_and_addresses() {
     type Name = (u8, &'static [u8]);
     let loopback: Name = (IP, b"\x7f\0\0\0\xff\x80\0\0");
+    // Each case is (list, constraint, alternative name, whether the chain is accepted).
     let cases: [(u8, Name, Name, bool); 10] = [
         (PERMITTED, (DNS, b"a.invalid"), (DNS, b"x.A.invalid"), true),
         (PERMITTED, (DNS, b"a.invalid"), (DNS, b"xa.invalid"), false),
@@ -144,7 +156,7 @@ fn wildcard_matches_exactly_one_label() {
         ("invalid", false),
     ] {
         let settings = format!("tls-server-name: {name}");
-        compare(&chain, &chain.pem(0), &settings, is_accepted);
+        compare(&chain, &chain.root_pem(), &settings, is_accepted);
     }
 }
 
@@ -167,5 +179,5 @@ fn self_signed_certificate_reissued_with_same_key_is_trusted() {
 fn unused_malformed_certificate_is_ignored() {
     let mut chain = Chain::new(&[&[CA], &[PLAIN]]);
     chain.unrelated.push(sequence(NULL).into());
-    serve(&chain, &chain.pem(0), "").expect_without_kubectl(&[], &[SERVED]);
+    serve(&chain, &chain.root_pem(), "").expect_without_kubectl(&[], &[SERVED]);
 }

@@ -88,7 +88,11 @@ impl Chain {
         }
     }
 
-    pub fn pem(&self, position: usize) -> String {
+    pub fn root_pem(&self) -> String {
+        self.certificates[0].pem()
+    }
+
+    fn pem(&self, position: usize) -> String {
         self.certificates[position].pem()
     }
 
@@ -142,7 +146,7 @@ pub fn compare(chain: &Chain, trusted: &str, settings: &str, is_accepted: bool) 
 #[track_caller]
 pub fn compare_chain(changes: &[&[Change<'_>]], is_accepted: bool) {
     let chain = Chain::new(changes);
-    compare(&chain, &chain.pem(0), "", is_accepted);
+    compare(&chain, &chain.root_pem(), "", is_accepted);
 }
 
 #[test]
@@ -158,7 +162,7 @@ fn pinned_certificate_only_needs_valid_dates_name_and_usage() {
     // The trusted certificate has the same names but a different key.
     compare(
         &Chain::new(&[&[CA]]),
-        &Chain::new(&[&[CA]]).pem(0),
+        &Chain::new(&[&[CA]]).root_pem(),
         "",
         false,
     );
@@ -167,7 +171,7 @@ fn pinned_certificate_only_needs_valid_dates_name_and_usage() {
 #[test]
 fn certificate_error_includes_reason() {
     let chain = Chain::new(&[&[CA], &[NOT_CA], &[PLAIN]]);
-    let network = serve(&chain, &chain.pem(0), "");
+    let network = serve(&chain, &chain.root_pem(), "");
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
         let errors = network.run(client, &[], &[]);
         let reason = "an issuer in its chain lacks CA:TRUE";
@@ -184,7 +188,7 @@ fn leaf_with_ca_flag_is_allowed_but_still_verified() {
     }
     compare_chain(&[&[CA, OTHER_DOMAIN], &[CA]], false);
     let forged = Chain::new(&[&[CA], &[CA]]);
-    compare(&forged, &Chain::new(&[&[CA]]).pem(0), "", false);
+    compare(&forged, &Chain::new(&[&[CA]]).root_pem(), "", false);
 }
 
 #[test]
@@ -202,7 +206,7 @@ fn every_issuer_must_be_a_valid_ca() {
 #[test]
 fn kubeconfig_sets_server_name_and_trusted_roots() {
     let chain = Chain::new(&[&[CA], &[OTHER_NAME]]);
-    let trusted = chain.pem(0);
+    let trusted = chain.root_pem();
     let name = "tls-server-name: api.invalid";
     compare(&chain, &trusted, name, true);
     compare(&chain, &trusted, "tls-server-name: other.invalid", false);
@@ -222,8 +226,8 @@ fn system_roots_are_default_unless_verification_is_skipped() {
         "server: 'https://127.0.0.1:{}'",
         network.server(Some(chain.tls()))
     );
-    network.write("own.crt", &chain.pem(0));
-    network.write("other.crt", &Chain::new(&[&[CA]]).pem(0));
+    network.write("own.crt", &chain.root_pem());
+    network.write("other.crt", &Chain::new(&[&[CA]]).root_pem());
     network.write_config(&format!("{server}, certificate-authority-data: ''"), "");
     network.expect(&[("SSL_CERT_FILE", "own.crt")], &[SERVED]);
     network.expect(&[("SSL_CERT_FILE", "other.crt")], &[]);
@@ -244,7 +248,7 @@ fn server_with_wrong_private_key_is_rejected() {
         for version in ALL_VERSIONS {
             let mut network = Network::new();
             let port = network.server(Some(with_version(&chain, *version)));
-            network.write("ca.crt", &chain.pem(0));
+            network.write("ca.crt", &chain.root_pem());
             let cluster =
                 format!("server: 'https://127.0.0.1:{port}', certificate-authority: ca.crt");
             network.write_config(&cluster, "");
@@ -262,11 +266,13 @@ fn empty_path_is_ignored_when_inline_data_is_set() {
     let key = KeyPair::try_from(&*chain.key).unwrap().serialize_pem();
     let encode = |name: &str, pem: &str| {
         network.write(name, pem);
-        let mut base64 = Command::new("base64");
-        let output = base64.arg("-w0").arg(network.folder().join(name)).output();
+        let output = Command::new("base64")
+            .arg("-w0")
+            .arg(network.folder().join(name))
+            .output();
         String::from_utf8(output.unwrap().stdout).unwrap()
     };
-    let certificate = encode("ca.crt", &chain.pem(0));
+    let certificate = encode("ca.crt", &chain.root_pem());
     let key = encode("user.key", &key);
     let cluster =
         format!("server: 'https://127.0.0.1:{port}', certificate-authority-data: {certificate}");
@@ -309,8 +315,7 @@ fn x509_v1_root_is_trusted() {
 }
 
 fn openssl(network: &Network, line: &str) {
-    let mut openssl = Command::new("openssl");
-    let output = openssl
+    let output = Command::new("openssl")
         .args(line.split(' '))
         .current_dir(network.folder())
         .output()
@@ -368,7 +373,7 @@ fn openssl_generated_client_certificate_is_presented() {
     let port = network.server(Some(
         tls.with_single_cert(certificates, key.into()).unwrap(),
     ));
-    network.write("ca.crt", &chain.pem(0));
+    network.write("ca.crt", &chain.root_pem());
     for line in [
         "ecparam -genkey -name prime256v1 -out user.key",
         "req -new -config /dev/null -key user.key -subj /CN=user -out user.csr",

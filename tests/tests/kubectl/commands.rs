@@ -4,18 +4,19 @@ use neighsteer_tests::apiserver::{Exec, NODES};
 use serde_json::{Value, json};
 
 use crate::{
-    ONE, OTHER, cluster, fails, incident, node, now_ms, old_agent, plugin::Plugin, prints, recorded,
+    FIRST_MAC, SECOND_MAC, cluster, error_reply, incident, json_reply, node, now_ms, old_agent,
+    plugin::Plugin, recorded,
 };
 
 #[test]
 fn status_lists_nodes_and_groups_shared_problems() {
-    let mut cluster = cluster(5, |number, words| {
+    let mut cluster = cluster(5, |number, args| {
         let mut status = recorded(if number == 0 {
             "status"
         } else {
             "status-steered"
         });
-        match (number, words) {
+        match (number, args) {
             (_, ["status"]) => {
                 let text = "agent 0.1.0\nproblem: database OVN_Southbound is disconnected\n\
                             problem: no reply; pods lose packets; to do: find the host\n";
@@ -28,7 +29,8 @@ fn status_lists_nodes_and_groups_shared_problems() {
             }
             _ => {}
         }
-        prints(&status, (number >= 3).into())
+        let exit_code = i32::from(number >= 3);
+        json_reply(&status, exit_code)
     });
     cluster.add(NODES, json!({"metadata": {"name": "windows-1"}}));
     let plugin = Plugin::new(cluster);
@@ -62,19 +64,19 @@ fn neighbor(mac: &str, seconds_ago: i64) -> Value {
 
 #[test]
 fn neighbors_reports_owner_and_mac_mismatches() {
-    let mut cluster = cluster(5, |number, words| {
+    let mut cluster = cluster(5, |number, args| {
         let entry = match number {
-            0 | 1 => neighbor(ONE, 600 * (number as i64 + 1)),
-            2 => neighbor(OTHER, 3_600),
+            0 | 1 => neighbor(FIRST_MAC, 600 * (number as i64 + 1)),
+            2 => neighbor(SECOND_MAC, 3_600),
             // This node's clock is a day ahead.
-            3 => neighbor(OTHER, -86_400),
-            _ => return prints(&json!([]), 0),
+            3 => neighbor(SECOND_MAC, -86_400),
+            _ => return json_reply(&json!([]), 0),
         };
-        let is_match = entry["address"] == words[1] || entry["source"] == words[1];
+        let is_match = entry["address"] == args[1] || entry["source"] == args[1];
         let entries = if is_match { json!([entry]) } else { json!([]) };
-        prints(&entries, 0)
+        json_reply(&entries, 0)
     });
-    let gateway = json!({"default": {"mac-address": ONE, "ip-addresses": ["fd00::3/64"]}});
+    let gateway = json!({"default": {"mac-address": FIRST_MAC, "ip-addresses": ["fd00::3/64"]}});
     let annotations = json!({"k8s.ovn.org/l3-gateway-config": gateway.to_string()});
     cluster.add(
         NODES,
@@ -117,20 +119,20 @@ fn neighbors_reports_owner_and_mac_mismatches() {
 
 #[test]
 fn why_distinguishes_node_faults_from_segment_faults() {
-    let mut cluster = cluster(20, |number, words| {
-        assert_eq!(words[1], if number == 7 { "shop/web" } else { "default" });
-        match (words[2], number) {
+    let mut cluster = cluster(20, |number, args| {
+        assert_eq!(args[1], if number == 7 { "shop/web" } else { "default" });
+        match (args[2], number) {
             ("172.18.0.1", 7) | ("172.18.0.77", _) | ("172.18.0.3", 1..) => {
-                prints(&recorded("why-wrong"), 1)
+                json_reply(&recorded("why-wrong"), 1)
             }
             // Simulate an agent without NET_RAW, as deployed by the chart in release a98ed01.
             ("172.18.0.2", _) => {
                 let mut why = recorded("why");
                 why["steps"][1]["found"] =
                     json!("172.18.0.2 was seen last at 02:42:ac:12:00:01; it was not asked");
-                prints(&why, 0)
+                json_reply(&why, 0)
             }
-            _ => old_agent(words),
+            _ => old_agent(args),
         }
     });
 
@@ -193,15 +195,15 @@ fn why_distinguishes_node_faults_from_segment_faults() {
 
 #[test]
 fn audit_prints_verdict_for_unsteered_bridge() {
-    let plugin = Plugin::new(cluster(1, |_, words| match words[0] {
+    let plugin = Plugin::new(cluster(1, |_, args| match args[0] {
         "audit" => {
             let need = json!({"answer": "yes", "summary": "needs steering"});
             let verdict = json!({"limit": "below", "description": "", "need": need});
             let audit =
                 json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
-            prints(&json!([audit]), 0)
+            json_reply(&json!([audit]), 0)
         }
-        _ => old_agent(words),
+        _ => old_agent(args),
     }));
     plugin
         .run("audit")
@@ -212,27 +214,27 @@ fn audit_prints_verdict_for_unsteered_bridge() {
 fn check_reports_resubmit_usage_and_steering_blockers() {
     let audit = |lookups: u32, routers: u32| {
         let frame = json!({"lookups": lookups, "routers": routers, "over_limit": lookups > 4_096});
-        prints(
+        json_reply(
             &json!([{"bridge": "br-ex", "steered": false, "lookups": [frame]}]),
             1,
         )
     };
-    let plugin = Plugin::new(cluster(6, move |number, words| match (number, words[0]) {
+    let plugin = Plugin::new(cluster(6, move |number, args| match (number, args[0]) {
         (1, "audit") => audit(3_480, 60),
         (2, "audit") => audit(4_097, 70),
-        (3, "audit") => prints(&recorded("audit-steered"), 0),
+        (3, "audit") => json_reply(&recorded("audit-steered"), 0),
         (4, "audit") => audit(0, 0),
-        (4, "agent") if words[1] == "--dry-run" => {
+        (4, "agent") if args[1] == "--dry-run" => {
             let mut run = recorded("dry-run");
             run["bridges"][0]["standing_down"] = json!(true);
-            prints(&run, 0)
+            json_reply(&run, 0)
         }
         (5, "doctor") => {
             let check = json!({"check": "ovn-northd", "verdict": "error", "found": "it is down", "advice": "start it"});
-            prints(&json!([check]), 1)
+            json_reply(&json!([check]), 1)
         }
-        (5, _) => fails("no database"),
-        _ => old_agent(words),
+        (5, _) => error_reply("no database"),
+        _ => old_agent(args),
     }));
     plugin.run("check").expect(
         1,
@@ -256,14 +258,14 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
 
 #[test]
 fn check_shows_audit_verdict_and_headroom() {
-    let plugin = Plugin::new(cluster(2, |number, words| {
+    let plugin = Plugin::new(cluster(2, |number, args| {
         let (answer, room) = if number == 1 { ("yes", 0) } else { ("no", 14) };
         let need = json!({"answer": answer, "room": room});
         let verdict = json!({"limit": "below", "resubmits": 639, "room": 59, "description": "", "need": need});
         let audit = json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
-        match words[0] {
-            "audit" => prints(&json!([audit]), 1),
-            _ => old_agent(words),
+        match args[0] {
+            "audit" => json_reply(&json!([audit]), 1),
+            _ => old_agent(args),
         }
     }));
     let lines = [

@@ -9,8 +9,18 @@ use crate::{
     routes::{cluster, network},
 };
 
+fn write_config(network: &Network, port: u16, user: &str) {
+    write_config_with_entries(network, port, user, "", "");
+}
+
 /// Writes a kubeconfig with the given `user` fields, plus extra `users` and `contexts` entries.
-fn write_config(network: &Network, port: u16, user: &str, [users, contexts]: [&str; 2]) {
+fn write_config_with_entries(
+    network: &Network,
+    port: u16,
+    user: &str,
+    users: &str,
+    contexts: &str,
+) {
     let cluster = cluster("127.0.0.1", port);
     let text = format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\nclusters: [{{name: c, cluster: {{{cluster}}}}}]\n\
@@ -45,7 +55,7 @@ fn incomplete_unused_entries_are_ignored() {
     let users = "{name: v, user: {auth-provider: {name: gcp, config: null}}}, \
                  {name: w, user: {exec: {command: x, args: null, interactiveMode: ''}}}";
     let contexts = "{name: d, context: {namespace: shop}}, {context: {cluster: c}}";
-    write_config(&network, port, "token: invented-token", [users, contexts]);
+    write_config_with_entries(&network, port, "token: invented-token", users, contexts);
     network.expect(&[], &[SERVED]);
     network.expect_of_plugin(
         "--kubeconfig= --context= --request-timeout=0",
@@ -57,38 +67,28 @@ fn incomplete_unused_entries_are_ignored() {
 #[test]
 fn key_without_certificate_is_ignored() {
     let (network, port) = network();
-    write_config(
-        &network,
-        port,
-        "token: invented-token, client-key: ca.crt",
-        ["", ""],
-    );
+    write_config(&network, port, "token: invented-token, client-key: ca.crt");
     network.expect(&[], &[SERVED]);
 }
 
 #[test]
 fn last_duplicate_flag_wins() {
     let (network, port) = network();
-    write_config(&network, port, "token: invented-token", ["", ""]);
+    write_config(&network, port, "token: invented-token");
     network.expect_of_plugin("--context gone --context c", &[], &[SERVED]);
 }
 
 #[test]
 fn last_duplicate_key_wins() {
     let (network, port) = network();
-    write_config(
-        &network,
-        port,
-        "token: old, token: invented-token",
-        ["", ""],
-    );
+    write_config(&network, port, "token: old, token: invented-token");
     network.expect(&[], &[SERVED]);
 }
 
 #[test]
 fn global_kubectl_flags_are_accepted() {
     let (network, port) = network();
-    write_config(&network, port, "", ["", ""]);
+    write_config(&network, port, "");
     network.expect_of_plugin(
         "--username a --password b -v 2 --cache-dir cache",
         &[],
@@ -115,17 +115,12 @@ fn global_kubectl_flags_are_accepted() {
 fn token_precedence_is_flag_then_file_then_inline() {
     let (network, port) = network();
     network.write("token", "invented-token\n");
-    write_config(&network, port, "token: old, tokenFile: token", ["", ""]);
+    write_config(&network, port, "token: old, tokenFile: token");
     // This matches kubectl 1.34. Debian 12 ships kubectl 1.20, which behaves differently.
     network.expect_without_kubectl(&[], &[SERVED]);
     network.write("token", "old");
     network.expect_of_plugin_alone("--token invented-token", &[SERVED]);
-    write_config(
-        &network,
-        port,
-        "token: invented-token, tokenFile: gone",
-        ["", ""],
-    );
+    write_config(&network, port, "token: invented-token, tokenFile: gone");
     network.expect(&[], &[SERVED]);
 }
 
@@ -134,13 +129,13 @@ fn credential_plugin_runs_once_non_interactively() {
     let (network, port) = network();
     let status = r#""token": "invented-token", "clientCertificateData": "", "clientKeyData": """#;
     let exec = credential_plugin(&network, status);
-    write_config(&network, port, &exec, ["", ""]);
+    write_config(&network, port, &exec);
     network.expect_of_plugin_alone("", &[SERVED]);
     let runs = take_runs(&network);
     assert_eq!(runs.len(), 1);
     assert!(runs[0].contains(r#""interactive":false"#), "{runs:?}");
     network.expect_of_plugin_alone("--token invented-token", &[SERVED]);
-    assert_eq!(take_runs(&network), [""; 0]);
+    assert_eq!(take_runs(&network), Vec::<String>::new());
     network.expect(&[], &[SERVED]);
 }
 
@@ -152,6 +147,6 @@ fn credential_plugin_reruns_after_token_expiry() {
     let script = fs::read_to_string(network.folder().join("login.sh")).unwrap();
     let stale_token_first = "token=old; [ -s runs ] && token=invented-token";
     network.write("login.sh", &format!("{stale_token_first}\n{script}"));
-    write_config(&network, port, &exec, ["", ""]);
+    write_config(&network, port, &exec);
     network.expect_of_agent(&[], &[SERVED]);
 }

@@ -13,14 +13,13 @@ use neighsteer_tests::apiserver::Exec;
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, fails, incident, incidents, node, old_agent,
+    cluster, error_reply, incident, incidents, json_reply, node, old_agent,
     plugin::{Plugin, binary},
-    prints,
 };
 
 /// Builds a duplicate-address incident. Odd-numbered nodes include extra fields to simulate a newer
 /// agent.
-fn duplicate(number: usize) -> Value {
+fn disputed_incident(number: usize) -> Value {
     let mut disputed = incident("address-disputed", "172.18.0.9", "2 hosts claim 172.18.0.9");
     if number % 2 == 1 {
         disputed["runbook"] = json!("https://example.org/address-disputed");
@@ -44,13 +43,13 @@ fn node_failures_are_reported_alongside_other_results() {
         25 => raw(b"{}"),
         26 => raw(&b"[".repeat(1 << 20)),
         27 => raw(b""),
-        28 => incidents(vec![duplicate(0); 1_001]),
-        29 => fails("no agent answers on /run/neighsteer/agent.sock"),
+        28 => incidents(vec![disputed_incident(0); 1_001]),
+        29 => error_reply("no agent answers on /run/neighsteer/agent.sock"),
         30 => Exec::Exits(Vec::new(), String::new(), 137),
         31 if throttled.fetch_add(1, Ordering::Relaxed) < 2 => Exec::Refused(429, "later".into()),
         32..42 => Exec::After(
             Duration::from_secs(2),
-            incidents([duplicate(number)]).into(),
+            incidents([disputed_incident(number)]).into(),
         ),
         42 => incidents([incident(
             "node-address-taken",
@@ -59,11 +58,11 @@ fn node_failures_are_reported_alongside_other_results() {
         )]),
         43 => incidents([incident("old-mac", "172.18.0.9", "routers have an old MAC")]),
         44 => incidents([
-            duplicate(44),
+            disputed_incident(44),
             incident("no-answer", "172.18.0.1", "the next hop does not answer"),
         ]),
         45 => incidents([incident("new-cause", "x", "a cause of a later release")]),
-        _ => incidents([duplicate(number)]),
+        _ => incidents([disputed_incident(number)]),
     });
     cluster.add_agent(&node(498), |pod| {
         pod["status"]["containerStatuses"][0]["state"] =
@@ -108,9 +107,11 @@ fn overall_timeout_applies_when_nodes_hang() {
 
 #[test]
 fn healthy_cluster_reports_no_problems() {
-    let mut cluster = cluster(3, |number, words| match (number, words[0]) {
-        (3, "incidents" | "neighbors" | "audit") => fails("the host of a DPU has no database"),
-        _ => old_agent(words),
+    let mut cluster = cluster(3, |number, args| match (number, args[0]) {
+        (3, "incidents" | "neighbors" | "audit") => {
+            error_reply("the host of a DPU has no database")
+        }
+        _ => old_agent(args),
     });
     cluster.add_agent(&node(3), |pod| {
         pod["metadata"]["labels"]["mode"] = json!("dpu-host")
@@ -150,18 +151,16 @@ fn control_characters_from_nodes_are_escaped() {
             _ => {}
         }
     }
-    let mut cluster = cluster(3, |number, words| {
-        match (number, words[0], old_agent(words)) {
-            (1, ..) => fails(NAME),
-            (2, ..) => Exec::Refused(500, NAME.into()),
-            (_, "incidents", _) => incidents([incident(NAME, NAME, NAME)]),
-            (_, _, Exec::Exits(stdout, _, code @ 0..=1)) => {
-                let mut answer = serde_json::from_slice(&stdout).unwrap();
-                inject_name(&mut answer);
-                prints(&answer, code)
-            }
-            (.., other) => other,
+    let mut cluster = cluster(3, |number, args| match (number, args[0], old_agent(args)) {
+        (1, ..) => error_reply(NAME),
+        (2, ..) => Exec::Refused(500, NAME.into()),
+        (_, "incidents", _) => incidents([incident(NAME, NAME, NAME)]),
+        (_, _, Exec::Exits(stdout, _, code @ 0..=1)) => {
+            let mut answer = serde_json::from_slice(&stdout).unwrap();
+            inject_name(&mut answer);
+            json_reply(&answer, code)
         }
+        (.., other) => other,
     });
     cluster.add_agent(NAME, |_| {});
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
@@ -189,7 +188,7 @@ fn control_characters_from_nodes_are_escaped() {
 
 /// Runs `incidents` against nodes that each return 20 incidents after 100 ms, and returns the peak
 /// memory in kB. The run time is only printed, since it depends on machine load.
-fn measure(nodes: usize) -> u64 {
+fn peak_memory_kb(nodes: usize) -> u64 {
     let description = |host| {
         format!("2 hosts claim 172.18.0.{host}, and its MAC changed 12 times in the last minute")
     };
@@ -239,8 +238,8 @@ fn measure(nodes: usize) -> u64 {
 
 #[test]
 fn memory_stays_below_100_mb_and_grows_at_most_linearly() {
-    let peak_250 = measure(250);
-    let peak_500 = measure(500);
+    let peak_250 = peak_memory_kb(250);
+    let peak_500 = peak_memory_kb(500);
     assert!(
         peak_500 < 100_000 && peak_500 < 2 * peak_250,
         "{peak_250} and {peak_500} kB"
@@ -261,7 +260,7 @@ fn parallel_flag_sets_concurrency() {
         }
         running.fetch_sub(1, Ordering::SeqCst);
         if is_too_many || started.load(Ordering::SeqCst) < 8 {
-            fails("not eight at a time")
+            error_reply("not eight at a time")
         } else {
             incidents([])
         }

@@ -25,8 +25,8 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-const ONE: &str = "52:54:00:00:00:0a";
-const OTHER: &str = "52:54:00:00:00:0b";
+const FIRST_MAC: &str = "52:54:00:00:00:0a";
+const SECOND_MAC: &str = "52:54:00:00:00:0b";
 
 fn recorded(name: &str) -> Value {
     let file = format!(
@@ -36,11 +36,11 @@ fn recorded(name: &str) -> Value {
     serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
 }
 
-fn prints(answer: &Value, code: i32) -> Exec {
+fn json_reply(answer: &Value, code: i32) -> Exec {
     Exec::Exits(format!("{answer:#}\n").into(), String::new(), code)
 }
 
-fn fails(error: &str) -> Exec {
+fn error_reply(error: &str) -> Exec {
     Exec::Exits(
         Vec::new(),
         format!("error: {error}\n\nUsage: neighsteer\n"),
@@ -49,14 +49,16 @@ fn fails(error: &str) -> Exec {
 }
 
 /// Responds to a command like a healthy agent from release a98ed01 in observe mode.
-fn old_agent(words: &[&str]) -> Exec {
-    match words[0] {
-        "status" | "doctor" | "neighbors" | "why" => prints(&recorded(words[0]), 0),
-        "audit" => prints(&recorded("audit"), 1),
-        "agent" if words.contains(&"--dry-run") => prints(&recorded("dry-run"), 0),
-        "agent" => fails("unexpected value 'counts' for '--dry-run' found; no more were expected"),
+fn old_agent(args: &[&str]) -> Exec {
+    match args[0] {
+        "status" | "doctor" | "neighbors" | "why" => json_reply(&recorded(args[0]), 0),
+        "audit" => json_reply(&recorded("audit"), 1),
+        "agent" if args.contains(&"--dry-run") => json_reply(&recorded("dry-run"), 0),
+        "agent" => {
+            error_reply("unexpected value 'counts' for '--dry-run' found; no more were expected")
+        }
         "incidents" => incidents([]),
-        other => fails(&format!("unrecognized subcommand '{other}'")),
+        other => error_reply(&format!("unrecognized subcommand '{other}'")),
     }
 }
 
@@ -74,10 +76,8 @@ fn incident(cause: &str, subject: &str, what: &str) -> Value {
 
 fn incidents(open: impl IntoIterator<Item = Value>) -> Exec {
     let open: Vec<_> = open.into_iter().collect();
-    prints(
-        &json!({"left_out": 0, "open": open}),
-        (!open.is_empty()).into(),
-    )
+    let exit_code = i32::from(!open.is_empty());
+    json_reply(&json!({"left_out": 0, "open": open}), exit_code)
 }
 
 fn node(number: usize) -> String {
@@ -90,10 +90,10 @@ fn cluster(
     nodes: usize,
     agent: impl Fn(usize, &[&str]) -> Exec + Send + Sync + 'static,
 ) -> Cluster {
-    let mut cluster = Cluster::new(move |pod, words| {
-        assert_eq!(words[0], "neighsteer");
+    let mut cluster = Cluster::new(move |pod, args| {
+        assert_eq!(args[0], "neighsteer");
         let number = pod.rsplit('-').next().unwrap().parse().unwrap();
-        agent(number, &words[1..])
+        agent(number, &args[1..])
     });
     for number in 0..nodes {
         cluster.add_agent(&node(number), |_| {});

@@ -30,7 +30,7 @@ impl<T: Read + Write> Stream for T {}
 
 pub struct Network {
     /// The working and home directory for clients.
-    folder: TempDir,
+    dir: TempDir,
     requests: RequestLog,
     ports: Vec<u16>,
     connections: Arc<AtomicUsize>,
@@ -40,7 +40,7 @@ pub struct Network {
 impl Network {
     pub fn new() -> Self {
         Self {
-            folder: tempfile::tempdir().unwrap(),
+            dir: tempfile::tempdir().unwrap(),
             requests: RequestLog::default(),
             ports: Vec::new(),
             connections: Arc::default(),
@@ -49,7 +49,7 @@ impl Network {
     }
 
     pub fn folder(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     pub fn write(&self, name: &str, text: &str) {
@@ -131,17 +131,19 @@ impl Network {
     pub fn http_proxy(&mut self, server_port: u16) -> u16 {
         self.listen(move |mut client, requests| {
             let request = read_http_head(&mut client)?;
-            let words: Vec<_> = request.split_whitespace().collect();
-            let host = words[1].trim_start_matches("http://").split(':').next();
-            let login = words
+            let args: Vec<_> = request.split_whitespace().collect();
+            let method = args[0];
+            let target = args[1];
+            let host = target.trim_start_matches("http://").split(':').next();
+            let login = args
                 .iter()
                 .skip_while(|word| !word.eq_ignore_ascii_case("proxy-authorization:"))
                 .nth(2)
                 .unwrap_or(&"-");
-            let entry = format!("{} {} {login}", words[0], host.unwrap());
+            let entry = format!("{} {} {login}", method, host.unwrap());
             requests.lock().unwrap().push(entry);
             let mut server = TcpStream::connect(("127.0.0.1", server_port))?;
-            if words[0] == "CONNECT" {
+            if method == "CONNECT" {
                 client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
             } else {
                 server.write_all(request.as_bytes())?;
@@ -154,12 +156,12 @@ impl Network {
     /// login.
     pub fn socks_proxy(&mut self, server_port: u16) -> u16 {
         self.listen(move |mut client, requests| {
-            read_bytes(&mut client, 1)?;
+            let _version = read_bytes(&mut client, 1)?;
             let mut login = "-".to_owned();
             // Method 2 is authentication with a user name and password.
             if read_string(&mut client)?.contains('\x02') {
                 client.write_all(&[5, 2])?;
-                read_bytes(&mut client, 1)?;
+                let _version = read_bytes(&mut client, 1)?;
                 login = format!(
                     "{}:{}",
                     read_string(&mut client)?,
@@ -174,11 +176,12 @@ impl Network {
                 1 => format!("{:?}", read_bytes(&mut client, 4)?),
                 _ => read_string(&mut client)?,
             };
-            read_bytes(&mut client, 2)?;
+            let _port = read_bytes(&mut client, 2)?;
             requests
                 .lock()
                 .unwrap()
                 .push(format!("SOCKS {host} {login}"));
+            // Report success, with 0.0.0.0:0 as the bound address.
             client.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0])?;
             relay(client, TcpStream::connect(("127.0.0.1", server_port))?)
         })
@@ -193,18 +196,14 @@ impl Network {
             barrier.shutdown(Shutdown::Write).unwrap();
             drop(barrier.read_to_end(&mut Vec::new()));
         }
-        wait_until(
-            Duration::from_secs(120),
-            "the end of all connections",
-            || {
-                let open = self.connections.load(Ordering::SeqCst);
-                if open == 0 {
-                    Ok(())
-                } else {
-                    Err(format!("{open} are open"))
-                }
-            },
-        )
+        wait_until(Duration::from_secs(120), "all connections to close", || {
+            let open = self.connections.load(Ordering::SeqCst);
+            if open == 0 {
+                Ok(())
+            } else {
+                Err(format!("{open} are open"))
+            }
+        })
         .unwrap();
     }
 
@@ -228,6 +227,7 @@ impl Network {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
+
         // The agent would keep retrying, so stop at the warning it logs when its first attempt
         // finds no nodes.
         let mut errors = String::new();
@@ -239,6 +239,7 @@ impl Network {
         }
         child.kill().unwrap();
         child.wait().unwrap();
+
         self.wait_until_idle();
         let mut requests = std::mem::take(&mut *self.requests.lock().unwrap());
         requests.sort();

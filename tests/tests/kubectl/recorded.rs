@@ -11,29 +11,37 @@ const BUNDLE: &[u8] = include_bytes!("../bundles/format-1.tar.gz");
 
 /// Creates a directory with the checked-in worker-7 bundle and an uncompressed copy relabelled as
 /// worker-8.
-fn case() -> TempDir {
+fn bundle_dir() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("worker-7.tar.gz"), BUNDLE).unwrap();
     let mut tar = Vec::new();
     GzDecoder::new(BUNDLE).read_to_end(&mut tar).unwrap();
     let name = br#""node": "worker-7""#;
-    let offset = tar.windows(name.len()).position(|window| window == name);
-    tar[offset.unwrap() + name.len() - 2] = b'8';
+    let offset = tar
+        .windows(name.len())
+        .position(|window| window == name)
+        .unwrap();
+    let last_digit = offset + name.len() - 2;
+    tar[last_digit] = b'8';
     fs::write(dir.path().join("other.tar"), tar).unwrap();
     dir
 }
 
 fn run(program: &Path, dir: &TempDir, line: &str) -> PluginOutput {
-    let mut command = Command::new(program);
-    let command = command.env_clear().env("HOME", dir.path());
-    let command = command.current_dir(dir).args(line.split(' '));
-    command.output().unwrap().into()
+    Command::new(program)
+        .env_clear()
+        .env("HOME", dir.path())
+        .current_dir(dir)
+        .args(line.split(' '))
+        .output()
+        .unwrap()
+        .into()
 }
 
 #[test]
 fn plugin_merges_all_bundles_in_directory() {
-    let case = case();
-    let run = |line: &str| run(&binary(), &case, &format!("{line} --from ."));
+    let dir = bundle_dir();
+    let run = |line: &str| run(&binary(), &dir, &format!("{line} --from ."));
     let recording_note = "worker-7, worker-8: recorded ";
     run("incidents").expect(
         1,
@@ -59,21 +67,21 @@ fn plugin_merges_all_bundles_in_directory() {
 
 #[test]
 fn damaged_bundle_is_reported_as_unresponsive_node() {
-    let case = case();
+    let dir = bundle_dir();
     fs::write(
-        case.path().join("worker-7.tar.gz"),
+        dir.path().join("worker-7.tar.gz"),
         &BUNDLE[..BUNDLE.len() - 1],
     )
     .unwrap();
     let expected = ["1 of 2 nodes did not answer:\n worker-7: its bundle is damaged"];
-    run(&binary(), &case, "incidents --from .").expect(1, &expected);
+    run(&binary(), &dir, "incidents --from .").expect(1, &expected);
 }
 
 #[test]
 fn node_cli_lists_bundles_when_path_is_ambiguous() {
-    let case = case();
+    let dir = bundle_dir();
     let program = neighsteer_tests::lab::binary().unwrap();
-    let listing = run(program.as_ref(), &case, "topology --from .");
+    let listing = run(program.as_ref(), &dir, "topology --from .");
     let listing = listing.expect(2, &["node worker-7 at 20", "it has 2 bundles"]);
     assert_eq!(listing.stdout, "");
     let line = listing
@@ -82,31 +90,31 @@ fn node_cli_lists_bundles_when_path_is_ambiguous() {
         .find(|line| line.starts_with("node worker-8"))
         .unwrap();
     let flag = line.rsplit(' ').next().unwrap();
-    run(program.as_ref(), &case, &format!("topology {flag}")).expect(0, &["this is node worker-8"]);
+    run(program.as_ref(), &dir, &format!("topology {flag}")).expect(0, &["this is node worker-8"]);
 }
 
 #[test]
 fn plugin_and_node_cli_warn_about_empty_bundle() {
-    let case = case();
+    let dir = bundle_dir();
     let program = neighsteer_tests::lab::binary().unwrap();
-    fs::write(case.path().join("other.tar"), "").unwrap();
+    fs::write(dir.path().join("other.tar"), "").unwrap();
     for program in [program.as_ref(), &*binary()] {
         let expected = [
             "warning: not searched for bundles: ./other.tar: ",
             "worker-7",
         ];
-        run(program, &case, "incidents --from .").expect(1, &expected);
+        run(program, &dir, "incidents --from .").expect(1, &expected);
     }
 }
 
 #[test]
 fn missing_manifest_is_an_error_but_damaged_log_is_not() {
-    let case = case();
-    let run = |line: &str| run(&binary(), &case, line);
-    fs::write(case.path().join("ovn.log.gz"), &BUNDLE[..100]).unwrap();
+    let dir = bundle_dir();
+    let run = |line: &str| run(&binary(), &dir, line);
+    fs::write(dir.path().join("ovn.log.gz"), &BUNDLE[..100]).unwrap();
     run("audit --from .").expect(0, &["worker-7", "worker-8"]);
     for bytes in [&[][..], &BUNDLE[..100]] {
-        fs::write(case.path().join("worker-7.tar.gz"), bytes).unwrap();
+        fs::write(dir.path().join("worker-7.tar.gz"), bytes).unwrap();
         run("audit --from .").expect(1, &["1 of 2 nodes did not answer:\n ./worker-7.tar.gz"]);
         run("audit --from . --node worker-8").expect(0, &["worker-8"]);
     }
@@ -114,8 +122,8 @@ fn missing_manifest_is_an_error_but_damaged_log_is_not() {
 
 #[test]
 fn repeated_or_nonexistent_from_path_is_rejected() {
-    let case = case();
-    let run = |line: &str| run(&binary(), &case, line);
+    let dir = bundle_dir();
+    let run = |line: &str| run(&binary(), &dir, line);
     run("audit --from other.tar/nope").expect(2, &["the archive has no entry nope"]);
     run("--from other.tar audit --from worker-7.tar.gz").expect(2, &["--from takes one path"]);
 }
@@ -123,12 +131,12 @@ fn repeated_or_nonexistent_from_path_is_rejected() {
 #[test]
 fn node_flags_before_and_after_subcommand_are_merged() {
     let line = "--node worker-7 -o wide --from . audit --node worker-8";
-    run(&binary(), &case(), line).expect(0, &["worker-7 br-ex", "worker-8 br-ex"]);
+    run(&binary(), &bundle_dir(), line).expect(0, &["worker-7 br-ex", "worker-8 br-ex"]);
 }
 
 #[test]
 fn plugin_and_node_cli_read_from_pipe() {
-    let case = case();
+    let dir = bundle_dir();
     let program = neighsteer_tests::lab::binary().unwrap();
     for program in [program.as_ref(), &*binary()] {
         for script in [
@@ -138,7 +146,7 @@ fn plugin_and_node_cli_read_from_pipe() {
             "tar c other.tar | \"$0\" audit --from /dev/fd/3/other.tar 3<&0 </dev/null",
         ] {
             let mut shell = Command::new("sh");
-            let shell = shell.args(["-c", script]).arg(program).current_dir(&case);
+            let shell = shell.args(["-c", script]).arg(program).current_dir(&dir);
             PluginOutput::from(shell.output().unwrap()).expect(0, &["worker-8", "br-ex"]);
         }
     }
@@ -146,10 +154,10 @@ fn plugin_and_node_cli_read_from_pipe() {
 
 #[test]
 fn plugin_rejects_bundle_with_duplicate_entries() {
-    let case = case();
-    let mut tar = fs::read(case.path().join("other.tar")).unwrap();
+    let dir = bundle_dir();
+    let mut tar = fs::read(dir.path().join("other.tar")).unwrap();
     tar.extend_from_within(..);
-    fs::write(case.path().join("other.tar"), tar).unwrap();
+    fs::write(dir.path().join("other.tar"), tar).unwrap();
     let expected = ["worker-8: its bundle is refused: it has a second entry"];
-    run(&binary(), &case, "incidents --from .").expect(1, &expected);
+    run(&binary(), &dir, "incidents --from .").expect(1, &expected);
 }

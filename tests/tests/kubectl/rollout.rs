@@ -6,23 +6,25 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use neighsteer_tests::apiserver::Exec;
 use serde_json::{Value, json};
 
-use crate::{cluster, fails, incident, node, now_ms, old_agent, plugin::Plugin, prints, recorded};
+use crate::{
+    cluster, error_reply, incident, json_reply, node, now_ms, old_agent, plugin::Plugin, recorded,
+};
 
 #[test]
 fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
-    let plugin = Plugin::new(cluster(4, |number, words| match (number, words[0]) {
+    let plugin = Plugin::new(cluster(4, |number, args| match (number, args[0]) {
         (0 | 1, "doctor") => {
             let verdict = ["warning", "error"][number];
             let check = json!({"check": "ovn-northd", "verdict": verdict, "found": "it is slow", "advice": "wait"});
-            prints(&json!([check]), number as i32)
+            json_reply(&json!([check]), number as i32)
         }
         (0 | 1, "audit") => {
-            assert_eq!(words[1..3], ["--bridge", "br-ex"]);
+            assert_eq!(args[1..3], ["--bridge", "br-ex"]);
             let mut audits = recorded("audit");
             audits[0]["descriptions"] = json!(["it is not steered"]);
-            prints(&audits, 0)
+            json_reply(&audits, 0)
         }
-        _ => old_agent(words),
+        _ => old_agent(args),
     }));
     let lines = [
         "NODE CHECKS ERRORS WARNINGS\nnode-000 1 0 1\nnode-001 1 1 0\n",
@@ -45,11 +47,11 @@ fn doctor_and_audit_group_findings_and_keep_node_verdicts() {
 
 #[test]
 fn bindings_reads_oldest_format_and_keeps_node_verdicts() {
-    let plugin = Plugin::new(cluster(2, |number, words| {
-        assert_eq!(words, ["bindings", "--output", "json"]);
+    let plugin = Plugin::new(cluster(2, |number, args| {
+        assert_eq!(args, ["bindings", "--output", "json"]);
         let total = json!({"right": 5, "missing": 1, "stale": 0, "wrong": number, "expiring": 0, "other_datapath": 0});
         let bridge = json!({"bridge": "br-ex", "bindings": vec![json!({}); 5_000], "followers": [{}, {}], "total": total});
-        prints(&json!([bridge]), number as i32)
+        json_reply(&json!([bridge]), number as i32)
     }));
     let lines = [
         "node-001 br-ex 5000 2 5 1 0 1 0",
@@ -67,19 +69,20 @@ fn bindings_reads_oldest_format_and_keeps_node_verdicts() {
 
 #[test]
 fn pause_and_resume_report_progress_on_selected_nodes() {
-    let plugin = Plugin::new(cluster(5, |number, words| {
+    let plugin = Plugin::new(cluster(5, |number, args| {
         let mut answer =
-            json!({"paused": words[0] == "pause", "changed": number != 1, "settled": true});
+            json!({"paused": args[0] == "pause", "changed": number != 1, "settled": true});
         match number {
             2 => answer["static_bindings_left"] = json!(7),
             3 => {
                 let log = "2026-01-01T00:00:00.000000Z  WARN neighsteer::cli: the pause state cannot be saved\n";
                 return Exec::Exits(answer.to_string().into(), log.to_owned(), 0);
             }
-            4 => return fails("it was not selected"),
+            4 => return error_reply("it was not selected"),
             _ => {}
         }
-        prints(&answer, (number == 2).into())
+        let exit_code = i32::from(number == 2);
+        json_reply(&answer, exit_code)
     }));
     plugin
         .run("pause --node node-000,node-001,node-002,node-003")
@@ -108,7 +111,7 @@ fn pause_requires_explicit_node_selection() {
     static PAUSES: AtomicUsize = AtomicUsize::new(0);
     let plugin = Plugin::new(cluster(2, |_, _| {
         PAUSES.fetch_add(1, Ordering::SeqCst);
-        prints(
+        json_reply(
             &json!({"paused": true, "changed": true, "settled": true}),
             0,
         )
@@ -128,16 +131,16 @@ fn pause_requires_explicit_node_selection() {
 
 #[test]
 fn closed_incidents_are_merged_and_exit_zero() {
-    let plugin = Plugin::new(cluster(2, |number, words| {
+    let plugin = Plugin::new(cluster(2, |number, args| {
         let mut over = incident("no-answer", "172.18.0.1", "no reply");
         over["last_ms"] = json!(now_ms() - 600_000 * (number as i64 + 1));
-        let over = if words.contains(&"--all") {
+        let over = if args.contains(&"--all") {
             vec![over]
         } else {
             Vec::new()
         };
         let not_seen = json!({"br-ex": "frames are offloaded"});
-        prints(
+        json_reply(
             &json!({"open": [], "over": over, "left_out": 0, "not_seen": not_seen}),
             0,
         )
@@ -156,10 +159,10 @@ fn closed_incidents_are_merged_and_exit_zero() {
 
 #[test]
 fn status_reads_json_problems_and_flags_failing_old_agents() {
-    let plugin = Plugin::new(cluster(2, |number, words| {
+    let plugin = Plugin::new(cluster(2, |number, args| {
         let mut status = recorded("status");
-        match (number, words) {
-            (0, ["status"]) => return fails("its text was read"),
+        match (number, args) {
+            (0, ["status"]) => return error_reply("its text was read"),
             (0, _) => {
                 status["problems"] = json!([
                     {"found": "a lock is lost", "advice": "wait", "is_incident": false},
@@ -173,7 +176,7 @@ fn status_reads_json_problems_and_flags_failing_old_agents() {
             (_, ["status"]) => return Exec::Exits("trouble: a lock\n".into(), String::new(), 1),
             _ => {}
         }
-        prints(&status, 1)
+        json_reply(&status, 1)
     }));
     plugin.run("status").expect(
         1,
@@ -193,7 +196,7 @@ fn neighbors_reports_nodes_with_unread_routers() {
     let plugin = Plugin::new(cluster(2, |number, _| {
         let mut neighbors = recorded("neighbors");
         neighbors[0]["routers_not_read"] = json!(499 * number);
-        prints(&neighbors, 0)
+        json_reply(&neighbors, 0)
     }));
     let caveat = "br-ex: gateway routers whose rows are not read, and not compared here: 499";
     plugin
@@ -206,21 +209,25 @@ fn neighbors_reports_nodes_with_unread_routers() {
 #[test]
 fn check_counts_rows_at_scale_for_old_and_new_agents() {
     const ROWS: usize = 499 * 499;
-    let plugin = Plugin::new(cluster(500, |number, words| {
-        if words[0] != "agent" {
-            return old_agent(words);
+    let plugin = Plugin::new(cluster(500, |number, args| {
+        if args[0] != "agent" {
+            return old_agent(args);
         }
         let mut run = recorded("dry-run");
-        run["nodes"] = json!({"static_rows": ROWS, "warnings": vec!["a row is in the way"; 1_001 * usize::from(number == 0)]});
-        match (number, words[1]) {
+        let warning_count = if number == 0 { 1_001 } else { 0 };
+        run["nodes"] =
+            json!({"static_rows": ROWS, "warnings": vec!["a row is in the way"; warning_count]});
+        match (number, args[1]) {
             (0, "--dry-run") => {
                 let row = format!(r#"{{"ip": "172.18.0.9",{:80}"port": "rtoe-GR_blue"}}"#, "");
                 let rows = format!("[{}]", vec![row; ROWS].join(","));
                 let run = run.to_string().replace(&ROWS.to_string(), &rows);
                 Exec::Exits(run.into(), String::new(), 0)
             }
-            (1.., "--dry-run=counts") => prints(&run, 0),
-            _ => fails("unexpected value 'counts' for '--dry-run' found; no more were expected"),
+            (1.., "--dry-run=counts") => json_reply(&run, 0),
+            _ => error_reply(
+                "unexpected value 'counts' for '--dry-run' found; no more were expected",
+            ),
         }
     }));
     let report = plugin.run("check -o json --request-timeout 10m");
@@ -238,7 +245,7 @@ fn with_pods(namespaces: &[&str]) -> Plugin {
     let mut cluster = neighsteer_tests::apiserver::Cluster::new(|pod, _| {
         let mut why = recorded("why");
         why["router"] = json!(pod);
-        prints(&why, 0)
+        json_reply(&why, 0)
     });
     cluster.add_agent(&node(0), |_| {});
     for (namespace, name) in [("agents", "custom"), ("shop", "tenants-own")] {

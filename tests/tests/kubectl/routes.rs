@@ -10,7 +10,7 @@ use crate::{
 pub fn network() -> (Network, u16) {
     let mut network = Network::new();
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
-    network.write("ca.crt", &chain.pem(0));
+    network.write("ca.crt", &chain.root_pem());
     let port = network.server(Some(chain.tls()));
     (network, port)
 }
@@ -23,7 +23,7 @@ pub fn cluster(host: &str, port: u16) -> String {
 fn ordinary_kubeconfigs_connect() {
     let (mut network, port) = network();
     let chain = Chain::new(&[&[CA]]);
-    network.write("self-signed.crt", &chain.pem(0));
+    network.write("self-signed.crt", &chain.root_pem());
     let ports = [
         ("16443", port),
         ("16444", network.server(Some(chain.tls()))),
@@ -113,7 +113,7 @@ fn plain_http_is_proxied_without_tunnel() {
 #[test]
 fn flags_override_kubeconfig() {
     let (network, port) = network();
-    network.write("other.crt", &Chain::new(&[&[CA]]).pem(0));
+    network.write("other.crt", &Chain::new(&[&[CA]]).root_pem());
     let cluster = format!("server: 'https://127.0.0.1:{port}', certificate-authority: other.crt");
     network.write_config(&cluster, "");
     let only_flags =

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use neighsteer_tests::apiserver::{Cluster, Exec, Right};
 use serde_json::json;
 
-use crate::{access::rights_in, fails, node, old_agent, plugin::Plugin, recorded};
+use crate::{access::parse_roles, error_reply, node, old_agent, plugin::Plugin, recorded};
 
 /// Returns the permissions granted by the chart's Role and ClusterRole.
 fn viewer_rights() -> Vec<Right> {
@@ -16,13 +16,14 @@ fn viewer_rights() -> Vec<Right> {
         .lines()
         .filter(|line| !line.starts_with("{{"))
         .collect();
-    rights_in(&lines.join("\n")).concat()
+    let roles = parse_roles(&lines.join("\n"));
+    [roles.role, roles.cluster_role].concat()
 }
 
 /// Builds a cluster with a current agent on node-000, release a98ed01 on node-001, and no listener
 /// on node-002.
 fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
-    let mut cluster = Cluster::new(move |_, words| exec(&words[1..]));
+    let mut cluster = Cluster::new(move |_, args| exec(&args[1..]));
     for number in 0..3 {
         cluster.add_agent(&node(number), |pod| {
             let settings = "metrics = \"0.0.0.0:1\"\nhttp = \"127.0.0.1:9999\"\n";
@@ -57,11 +58,12 @@ fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
     Plugin::new(cluster)
 }
 
+const PASSIVE_WHY: &str = "why shop/web 172.18.0.1 --passive";
 const READ_ONLY_COMMANDS: [&str; 4] = [
     "status",
     "incidents --all",
     "neighbors 172.18.0.1",
-    "why shop/web 172.18.0.1 --passive",
+    PASSIVE_WHY,
 ];
 
 #[test]
@@ -93,7 +95,7 @@ fn viewer_can_query_but_not_exec() {
         .run("status")
         .expect(1, &["node-001: its problems are unknown", unreachable]);
     plugin
-        .run(READ_ONLY_COMMANDS[3])
+        .run(PASSIVE_WHY)
         .expect(0, &["node-001: the agent is too old"]);
     plugin
         .run("neighbors 172.18.0.2 --node node-001")
@@ -102,7 +104,7 @@ fn viewer_can_query_but_not_exec() {
 
 #[test]
 fn exec_is_only_a_fallback_for_port_forward() {
-    let admin = plugin(None, |_| fails("exec was used"));
+    let admin = plugin(None, |_| error_reply("exec was used"));
     for command in READ_ONLY_COMMANDS {
         let output = admin.run(&format!("{command} --node node-000"));
         assert!(!output.expect(0, &[]).stdout.contains("exec was used"));
@@ -110,7 +112,7 @@ fn exec_is_only_a_fallback_for_port_forward() {
     plugin(None, old_agent)
         .run("status")
         .expect(0, &["node-002"]);
-    let [role, _] = crate::access::shipped_rights();
+    let role = crate::access::shipped_rights().role;
     plugin(Some(role), old_agent)
         .run("status")
         .expect(0, &["node-002"]);

@@ -6,11 +6,11 @@ use std::fmt;
 use std::time::Duration;
 
 use super::control::Control;
-use super::excuse::{Excuse, Limit, Moment};
+use super::excuse::{Excuse, Limit, PingComparison};
 use super::history::{Address, History, SOURCE, Step};
-use super::limits::Past;
+use super::limits::LimitTracker;
 use super::pods::{RETRY, TRIES};
-use super::record::{Record, Seen};
+use super::record::{Observation, Record};
 
 /// A longer delay means that a pod has waited for a retry or a timer, which take at least half a
 /// second.
@@ -70,10 +70,11 @@ pub struct Verdict {
 #[must_use]
 pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     let mut verdict = Verdict::default();
-    let mut past = Past::before(history);
+    let mut tracker = LimitTracker::new(history);
     let mut control = Control::default();
     let mut needs_control = false;
     let mut counts: BTreeMap<Option<Address>, Requests> = BTreeMap::new();
+
     let seen = without.steps.iter().zip(&with.steps);
     for (index, (step, (without, with))) in history.steps.iter().zip(seen).enumerate() {
         for (target, requests) in &without.requests {
@@ -83,13 +84,13 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             counts.entry(*target).or_default().with += requests;
         }
 
-        past.note(step, without, with);
-        for (address, probes) in past.node_probes(step, with) {
+        tracker.record(step, without, with);
+        for (address, probes) in tracker.node_probes(step, with) {
             let count = counts.entry(Some(address)).or_default();
             *count.explained.entry(Limit::NodeProbes).or_default() += probes;
         }
         if history.has_timers() {
-            for address in past.staggered() {
+            for address in tracker.staggered() {
                 let count = counts.entry(Some(address)).or_default();
                 *count.explained.entry(Limit::StaggeredRows).or_default() +=
                     with.requests_for(Some(address));
@@ -112,42 +113,43 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
         }
         let count = counts.entry(Some(address)).or_default();
         *count.explained.entry(Limit::OldMacProbes).or_default() +=
-            past.old_mac_probes(step, address, with);
+            tracker.old_mac_probes(step, address, with);
         *count.explained.entry(Limit::HealingProbes).or_default() +=
-            past.healing_probes(step, address, with);
+            tracker.healing_probes(step, address, with);
 
         // Handle the source last, because its control run depends on what the followers did.
         for &network in with.echoes.keys().rev() {
-            let moment = Moment {
+            let pings = PingComparison {
                 address,
                 network,
                 without,
                 with,
             };
-            if past.leaves_source_stale(&moment) {
+            if tracker.leaves_source_stale(&pings) {
                 control.silent.entry(index).or_default().insert(network);
-            } else if past.explains_request_to_proxy(&moment).is_some() {
+            } else if tracker.explains_request_to_proxy(&pings).is_some() {
                 control.resolving.entry(index).or_default().insert(network);
             }
 
-            let covers_loss = |excuse: &Excuse| worse(step, &moment, excuse.outage).is_none();
-            let worse = worse_than_all(step, &moment);
-            let limit = match &worse {
-                Some(_) => past
-                    .excuse(&moment)
+            let covers_loss =
+                |excuse: &Excuse| describe_regression(step, &pings, excuse.outage).is_none();
+            let regression = regression_against_baselines(step, &pings);
+            let limit = match &regression {
+                Some(_) => tracker
+                    .excuse(&pings)
                     .filter(covers_loss)
                     .map(|excuse| excuse.limit),
-                None => past.explains_requests(&moment),
+                None => tracker.explains_requests(&pings),
             };
             if let Some(limit) = limit {
                 // Until a router has a row, every ping triggers one ARP request or NS.
                 let sent = with.echoes_of(network).count();
                 let requests = sent.min(with.requests_for(Some(address)));
                 *count.explained.entry(limit).or_default() += requests;
-                if worse.is_some() {
+                if regression.is_some() {
                     verdict.limits.insert(limit);
                 }
-            } else if let Some(text) = worse {
+            } else if let Some(text) = regression {
                 needs_control |= network == SOURCE && control.affects(history, index);
                 verdict.add(Difference {
                     kind: Kind::Reach,
@@ -181,8 +183,11 @@ impl Verdict {
     /// Records only the first difference per address, since later ones are usually knock-on
     /// effects.
     fn add(&mut self, difference: Difference) {
-        let mut known = self.differences.iter();
-        if !known.any(|other| other.address == difference.address) {
+        if !self
+            .differences
+            .iter()
+            .any(|other| other.address == difference.address)
+        {
             self.differences.push(difference);
         }
     }
@@ -222,21 +227,25 @@ impl Verdict {
 
 /// Describes how a network's pings did worse with the agent. For the source, they must also be
 /// worse than in the control run, if there is one.
-fn worse_than_all(step: &Step, moment: &Moment<'_>) -> Option<String> {
-    if let (SOURCE, Some(without)) = (moment.network, moment.without.control.as_deref()) {
-        worse(step, &Moment { without, ..*moment }, Duration::ZERO)?;
+fn regression_against_baselines(step: &Step, pings: &PingComparison<'_>) -> Option<String> {
+    if let (SOURCE, Some(without)) = (pings.network, pings.without.control.as_deref()) {
+        describe_regression(step, &PingComparison { without, ..*pings }, Duration::ZERO)?;
     }
-    worse(step, moment, Duration::ZERO)
+    describe_regression(step, pings, Duration::ZERO)
 }
 
 /// Describes how a network's pings did worse with the agent, ignoring the initial `outage`.
-fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
-    let without = moment.without;
-    let with = moment.with;
-    let network = moment.network;
+fn describe_regression(
+    step: &Step,
+    pings: &PingComparison<'_>,
+    outage: Duration,
+) -> Option<String> {
+    let without = pings.without;
+    let with = pings.with;
+    let network = pings.network;
     let noticeable = NOTICEABLE + with.stall.min(MAX_STALL);
     if matches!(step, Step::Talk(..)) {
-        let missed = |seen: &Seen, late: Duration| {
+        let missed = |seen: &Observation, late: Duration| {
             seen.echoes_of(network)
                 .filter(|echo| echo.sent >= outage)
                 .filter(|echo| echo.answered.is_none_or(|time| time > echo.sent + late))
@@ -252,6 +261,7 @@ fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
         ));
     }
 
+    // Only attempts sent after the excused outage have to succeed.
     let first_try = (0..TRIES)
         .map(|nth| RETRY * nth)
         .find(|sent| *sent >= outage)?;

@@ -22,9 +22,9 @@ impl Twins {
             if let Step::Wait(seconds) = *step {
                 at += Duration::from_secs(seconds.into());
             }
-            Seen {
+            Observation {
                 at,
-                ..Seen::default()
+                ..Observation::default()
             }
         });
         let record = Record {
@@ -38,7 +38,7 @@ impl Twins {
     }
 
     /// Applies `change` to the last step in both records.
-    fn last<T>(mut self, values: [T; 2], change: impl Fn(&mut Seen, T)) -> Self {
+    fn update_last_step<T>(mut self, values: [T; 2], change: impl Fn(&mut Observation, T)) -> Self {
         for (record, value) in [&mut self.without, &mut self.with].into_iter().zip(values) {
             change(record.steps.last_mut().unwrap(), value);
         }
@@ -47,7 +47,7 @@ impl Twins {
 
     /// Adds a ping from network 1 with the given reply times in milliseconds.
     fn echo(self, replies: [Option<u64>; 2]) -> Self {
-        self.last(replies, |seen, reply| {
+        self.update_last_step(replies, |seen, reply| {
             let connections = seen.echoes.entry(1).or_insert_with(|| vec![Vec::new()]);
             connections.last_mut().unwrap().push(Echo {
                 sent: Duration::ZERO,
@@ -58,13 +58,13 @@ impl Twins {
 
     /// Adds a connection from network 1 with a single ping.
     fn connection(self, replies: [Option<u64>; 2]) -> Self {
-        let open = |seen: &mut Seen, ()| seen.echoes.entry(1).or_default().push(Vec::new());
-        self.last([(); 2], open).echo(replies)
+        let open = |seen: &mut Observation, ()| seen.echoes.entry(1).or_default().push(Vec::new());
+        self.update_last_step([(); 2], open).echo(replies)
     }
 
     /// Points the rows for networks 0 and 1 at the given hosts. Host 0 means that there is no row.
     fn rows(self, hosts: [[u8; 2]; 2]) -> Self {
-        self.last(hosts, |seen, hosts| {
+        self.update_last_step(hosts, |seen, hosts| {
             let rows = (0..).zip(hosts).filter(|(_, host)| *host > 0);
             seen.rows = rows
                 .map(|(network, host)| (network, Host(host).mac()))
@@ -73,39 +73,39 @@ impl Twins {
     }
 
     fn requests(self, requests: [usize; 2]) -> Self {
-        self.last(requests, |seen, requests| {
+        self.update_last_step(requests, |seen, requests| {
             seen.requests.insert(Some(Address::A4), requests);
         })
     }
 
     fn stall(self, milliseconds: u64) -> Self {
-        self.last([0, milliseconds], |seen, stall| {
+        self.update_last_step([0, milliseconds], |seen, stall| {
             seen.stall = Duration::from_millis(stall);
         })
     }
 
     fn on_demand(self) -> Self {
-        self.last([false, true], |seen, on_demand| seen.on_demand = on_demand)
+        self.update_last_step([false, true], |seen, on_demand| seen.on_demand = on_demand)
     }
 
     fn shared_lookup(self) -> Self {
-        self.last([false, true], |seen, has| seen.shared_lookup = has)
+        self.update_last_step([false, true], |seen, has| seen.shared_lookup = has)
     }
 
     fn static_binding(self, host: u8) -> Self {
-        self.last([None, Some(Host(host).mac())], |seen, mac| {
+        self.update_last_step([None, Some(Host(host).mac())], |seen, mac| {
             seen.static_mac = mac
         })
     }
 
     /// Sets the start time of the last step.
-    fn after(self, seconds: u64) -> Self {
-        self.last([Duration::from_secs(seconds); 2], |seen, at| seen.at = at)
+    fn starting_at(self, seconds: u64) -> Self {
+        self.update_last_step([Duration::from_secs(seconds); 2], |seen, at| seen.at = at)
     }
 
     /// Copies network 1's ping results to the source.
     fn copy_echoes_to_source(self) -> Self {
-        self.last([(); 2], |seen, ()| {
+        self.update_last_step([(); 2], |seen, ()| {
             seen.echoes.insert(SOURCE, seen.echoes[&1].clone());
         })
     }
@@ -117,13 +117,13 @@ impl Twins {
     }
 }
 
-const SAME: (Vec<Kind>, Vec<Limit>) = (Vec::new(), Vec::new());
+const NO_DIFFERENCE: (Vec<Kind>, Vec<Limit>) = (Vec::new(), Vec::new());
 
 fn differs(kind: Kind) -> (Vec<Kind>, Vec<Limit>) {
     (vec![kind], Vec::new())
 }
 
-fn limited(limit: Limit) -> (Vec<Kind>, Vec<Limit>) {
+fn excused_by(limit: Limit) -> (Vec<Kind>, Vec<Limit>) {
     (Vec::new(), vec![limit])
 }
 
@@ -143,10 +143,10 @@ fn loss_or_retry_is_reported_only_if_worse_than_baseline() {
     for (replies, expected) in [
         ([Some(30), NEVER], differs(Kind::Reach)),
         ([Some(30), Some(530)], differs(Kind::Reach)),
-        ([Some(30), Some(300)], SAME),
-        ([Some(1030), Some(1100)], SAME),
-        ([NEVER, Some(2030)], SAME),
-        ([NEVER, NEVER], SAME),
+        ([Some(30), Some(300)], NO_DIFFERENCE),
+        ([Some(1030), Some(1100)], NO_DIFFERENCE),
+        ([NEVER, Some(2030)], NO_DIFFERENCE),
+        ([NEVER, NEVER], NO_DIFFERENCE),
     ] {
         assert_eq!(ping().echo(replies).verdict(), expected, "{replies:?}");
     }
@@ -162,7 +162,7 @@ fn connections_are_compared_regardless_of_order() {
         verdict([fast, fast], [retried, NEVER]),
         differs(Kind::Reach)
     );
-    assert_eq!(verdict([fast, retried], [retried, fast]), SAME);
+    assert_eq!(verdict([fast, retried], [retried, fast]), NO_DIFFERENCE);
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn peer_move_behind_fabric_does_not_excuse_loss() {
 #[test]
 fn cpu_stall_excuses_delay_but_not_retry() {
     let verdict = |reply| ping().echo([Some(30), Some(reply)]).stall(5000).verdict();
-    assert_eq!(verdict(700), SAME);
+    assert_eq!(verdict(700), NO_DIFFERENCE);
     assert_eq!(verdict(1030), differs(Kind::Reach));
 }
 
@@ -182,16 +182,16 @@ fn cpu_stall_excuses_delay_but_not_retry() {
 fn talk_tolerates_up_to_two_extra_lost_pings() {
     let talk = Twins::parse("agent start; move a4 h1; talk a4 1 1").echo([Some(5), Some(5)]);
     let talk = talk.echo([Some(5), NEVER]).echo([Some(5), Some(900)]);
-    assert_eq!(talk.verdict(), SAME);
+    assert_eq!(talk.verdict(), NO_DIFFERENCE);
     assert_eq!(talk.echo([Some(5), NEVER]).verdict(), differs(Kind::Reach));
 }
 
 #[test]
 fn extra_requests_are_only_tolerated_with_ovn_timers() {
     assert_eq!(ping().requests([1, 2]).verdict(), differs(Kind::Requests));
-    assert_eq!(ping().requests([2, 1]).verdict(), SAME);
+    assert_eq!(ping().requests([2, 1]).verdict(), NO_DIFFERENCE);
     let idle = |requests| Twins::parse("threshold 5; agent start; wait 7").requests(requests);
-    assert_eq!(idle([10, 14]).verdict(), SAME);
+    assert_eq!(idle([10, 14]).verdict(), NO_DIFFERENCE);
     assert_eq!(idle([10, 40]).verdict(), differs(Kind::Requests));
 }
 
@@ -204,7 +204,7 @@ fn pool_retry_is_only_excused_in_on_demand_mode() {
     assert_eq!(pool(5, Some(1005)).verdict(), differs(Kind::Reach));
     assert_eq!(
         pool(5, Some(1005)).on_demand().verdict(),
-        limited(Limit::OnDemand)
+        excused_by(Limit::OnDemand)
     );
     assert_eq!(pool(5, NEVER).on_demand().verdict(), differs(Kind::Reach));
     assert_eq!(
@@ -216,7 +216,7 @@ fn pool_retry_is_only_excused_in_on_demand_mode() {
 #[test]
 fn request_from_new_mac_excuses_up_to_three_probes() {
     for (frame, requests, expected) in [
-        ("h2 unicast-request", 3, limited(Limit::OldMacProbes)),
+        ("h2 unicast-request", 3, excused_by(Limit::OldMacProbes)),
         ("h2 unicast-request", 4, differs(Kind::Requests)),
         ("h1 unicast-request", 1, differs(Kind::Requests)),
         ("h2 announcement", 1, differs(Kind::Requests)),
@@ -240,7 +240,10 @@ fn on_demand_mode_allows_one_request_per_missing_row() {
         let twins = ping().echo([Some(5), Some(30)]).rows([[1, 1], [1, 0]]);
         twins.requests([0, requests])
     };
-    assert_eq!(resolved(1).on_demand().verdict(), limited(Limit::OnDemand));
+    assert_eq!(
+        resolved(1).on_demand().verdict(),
+        excused_by(Limit::OnDemand)
+    );
     assert_eq!(resolved(2).on_demand().verdict(), differs(Kind::Requests));
     assert_eq!(resolved(1).verdict(), differs(Kind::Requests));
 }
@@ -249,7 +252,7 @@ fn on_demand_mode_allows_one_request_per_missing_row() {
 fn missed_failover_is_not_excused_after_restart() {
     let failover = "agent start; agent kill; move a4 h2; send a4 h2 announcement";
     let dead = stale(&format!("{failover}; ping a4 1"));
-    assert_eq!(dead.verdict(), limited(Limit::AgentDead));
+    assert_eq!(dead.verdict(), excused_by(Limit::AgentDead));
     let back = stale(&format!("{failover}; agent start; ping a4 1"));
     assert_eq!(back.verdict(), differs(Kind::Reach));
 }
@@ -262,7 +265,7 @@ fn follower_must_resolve_without_running_agent() {
         ));
         twins
             .echo([Some(5), NEVER])
-            .after(4)
+            .starting_at(4)
             .requests([1, 1])
             .verdict()
     };
@@ -274,10 +277,10 @@ fn follower_must_resolve_without_running_agent() {
 fn stale_copy_is_excused_unless_baseline_source_is_correct() {
     let moved = || stale("agent start; move a4 h2; ping a4 1");
     let copied = moved().rows([[1, 0], [1, 1]]);
-    assert_eq!(copied.verdict(), limited(Limit::SilentMove));
+    assert_eq!(copied.verdict(), excused_by(Limit::SilentMove));
     assert_eq!(copied.on_demand().verdict(), differs(Kind::Reach));
     let outlived = moved().rows([[0, 0], [0, 1]]);
-    assert_eq!(outlived.verdict(), limited(Limit::SilentMove));
+    assert_eq!(outlived.verdict(), excused_by(Limit::SilentMove));
     let own = moved().rows([[2, 0], [1, 1]]);
     assert_eq!(own.verdict(), differs(Kind::Reach));
 }
@@ -286,7 +289,7 @@ fn stale_copy_is_excused_unless_baseline_source_is_correct() {
 fn stale_static_binding_only_excuses_unannounced_move() {
     let moved = |then| stale(&format!("agent start; move peer4 h3; {then}; ping peer4 1"));
     let verdict = |then, host| moved(then).static_binding(host).verdict();
-    assert_eq!(verdict("wait 1", 2), limited(Limit::StaticBinding));
+    assert_eq!(verdict("wait 1", 2), excused_by(Limit::StaticBinding));
     assert_eq!(verdict("wait 1", 3), differs(Kind::Reach));
     assert_eq!(
         verdict("send peer4 h3 announcement", 2),
@@ -302,10 +305,10 @@ fn stray_mac_is_excused_until_orphaned_lookup_expires() {
         stale(&text)
             .shared_lookup()
             .rows([[1, 2], [1, 0]])
-            .after(seconds)
+            .starting_at(seconds)
             .verdict()
     };
-    assert_eq!(verdict("agent stop", 1), limited(Limit::AgentDead));
+    assert_eq!(verdict("agent stop", 1), excused_by(Limit::AgentDead));
     assert_eq!(verdict("agent stop", 40), differs(Kind::Reach));
     assert_eq!(verdict("wait 1", 1), differs(Kind::Reach));
 }
@@ -320,7 +323,7 @@ fn move_back_excuses_loss_only_if_unannounced() {
         twins.with.steps[2] = outage;
         twins.verdict()
     };
-    assert_eq!(verdict("wait 1"), limited(Limit::MovedBack));
+    assert_eq!(verdict("wait 1"), excused_by(Limit::MovedBack));
     assert_eq!(verdict("send a4 h1 announcement"), differs(Kind::Reach));
 }
 
@@ -338,10 +341,13 @@ fn silent_move_is_excused_until_expiry_or_source_update() {
             .rows(rows)
     };
     assert_eq!(
-        moved([[1, 0]; 2]).after(7).verdict(),
-        limited(Limit::SilentMove)
+        moved([[1, 0]; 2]).starting_at(7).verdict(),
+        excused_by(Limit::SilentMove)
     );
-    assert_eq!(moved([[1, 0]; 2]).after(8).verdict(), differs(Kind::Reach));
+    assert_eq!(
+        moved([[1, 0]; 2]).starting_at(8).verdict(),
+        differs(Kind::Reach)
+    );
     assert_eq!(moved([[1, 0], [2, 1]]).verdict(), differs(Kind::Reach));
 }
 
@@ -349,7 +355,8 @@ fn silent_move_is_excused_until_expiry_or_source_update() {
 fn source_loss_is_judged_against_control_run() {
     let twins = stale("agent start; move a4 h2; ping a4 0,1").shared_lookup();
     let mut twins = twins.rows([[1, 0]; 2]).copy_echoes_to_source();
-    assert_eq!(twins.verdict().0, [Kind::Reach]);
+    let (kinds, _limits) = twins.verdict();
+    assert_eq!(kinds, [Kind::Reach]);
     let control = judge(&twins.history, &twins.without, &twins.with)
         .control
         .unwrap();
@@ -360,15 +367,16 @@ fn source_loss_is_judged_against_control_run() {
     let answered = twins.without.clone();
     let lost = twins.with.clone();
     control.add_to(&mut twins.without, &twins.history, &answered);
-    assert_eq!(twins.verdict().0, [Kind::Reach]);
+    let (kinds, _limits) = twins.verdict();
+    assert_eq!(kinds, [Kind::Reach]);
     control.add_to(&mut twins.without, &twins.history, &lost);
-    assert_eq!(twins.verdict(), limited(Limit::SilentMove));
+    assert_eq!(twins.verdict(), excused_by(Limit::SilentMove));
 }
 
 #[test]
 fn pool_may_retry_once_after_shared_lookup_is_removed() {
     for (then, reply, expected) in [
-        ("agent pause", 1005, limited(Limit::AgentLeft)),
+        ("agent pause", 1005, excused_by(Limit::AgentLeft)),
         ("agent pause", 2005, differs(Kind::Reach)),
         ("agent stop", 1005, differs(Kind::Reach)),
         ("wait 1", 1005, differs(Kind::Reach)),
@@ -391,10 +399,10 @@ fn dispute_does_not_excuse_retry() {
 fn loss_after_kill_is_excused_until_lease_expires() {
     let verdict = |seconds, reply| {
         let twins = Twins::parse("agent start; move a4 h1; agent kill; ping a4 1");
-        twins.after(seconds).echo([Some(5), reply]).verdict()
+        twins.starting_at(seconds).echo([Some(5), reply]).verdict()
     };
-    assert_eq!(verdict(0, NEVER), limited(Limit::AgentDead));
-    assert_eq!(verdict(3, Some(1005)), limited(Limit::AgentDead));
+    assert_eq!(verdict(0, NEVER), excused_by(Limit::AgentDead));
+    assert_eq!(verdict(3, Some(1005)), excused_by(Limit::AgentDead));
     assert_eq!(verdict(3, Some(2005)), differs(Kind::Reach));
     assert_eq!(verdict(4, Some(1005)), differs(Kind::Reach));
 }
@@ -408,7 +416,7 @@ fn node_probes_excuse_retry_but_not_loss() {
             .echo([Some(5), reply])
             .verdict()
     };
-    assert_eq!(verdict(Some(1005)), limited(Limit::NodeProbes));
+    assert_eq!(verdict(Some(1005)), excused_by(Limit::NodeProbes));
     assert_eq!(verdict(NEVER), differs(Kind::Reach));
 }
 
@@ -418,7 +426,7 @@ fn redirect_only_excuses_move_after_agent_died() {
         let twins = Twins::parse(&format!("agent start; move a4 h1; {steps}; ping a4 1"));
         let twins = twins.echo([Some(5), NEVER]).rows([[2, 2]; 2]);
         twins
-            .last([false, true], |seen, redirected| {
+            .update_last_step([false, true], |seen, redirected| {
                 seen.redirected = redirected
             })
             .verdict()
@@ -426,7 +434,7 @@ fn redirect_only_excuses_move_after_agent_died() {
     let moves = "move a4 h2; send a4 h2 announcement";
     assert_eq!(
         verdict(&format!("agent kill; {moves}")),
-        limited(Limit::AgentDead)
+        excused_by(Limit::AgentDead)
     );
     assert_eq!(
         verdict(&format!("{moves}; agent kill")),
@@ -465,13 +473,13 @@ fn missed_failover_is_excused_until_lease_expires() {
 fn missing_reply_from_node_is_reported() {
     for (replies, expected) in [
         ([true, false], differs(Kind::Reach)),
-        ([true, true], SAME),
-        ([false, false], SAME),
+        ([true, true], NO_DIFFERENCE),
+        ([false, false], NO_DIFFERENCE),
     ] {
         let twins = Twins::parse("agent start; send gateway4 h1 request-for-node");
         assert_eq!(
             twins
-                .last(replies, |seen, reply| seen.has_replied = reply)
+                .update_last_step(replies, |seen, reply| seen.has_replied = reply)
                 .verdict(),
             expected
         );

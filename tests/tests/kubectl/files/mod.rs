@@ -30,7 +30,9 @@ const DISAGREEMENT: &str =
 const RESUBMIT_WARNING: &str = "|00007|ofproto_dpif_xlate(handler1)|WARN|over 4096 resubmit actions on bridge br-int while processing";
 
 /// A temporary directory containing the unpacked sample databases.
-struct Case(TempDir);
+struct Case {
+    dir: TempDir,
+}
 
 impl Case {
     fn new() -> Self {
@@ -38,15 +40,15 @@ impl Case {
         let tarball = fs::File::open(format!("{SAMPLE}/network_logs/ovnk_database_store.tar.gz"));
         let mut archive = tar::Archive::new(GzDecoder::new(tarball.unwrap()));
         archive.unpack(&dir).unwrap();
-        Self(dir)
+        Self { dir }
     }
 
     fn read(&self, pod: &str, database: &str) -> String {
-        fs::read_to_string(self.0.path().join(format!("{pod}_{database}db"))).unwrap()
+        fs::read_to_string(self.dir.path().join(format!("{pod}_{database}db"))).unwrap()
     }
 
     fn write(&self, path: &str, content: impl AsRef<[u8]>) {
-        let path = self.0.path().join(path);
+        let path = self.dir.path().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, content).unwrap();
     }
@@ -67,7 +69,7 @@ impl Case {
         let mut command = Command::new(program.as_ref());
         command
             .env_clear()
-            .current_dir(&self.0)
+            .current_dir(&self.dir)
             .args(line.split(' '));
         command
     }
@@ -80,6 +82,7 @@ impl Case {
 
 /// Replaces `old` with `new` in every record of a database file, and recomputes the headers.
 fn replace_in_records(file: &str, old: &str, new: &str) -> String {
+    // Header lines alternate with JSON lines.
     file.lines()
         .skip(1)
         .step_by(2)
@@ -196,7 +199,7 @@ fn unreadable_file_is_reported_without_blocking_other_nodes() {
     case.check(".").expect(1, &expected);
     case.check(&format!("{WORKER_1}_sbdb"))
         .expect(2, &["clustered", "no node can be judged"]);
-    fs::create_dir(case.0.path().join("folder")).unwrap();
+    fs::create_dir(case.dir.path().join("folder")).unwrap();
     case.write("file", "");
     case.check(&format!("{WORKER_2}_nbdb --from folder --from file"))
         .expect(1, &["folder: it has no files", "file: it is empty"]);
@@ -338,12 +341,12 @@ fn check_runs_in_linear_time_and_constant_memory() {
         PluginOutput::from(child.wait_with_output().unwrap())
             .check(1, &[&all])
             .unwrap();
-        println!("| {nodes} nodes | {cpu:?} | {} KiB |", bytes >> 10);
+        println!("| {nodes} nodes | {cpu:?} | {} KiB |", bytes / 1024);
         (cpu, bytes)
     };
 
     let (few_cpu, few_bytes) = measure(4);
     let (many_cpu, many_bytes) = measure(40);
     assert!(many_cpu < (few_cpu + Duration::from_millis(20)) * 25);
-    assert!(many_bytes < few_bytes + (8 << 20));
+    assert!(many_bytes < few_bytes + 8 * 1024 * 1024);
 }

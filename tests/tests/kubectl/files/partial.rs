@@ -211,7 +211,7 @@ fn tty_mangled_archive_error_mentions_tty_flag() {
 #[test]
 fn unfollowed_symlink_is_an_error_outside_sosreports() {
     let case = Case::new();
-    let link = |target, path| std::os::unix::fs::symlink(target, case.0.path().join(path));
+    let link = |target, path| std::os::unix::fs::symlink(target, case.dir.path().join(path));
     case.copy(WORKER_1, "n", &[]);
     case.copy(WORKER_1, "other", &[("worker-1", "worker-4")]);
     link("../other", "n/b").unwrap();

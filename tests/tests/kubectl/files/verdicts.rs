@@ -93,7 +93,7 @@ fn explanations_are_grouped_despite_different_numbers() {
 #[test]
 fn bundle_without_meter_assumes_default_rate() {
     let case = Case::new();
-    let dir = case.0.path().join("n");
+    let dir = case.dir.path().join("n");
     let tarball = include_bytes!("../../bundles/format-1.tar.gz");
     tar::Archive::new(GzDecoder::new(&tarball[..]))
         .unpack(&dir)
