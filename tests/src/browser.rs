@@ -32,10 +32,13 @@ impl Browser {
     /// # Errors
     /// If Chromium does not start. `cargo xtask setup` fetches it.
     pub fn open(netns: &Namespace, url: &str) -> Result<Self> {
-        let mut command = netns.command("sh");
-        command.args(["-c", LAUNCH_COMMAND]);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().context("cannot start Chromium")?;
+        let mut child = netns
+            .command("sh")
+            .args(["-c", LAUNCH_COMMAND])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("cannot start Chromium")?;
         let mut browser = Self {
             commands: child.stdin.take().context("no pipe to Chromium")?,
             responses: BufReader::new(child.stdout.take().context("no pipe from Chromium")?),
@@ -43,6 +46,7 @@ impl Browser {
             session: None,
             last_id: 0,
         };
+
         let tab = browser.call("Target.createTarget", &json!({"url": url}))?;
         let tab = json!({"targetId": tab["targetId"], "flatten": true});
         browser.session = Some(browser.call("Target.attachToTarget", &tab)?["sessionId"].take());
@@ -96,6 +100,8 @@ impl Browser {
             command["sessionId"] = session.clone();
         }
         write!(self.commands, "{command}\0").context("Chromium has exited")?;
+
+        // Messages are NUL-terminated. Skip events until the matching response arrives.
         loop {
             let mut message = Vec::new();
             self.responses.read_until(0, &mut message)?;

@@ -25,7 +25,7 @@ pub const PODS: [u16; 6] = [0, 1, 2, 3, 4, 5];
 const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(172, 18, 64, 1);
 const DISCARD_PORT: u16 = 9;
 /// Interval between packets on each live flow. This is half the datapath's idle timeout.
-const ROUND: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between first contacts.
 const CONTACT_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum phase duration. The first-contact phase needs one new host per second.
@@ -78,6 +78,7 @@ impl<'a> BusyNode<'a> {
                     .enter(|| UdpSocket::bind("0.0.0.0:0"))??,
             );
         }
+
         let node = Self {
             lab,
             hosts: hosts.collect(),
@@ -126,7 +127,7 @@ impl<'a> BusyNode<'a> {
             |stop| self.keep_flows_alive(stop),
             || {
                 // The first round of packets creates the datapath flows, and is not measured.
-                thread::sleep(ROUND);
+                thread::sleep(KEEPALIVE_INTERVAL);
                 let steady = self.cost_during(|| {
                     // This sleep is the measurement window.
                     thread::sleep(Duration::from_secs(seconds.into()));
@@ -148,7 +149,7 @@ impl<'a> BusyNode<'a> {
                 pod.send_to(&[0], (*host, DISCARD_PORT))?;
             }
             // Pace the packets evenly across the round.
-            thread::sleep(ROUND / STEPS);
+            thread::sleep(KEEPALIVE_INTERVAL / STEPS);
         }
         Ok(())
     }
@@ -191,6 +192,7 @@ pub fn assert_few_revalidations(builder: Builder) {
         bridge["service_addresses"] == 100
     });
     rig.wait_for_lookup(BRIDGE, "active");
+
     let phases = node.measure(20).unwrap();
     println!("{phases:?}");
     // The limits allow for manager syncs. Each sync tries and fails to delete our flows, which
@@ -205,6 +207,7 @@ pub fn assert_few_revalidations(builder: Builder) {
         "{phases:?}\n{}",
         agent.log()
     );
+
     let rows = rig.lab.all_mac_bindings().unwrap();
     let is_copy = |row: &&MacBinding| {
         row.ip.starts_with("172.18.64.") && row.logical_port != Network::DEFAULT.external_port()

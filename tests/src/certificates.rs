@@ -9,7 +9,7 @@ use std::{
 use neighsteer::ovsdb::TlsFiles;
 use tempfile::TempDir;
 
-use crate::database::{DatabaseError, failed, tool};
+use crate::database::{DatabaseError, io_error, run_tool};
 
 /// Configuration file for `openssl ca`.
 const CONFIGURATION: &str = "\
@@ -67,12 +67,12 @@ impl Authority {
         let directory = tempfile::Builder::new()
             .prefix("neighsteer-ca-")
             .tempdir()
-            .map_err(failed("make a directory"))?;
+            .map_err(io_error("make a directory"))?;
         let authority = Self { directory };
         authority.write("configuration", CONFIGURATION)?;
         authority.write("index.txt", "")?;
         authority.write("serial", "1000\n")?;
-        authority.key(Key::EcPkcs8, "authority.key")?;
+        authority.generate_key(Key::EcPkcs8, "authority.key")?;
         authority.openssl(&[
             "req",
             "-x509",
@@ -116,7 +116,7 @@ impl Authority {
         let certificate = format!("{file}.pem");
         let extensions = format!("{file}.extensions");
 
-        self.key(key, &key_file)?;
+        self.generate_key(key, &key_file)?;
         self.openssl(&[
             "req",
             "-new",
@@ -127,6 +127,7 @@ impl Authority {
             "-out",
             &request,
         ])?;
+
         let mut extension_lines = "basicConstraints = CA:FALSE\n".to_owned();
         if let Some(names) = alt_names {
             extension_lines.push_str(&format!("subjectAltName = {names}\n"));
@@ -161,7 +162,7 @@ impl Authority {
         })
     }
 
-    fn key(&self, key: Key, file: &str) -> Result<(), DatabaseError> {
+    fn generate_key(&self, key: Key, file: &str) -> Result<(), DatabaseError> {
         let curve = "ec_paramgen_curve:P-256";
         let arguments: &[&str] = match key {
             Key::EcPkcs8 => &["genpkey", "-algorithm", "EC", "-pkeyopt", curve, "-out"],
@@ -185,12 +186,12 @@ impl Authority {
     }
 
     fn write(&self, file: &str, text: &str) -> Result<(), DatabaseError> {
-        fs::write(self.path(file), text).map_err(failed("write a file"))
+        fs::write(self.path(file), text).map_err(io_error("write a file"))
     }
 
     fn openssl(&self, arguments: &[&str]) -> Result<(), DatabaseError> {
         let directory: &Path = self.directory.path();
         let mut command = Command::new("openssl");
-        tool("openssl", command.current_dir(directory).args(arguments)).map(drop)
+        run_tool("openssl", command.current_dir(directory).args(arguments)).map(drop)
     }
 }

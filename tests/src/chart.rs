@@ -15,22 +15,22 @@ impl Pod {
     /// Returns the template for a steering agent.
     #[must_use]
     pub fn steering() -> Self {
-        Self::read(STEER)
+        Self::from_manifest(STEER)
     }
 
     /// Returns the template rendered with the OpenShift values.
     #[must_use]
     pub fn on_openshift() -> Self {
-        Self::read(OPENSHIFT)
+        Self::from_manifest(OPENSHIFT)
     }
 
     /// Returns the template for the pod that uninstalls neighsteer from a node.
     #[must_use]
     pub fn for_removal() -> Self {
-        Self::read(REMOVE)
+        Self::from_manifest(REMOVE)
     }
 
-    fn read(manifest: &str) -> Self {
+    fn from_manifest(manifest: &str) -> Self {
         let (daemon_set, _) = manifest.split_once("\n---\n").unwrap();
         let daemon_set: Value = serde_saphyr::from_str(daemon_set).unwrap();
         assert_eq!(daemon_set["kind"], "DaemonSet");
@@ -71,12 +71,10 @@ impl Pod {
     /// Returns the `hostPath` volumes as `(host path, mount path)` pairs.
     #[must_use]
     pub fn host_folders(&self) -> Vec<(&str, &str)> {
-        let volumes = expect_array(&self.0["spec"]["volumes"]);
-        let host_volumes = volumes.filter(|volume| volume["hostPath"].is_object());
-        host_volumes
+        expect_array(&self.0["spec"]["volumes"])
+            .filter(|volume| volume["hostPath"].is_object())
             .flat_map(|volume| {
-                let mounts = expect_array(&self.container()["volumeMounts"]);
-                mounts
+                expect_array(&self.container()["volumeMounts"])
                     .filter(|mount| mount["name"] == volume["name"])
                     .map(|mount| {
                         (

@@ -57,12 +57,12 @@ impl Cluster {
         predicate: impl Fn(&str) -> bool,
     ) -> Result<(), DatabaseError> {
         let what = format_args!("member {member} of the cluster");
-        let result = wait_until(TIMEOUT, what, || match self.status(member) {
+        wait_until(TIMEOUT, what, || match self.status(member) {
             Ok(status) if predicate(&status) => Ok(()),
             Ok(status) => Err(status),
             Err(error) => Err(error.to_string()),
-        });
-        result.map_err(tool_failed)
+        })
+        .map_err(tool_failed)
     }
 
     fn status(&self, member: usize) -> Result<String, DatabaseError> {
@@ -90,7 +90,7 @@ impl Cluster {
     /// # Errors
     /// If no leader is elected in time.
     pub fn follower(&self) -> Result<usize, DatabaseError> {
-        Ok(usize::from(self.leader()? == 0))
+        Ok(if self.leader()? == 0 { 1 } else { 0 })
     }
 
     /// Transfers leadership, as a leader does before writing a snapshot. Returns the indices of the
@@ -111,7 +111,11 @@ impl Cluster {
     /// If an election times out, or a server does not restart.
     pub fn make_leader(&mut self, member: usize) -> Result<(), DatabaseError> {
         loop {
-            if self.leader()? == member || self.transfer()?.1 == member {
+            if self.leader()? == member {
+                return Ok(());
+            }
+            let (_, new_leader) = self.transfer()?;
+            if new_leader == member {
                 return Ok(());
             }
             // A transfer always picks the same successor, so force an election, which any member

@@ -15,6 +15,9 @@ use crate::lab::{Daemon, Lab, Network};
 
 /// The rate-limited protocols. Each has its own meter.
 const PROTOCOLS: [&str; 2] = ["arp", "arp-resolve"];
+/// The size of the scanned range, 172.18.64.0/18.
+const SCAN_ADDRESSES: u32 = 1 << 14;
+const DISCARD_PORT: u16 = 9;
 
 /// Waits for the meters' token buckets to refill. Open vSwitch doesn't expose the fill level, but
 /// each bucket holds one second's worth of packets.
@@ -47,7 +50,7 @@ pub fn set(lab: &Lab, rate: u32) -> anyhow::Result<()> {
         let row = json!({"name": name, "unit": "pktps", "fair": true, "bands": bands});
         json!({"op": "insert", "table": "Meter", "row": row})
     }));
-    write(lab, operations)
+    transact_and_sync(lab, operations)
 }
 
 /// Scans unused addresses on the external network from the first UDN's pod, at 10,000 packets per
@@ -75,8 +78,8 @@ pub fn scan_at(lab: &Lab, rate: u32, stop: &Receiver<()>) -> anyhow::Result<()> 
                 break;
             }
         }
-        let [.., high, low] = (sent % (1 << 14)).to_be_bytes();
-        socket.send_to(&[0], (Ipv4Addr::new(172, 18, 64 + high, low), 9))?;
+        let [.., high, low] = (sent % SCAN_ADDRESSES).to_be_bytes();
+        socket.send_to(&[0], (Ipv4Addr::new(172, 18, 64 + high, low), DISCARD_PORT))?;
     }
     Ok(())
 }
@@ -85,7 +88,7 @@ fn insert(table: &str, name: &str, row: &Value) -> Value {
     json!({"op": "insert", "table": table, "uuid-name": name, "row": row})
 }
 
-fn write(lab: &Lab, operations: Vec<Value>) -> anyhow::Result<()> {
+fn transact_and_sync(lab: &Lab, operations: Vec<Value>) -> anyhow::Result<()> {
     lab.with_database(Daemon::Northbound, |northbound| {
         northbound.transact(operations)
     })?;

@@ -136,7 +136,7 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
         value: value.to_owned(),
         wanted,
     };
-    let number = |text: &str| {
+    let parse_hex_u16 = |text: &str| {
         text.strip_prefix("0x")
             .and_then(|digits| u16::from_str_radix(digits, 16).ok())
             .ok_or_else(|| invalid(text, "16-bit number in hex"))
@@ -145,12 +145,12 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
 
     let mut frame = Vec::new();
     for line in &file.frame {
-        unhex(line, &mut frame).ok_or_else(|| invalid(line, "row of hex bytes"))?;
+        frame.extend(decode_hex(line).ok_or_else(|| invalid(line, "row of hex bytes"))?);
     }
     let outer_tag = match &file.outer_tag {
         Some(tag) => Some(OuterTag {
-            tpid: number(&tag.tpid)?,
-            tci: number(&tag.tci)?,
+            tpid: parse_hex_u16(&tag.tpid)?,
+            tci: parse_hex_u16(&tag.tci)?,
         }),
         None => None,
     };
@@ -186,9 +186,9 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
     })
 }
 
-/// Decodes a line of hex digits and appends the result to `bytes`. Spaces are allowed between
-/// bytes.
-fn unhex(line: &str, bytes: &mut Vec<u8>) -> Option<()> {
+/// Decodes a line of hex digits. Spaces are allowed between bytes.
+fn decode_hex(line: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
     for part in line.split(' ') {
         if part.len() % 2 != 0 || !part.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return None;
@@ -197,5 +197,5 @@ fn unhex(line: &str, bytes: &mut Vec<u8>) -> Option<()> {
             bytes.push(u8::from_str_radix(&part[offset..offset + 2], 16).ok()?);
         }
     }
-    Some(())
+    Some(bytes)
 }

@@ -21,6 +21,8 @@ use crate::schema::Schema;
 
 /// How long a server may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// The TCP port for a server that has its own network namespace.
+const NAMESPACED_PORT: u16 = 6642;
 
 /// An ovsdb-server with one database in a temporary directory. Both are removed on drop.
 #[derive(Debug)]
@@ -106,11 +108,12 @@ impl ServerBuilder {
         let directory = tempfile::Builder::new()
             .prefix("neighsteer-db-")
             .tempdir()
-            .map_err(failed("make a directory"))?;
+            .map_err(io_error("make a directory"))?;
         let data = self
             .data
             .unwrap_or_else(|| directory.path().to_owned())
             .join("database");
+
         let raft = |directory: &Path| format!("unix:{}", directory.join("raft").display());
         let mut create = Command::new("ovsdb-tool");
         match self.model {
@@ -130,21 +133,23 @@ impl ServerBuilder {
                 .arg(raft(directory.path()))
                 .arg(format!("unix:{}", first.display())),
         };
-        tool("ovsdb-tool", &mut create)?;
+        run_tool("ovsdb-tool", &mut create)?;
+
         let (namespace, host, port) = match self.namespace {
             // No other program listens in this namespace.
-            Some((namespace, host)) => (Some(namespace), host, 6642),
+            Some((namespace, host)) => (Some(namespace), host, NAMESPACED_PORT),
             None => {
                 let host = IpAddr::from([127, 0, 0, 1]);
                 // The port is released before the server binds it. We assume that nothing else
                 // claims it in between.
                 let port = TcpListener::bind((host, 0))
                     .and_then(|listener| listener.local_addr())
-                    .map_err(failed("find a free port"))?
+                    .map_err(io_error("find a free port"))?
                     .port();
                 (None, host, port)
             }
         };
+
         let mut server = DatabaseServer {
             directory,
             data,
@@ -182,16 +187,16 @@ pub enum DatabaseError {
 }
 
 /// Returns a function that adds the attempted action to an I/O error.
-pub(crate) fn failed(what: &'static str) -> impl FnOnce(io::Error) -> DatabaseError {
+pub(crate) fn io_error(what: &'static str) -> impl FnOnce(io::Error) -> DatabaseError {
     move |source| DatabaseError::Io { what, source }
 }
 
 /// Runs a command to completion and returns its stdout.
-pub(crate) fn tool(name: &'static str, command: &mut Command) -> Result<String, DatabaseError> {
+pub(crate) fn run_tool(name: &'static str, command: &mut Command) -> Result<String, DatabaseError> {
     let output = command
         .stdin(Stdio::null())
         .output()
-        .map_err(failed("run a tool"))?;
+        .map_err(io_error("run a tool"))?;
     if !output.status.success() {
         return Err(DatabaseError::Tool {
             tool: name,
@@ -242,7 +247,7 @@ impl DatabaseServer {
     /// If the server does not start listening before the timeout.
     pub fn start_again(&mut self) -> Result<(), DatabaseError> {
         let directory = self.directory.path();
-        let log = fs::File::create(directory.join("log")).map_err(failed("make a log"))?;
+        let log = fs::File::create(directory.join("log")).map_err(io_error("make a log"))?;
         let mut command = match &self.namespace {
             None => Command::new("ovsdb-server"),
             Some(namespace) => {
@@ -274,8 +279,9 @@ impl DatabaseServer {
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
-            .map_err(failed("run ovsdb-server"))?;
-        let startup = wait_until(START_TIMEOUT, "ovsdb-server to accept or to end", || {
+            .map_err(io_error("run ovsdb-server"))?;
+
+        let startup = wait_until(START_TIMEOUT, "ovsdb-server to listen or exit", || {
             let control = self.directory.path().join("ctl");
             if UnixStream::connect(control).is_ok() {
                 return Ok(true);
@@ -303,8 +309,8 @@ impl DatabaseServer {
     /// If killing or reaping the process fails.
     pub fn kill(&mut self) -> Result<(), DatabaseError> {
         if let Some(mut process) = self.process.take() {
-            process.kill().map_err(failed("kill the process"))?;
-            process.wait().map_err(failed("wait for the process"))?;
+            process.kill().map_err(io_error("kill the process"))?;
+            process.wait().map_err(io_error("wait for the process"))?;
         }
         Ok(())
     }
@@ -331,10 +337,10 @@ impl DatabaseServer {
             .as_ref()
             .and_then(|process| i32::try_from(process.id()).ok())
             .ok_or(io::ErrorKind::NotFound.into())
-            .map_err(failed("signal the process"))?;
+            .map_err(io_error("signal the process"))?;
         kill(Pid::from_raw(pid), signal)
             .map_err(io::Error::from)
-            .map_err(failed("signal the process"))
+            .map_err(io_error("signal the process"))
     }
 
     /// Returns the path to the server's Unix socket.
@@ -368,7 +374,7 @@ impl DatabaseServer {
         let mut command = Command::new("ovs-appctl");
         command.arg("--timeout=20").arg("--target");
         command.arg(self.directory.path().join("ctl"));
-        tool("ovs-appctl", command.args(arguments))
+        run_tool("ovs-appctl", command.args(arguments))
     }
 
     /// Reads a standalone server's transaction log, oldest first. Each entry maps tables and rows
@@ -377,7 +383,7 @@ impl DatabaseServer {
     /// # Errors
     /// If the file cannot be read.
     pub fn history(&self) -> Result<Vec<serde_json::Value>, DatabaseError> {
-        let text = fs::read_to_string(&self.data).map_err(failed("read the file"))?;
+        let text = fs::read_to_string(&self.data).map_err(io_error("read the file"))?;
         // Skip the length header before each record, and the first record, which is the schema.
         let parsed: Result<_, serde_json::Error> = text
             .lines()
@@ -385,7 +391,7 @@ impl DatabaseServer {
             .skip(1)
             .map(serde_json::from_str)
             .collect();
-        parsed.map_err(|error| failed("read the file")(error.into()))
+        parsed.map_err(|error| io_error("read the file")(error.into()))
     }
 
     /// The path of this member's Raft socket.

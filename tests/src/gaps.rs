@@ -67,7 +67,11 @@ impl Gaps {
         let gaps = Self { stop, thread };
         match ready_rx.recv() {
             Ok(()) => Ok(gaps),
-            Err(_) => gaps.finish().and(Err(GapsError::Ended)),
+            Err(_) => {
+                // The thread exited early. Prefer its own error, if it has one.
+                gaps.finish()?;
+                Err(GapsError::Ended)
+            }
         }
     }
 

@@ -36,15 +36,19 @@ const SK_BUFF_LEN: usize = 192;
 const MARK: std::ops::Range<usize> = 8..12;
 const INGRESS_INTERFACE: std::ops::Range<usize> = 36..40;
 
+const ETHERNET_HEADER_LEN: usize = 14;
+const IPV4_HEADER_LEN: usize = 20;
+const IPV6_HEADER_LEN: usize = 40;
+
 /// Returns whether `BPF_PROG_TEST_RUN` accepts a frame. It needs an Ethernet header, and a whole IP
 /// header if the EtherType is IPv4 or IPv6.
 #[must_use]
 pub fn can_run(frame: &[u8]) -> bool {
     let min_length = match frame.get(12..14) {
         None => return false,
-        Some([0x08, 0x00]) => 14 + 20,
-        Some([0x86, 0xdd]) => 14 + 40,
-        Some(_) => 14,
+        Some([0x08, 0x00]) => ETHERNET_HEADER_LEN + IPV4_HEADER_LEN,
+        Some([0x86, 0xdd]) => ETHERNET_HEADER_LEN + IPV6_HEADER_LEN,
+        Some(_) => ETHERNET_HEADER_LEN,
     };
     frame.len() >= min_length
 }

@@ -65,9 +65,13 @@ impl KernelSwitch {
         bridges: [&str; 2],
         pairs: &[(String, String)],
     ) -> Result<(), DummySwitchError> {
+        let [first_bridge, second_bridge] = bridges;
         let mut command = String::new();
         for (first, second) in pairs {
-            for (bridge, port, peer) in [(bridges[0], first, second), (bridges[1], second, first)] {
+            for (bridge, port, peer) in [
+                (first_bridge, first, second),
+                (second_bridge, second, first),
+            ] {
                 let _ = write!(
                     command,
                     " -- add-port {bridge} {port} \

@@ -22,7 +22,7 @@ const TARGET: &str = "aarch64-unknown-linux-gnu";
 /// The linker and C compiler for arm64.
 const LINKER: &str = "aarch64-linux-gnu-gcc";
 /// The C library for arm64.
-const LIBRARY: &str = "/usr/aarch64-linux-gnu/lib/libc.so.6";
+const LIBC: &str = "/usr/aarch64-linux-gnu/lib/libc.so.6";
 /// The packages that provide the linker, the C library, and the standard library that matches
 /// [`packages::COMPILER`].
 const PACKAGES: [&str; 3] = [
@@ -42,7 +42,7 @@ pub(crate) struct Args {
 /// Runs the subcommand.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     build_ebpf::ensure(workspace)?;
-    let compiler = compiler()?;
+    let compiler = ensure_compiler()?;
     let mut cargo = cargo(workspace, &compiler, "build");
     cargo.args(["--package=neighsteer", "--bin", "neighsteer"]);
     if args.release {
@@ -52,7 +52,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let message = format!("building the agent for arm64 with {}", compiler.origin);
     exec::step(message, &mut cargo)?;
     let profile = if args.release { "release" } else { "debug" };
-    let binary = dir(workspace).join(format!("{TARGET}/{profile}/neighsteer"));
+    let binary = target_dir(workspace).join(format!("{TARGET}/{profile}/neighsteer"));
     let relative_path = binary.strip_prefix(&workspace.root).unwrap_or(&binary);
     println!("{}", relative_path.display());
     Ok(ExitCode::SUCCESS)
@@ -62,7 +62,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// The whole agent would take four CPU minutes. If a tool is missing, this prints a warning and the
 /// test skips itself.
 pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
-    let compiler = match compiler() {
+    let compiler = match ensure_compiler() {
         Ok(compiler) => compiler,
         Err(missing) => {
             eprintln!("warning: skipping arm64 tests: {missing:#}");
@@ -82,7 +82,7 @@ pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 /// Finds a compiler with arm64's standard library, and installs missing packages.
-fn compiler() -> anyhow::Result<Compiler> {
+fn ensure_compiler() -> anyhow::Result<Compiler> {
     if let Some(compiler) = find_compiler() {
         return Ok(compiler);
     }
@@ -92,7 +92,10 @@ fn compiler() -> anyhow::Result<Compiler> {
 }
 
 fn find_compiler() -> Option<Compiler> {
-    let is_ready = exec::find_program(LINKER).is_some() && Path::new(LIBRARY).exists();
+    if exec::find_program(LINKER).is_none() || !Path::new(LIBC).exists() {
+        return None;
+    }
+
     let has_library = |compiler: &Compiler| {
         let mut rustc = Command::new(&compiler.rustc);
         rustc.args(["--print=target-libdir", "--target", TARGET]);
@@ -100,13 +103,12 @@ fn find_compiler() -> Option<Compiler> {
         let mut files = files::list(Path::new(dir.trim()));
         files.any(|file| files::name(&file).starts_with("libstd-"))
     };
-    let compilers = if is_ready { compiler::find() } else { vec![] };
-    compilers.into_iter().find(has_library)
+    compiler::find().into_iter().find(has_library)
 }
 
 /// Returns a separate target directory, so that two compilers do not invalidate each other's
 /// builds.
-fn dir(workspace: &Workspace) -> PathBuf {
+fn target_dir(workspace: &Workspace) -> PathBuf {
     workspace.target.join("arm64")
 }
 
@@ -117,7 +119,7 @@ fn cargo(workspace: &Workspace, compiler: &Compiler, subcommand: &str) -> Comman
         .current_dir(&workspace.root)
         // No nightly feature is needed, and dependencies would try to use them.
         .env_remove("RUSTC_BOOTSTRAP")
-        .env("CARGO_TARGET_DIR", dir(workspace))
+        .env("CARGO_TARGET_DIR", target_dir(workspace))
         .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", LINKER)
         .env("CC_aarch64_unknown_linux_gnu", LINKER)
         // Debug information is not needed, and takes a third of the time.

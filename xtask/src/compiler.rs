@@ -12,7 +12,7 @@ use crate::exec;
 /// LLVM major versions supported by our bpf-linker.
 const LINKABLE_LLVM: std::ops::RangeInclusive<u32> = 21..=23;
 /// Path to the distribution's packaged rustc.
-const DISTRIBUTION: &str = "/usr/bin/rustc";
+const DISTRIBUTION_RUSTC: &str = "/usr/bin/rustc";
 
 /// A `rustc` with a matching cargo in the same directory.
 pub(crate) struct Compiler {
@@ -29,7 +29,7 @@ pub(crate) struct Compiler {
 impl Compiler {
     /// Checks whether this compiler comes from the distribution's packages.
     pub(crate) fn is_from_distribution(&self) -> bool {
-        self.rustc == Path::new(DISTRIBUTION)
+        self.rustc == Path::new(DISTRIBUTION_RUSTC)
     }
 
     /// Returns whether a program was installed with this compiler.
@@ -65,7 +65,10 @@ impl Compiler {
 pub(crate) fn find() -> Vec<Compiler> {
     let output = exec::stdout(Command::new("rustup").args(["toolchain", "list", "-v"]));
     let mut candidates = rustup_toolchains(&output.unwrap_or_default());
-    candidates.push(("the distribution's rustc".to_owned(), DISTRIBUTION.into()));
+    candidates.push((
+        "the distribution's rustc".to_owned(),
+        DISTRIBUTION_RUSTC.into(),
+    ));
     candidates
         .into_iter()
         .filter_map(|(origin, rustc)| inspect(origin, rustc))
@@ -80,6 +83,7 @@ fn rustup_toolchains(output: &str) -> Vec<(String, PathBuf)> {
         Some((format!("rustup's {name}"), dir.join("bin/rustc")))
     };
     let mut candidates: Vec<_> = output.lines().filter_map(toolchain).collect();
+    // `false` sorts first.
     candidates.sort_by_key(|(name, _)| !name.contains("nightly"));
     candidates
 }
@@ -122,7 +126,8 @@ mod tests {
             "/opt/.rustup/toolchains/stable/bin/rustc",
         ];
         assert_eq!(paths, wanted.map(Some));
-        assert_eq!(found[0].0, "rustup's nightly-x86_64-unknown-linux-gnu");
+        let (origin, _) = &found[0];
+        assert_eq!(origin, "rustup's nightly-x86_64-unknown-linux-gnu");
     }
 
     #[test]

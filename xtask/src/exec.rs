@@ -52,7 +52,7 @@ pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
     let status = command
         .status()
         .with_context(|| format!("cannot run {}", command_line(command)))?;
-    check(command, status, "")
+    ensure_success(command, status, "")
 }
 
 /// Runs a program, showing its latest output line in the progress indicator.
@@ -66,7 +66,7 @@ pub(crate) fn with_progress(command: &mut Command, step: &Step) -> anyhow::Resul
         step.detail(line);
         output.extend([line, "\n"]);
     })?;
-    check(command, status, &output)
+    ensure_success(command, status, &output)
 }
 
 /// Like [`with_progress`], but creates a new progress step.
@@ -84,28 +84,28 @@ pub(crate) fn step(text: impl Into<String>, command: &mut Command) -> anyhow::Re
 /// exit status.
 pub(crate) fn each_line(
     command: &mut Command,
-    mut line: impl FnMut(&str),
+    mut on_line: impl FnMut(&str),
 ) -> anyhow::Result<ExitStatus> {
     let (reader, writer) = io::pipe().context("cannot make a pipe")?;
     let mut child = command
         .stdin(Stdio::null())
-        .stdout(writer.try_clone().context("cannot copy a pipe's end")?)
+        .stdout(writer.try_clone().context("cannot clone the pipe")?)
         .stderr(writer)
         .spawn()
         .with_context(|| format!("cannot run {}", command_line(command)))?;
     // Drop the command's copies of the write end, or the reader would never see EOF.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     for bytes in BufReader::new(reader).split(b'\n') {
-        let bytes =
-            bytes.with_context(|| format!("cannot read what {} prints", command_line(command)))?;
-        line(String::from_utf8_lossy(&bytes).trim_end());
+        let bytes = bytes
+            .with_context(|| format!("cannot read the output of {}", command_line(command)))?;
+        on_line(String::from_utf8_lossy(&bytes).trim_end());
     }
     child
         .wait()
         .with_context(|| format!("cannot wait for {}", command_line(command)))
 }
 
-fn check(command: &Command, status: ExitStatus, output: &str) -> anyhow::Result<()> {
+fn ensure_success(command: &Command, status: ExitStatus, output: &str) -> anyhow::Result<()> {
     let last = tail(output, TAIL_LINES);
     ensure!(
         status.success(),

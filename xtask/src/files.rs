@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, Permissions},
-    io::ErrorKind,
+    io::{self, ErrorKind},
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
@@ -24,10 +24,16 @@ pub(crate) fn read_bytes(file: &Path) -> anyhow::Result<Vec<u8>> {
 
 /// Writes a file, and creates its parent directories.
 pub(crate) fn write(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
-    file.parent()
-        .map_or(Ok(()), fs::create_dir_all)
+    create_parent(file)
         .and_then(|()| fs::write(file, content))
         .with_context(|| format!("cannot write {}", file.display()))
+}
+
+fn create_parent(path: &Path) -> io::Result<()> {
+    match path.parent() {
+        Some(parent) => fs::create_dir_all(parent),
+        None => Ok(()),
+    }
 }
 
 /// Writes an executable file.
@@ -56,14 +62,15 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 /// Writes a stripped copy of a binary or library, creating parent directories as needed.
 pub(crate) fn copy_stripped(strip: &str, from: &Path, to: &Path) -> anyhow::Result<()> {
-    to.parent().map_or(Ok(()), make_folder)?;
+    if let Some(parent) = to.parent() {
+        make_folder(parent)?;
+    }
     exec::stdout(Command::new(strip).arg("-o").args([to, from])).map(drop)
 }
 
 /// Moves a file or a directory, and creates the parent directories.
 pub(crate) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
-    to.parent()
-        .map_or(Ok(()), fs::create_dir_all)
+    create_parent(to)
         .and_then(|()| fs::rename(from, to))
         .with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
 }

@@ -36,7 +36,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         "no such fuzz target; there are: {}",
         targets.join(", ")
     );
-    let missing = missing();
+    let missing = missing_tools();
     ensure!(missing.is_empty(), "missing: {}", missing.join("; "));
 
     let mut failed = Vec::new();
@@ -69,7 +69,7 @@ fn targets(workspace: &Workspace) -> Vec<String> {
 }
 
 /// Lists the missing tools, each with its install command.
-fn missing() -> Vec<String> {
+fn missing_tools() -> Vec<String> {
     let toolchains = exec::stdout(Command::new("rustup").args(["toolchain", "list"]));
     let is_nightly = |line: &str| line.starts_with(TOOLCHAIN);
     let mut missing = Vec::new();

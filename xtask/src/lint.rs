@@ -110,7 +110,7 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
 }
 
 fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
-    component("cargo-fmt", "rustfmt")?;
+    require_component("cargo-fmt", "rustfmt")?;
     exec::inherit(workspace.cargo().args(["fmt", "--all", "--check"]))?;
     for dir in ["ebpf", "fuzz"] {
         let mut cargo = workspace.cargo();
@@ -122,19 +122,19 @@ fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
 
 /// Lints all targets with the `log` feature, then the crates as shipped.
 fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
-    let mut all = userspace(workspace, "check")?;
+    let mut all = cargo_with_clippy(workspace, "check")?;
     // Nothing is executed, so the shipped object can replace the one with logging.
     let object = build_ebpf::object(workspace, build_ebpf::SHIPPED);
     all.args(["--all-targets", "--features=neighsteer/log"])
         .env("NEIGHSTEER_BPF_OBJECT", object);
     exec::inherit(&mut all)?;
-    exec::inherit(&mut userspace(workspace, "check")?)
+    exec::inherit(&mut cargo_with_clippy(workspace, "check")?)
 }
 
 /// Builds a workspace-wide cargo command with clippy as the rustc wrapper, like `cargo clippy`.
 /// This lets rustdoc reuse clippy's artifacts.
-fn userspace(workspace: &Workspace, subcommand: &str) -> anyhow::Result<Command> {
-    component("clippy-driver", "clippy")?;
+fn cargo_with_clippy(workspace: &Workspace, subcommand: &str) -> anyhow::Result<Command> {
+    require_component("clippy-driver", "clippy")?;
     let mut cargo = workspace.cargo();
     cargo
         .args([subcommand, "--workspace", "--locked"])
@@ -159,7 +159,7 @@ fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 fn docs(workspace: &Workspace) -> anyhow::Result<()> {
-    let mut cargo = userspace(workspace, "doc")?;
+    let mut cargo = cargo_with_clippy(workspace, "doc")?;
     cargo
         .args(["--no-deps", "--document-private-items"])
         .env("RUSTDOCFLAGS", "--deny=warnings");
@@ -197,6 +197,7 @@ fn paths(workspace: &Workspace) -> anyhow::Result<()> {
     grep.args(["--", ".", ":!xtask/src/lint.rs"]);
     let found = grep.output().context("cannot run git")?;
     match found.status.code() {
+        // git grep exits with 1 if nothing matches.
         Some(1) => Ok(()),
         Some(0) => bail!(
             "these lines contain machine-specific paths:\n{}",
@@ -238,7 +239,7 @@ fn deny(workspace: &Workspace) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn component(program: &str, component: &str) -> anyhow::Result<()> {
+fn require_component(program: &str, component: &str) -> anyhow::Result<()> {
     let found = exec::stdout(Command::new(program).arg("--version"));
     found
         .map(drop)

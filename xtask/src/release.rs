@@ -75,6 +75,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
             check_version_output(workspace, program)?;
         }
     }
+
     let mut agents = vec![Agent::read(host_agent.clone())?];
     if args.arm64 {
         arm64::run(workspace, &arm64::Args { release: true })?;
@@ -94,6 +95,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     for file in artifacts {
         files::copy(&file, &dir.join(files::name(&file)))?;
     }
+
     let helm = Helm::new(workspace)?;
     let source = workspace.target.join("package/chart");
     copy_chart(workspace, &source, args.image_repository.as_deref())?;
@@ -151,17 +153,17 @@ fn write_checksums(dir: &Path) -> anyhow::Result<()> {
     let mut sums = String::new();
     for file in &all {
         sums += &format!("{}  {}\n", files::sha256(file)?, files::name(file));
-        package::announce(file)?;
+        package::print_artifact(file)?;
     }
     let file = dir.join("SHA256SUMS");
     files::write(&file, sums)?;
-    package::announce(&file)
+    package::print_artifact(&file)
 }
 
 fn git(workspace: &Workspace, arguments: &[&str]) -> anyhow::Result<String> {
     let mut git = Command::new("git");
     let output = exec::stdout(git.current_dir(&workspace.root).args(arguments));
-    output.context("a release is made from a clone")
+    output.context("releases must be built from a git checkout")
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use neighsteer::cli::capture::read::{Capture, CaptureError, CapturedFrame, MAX_F
 
 /// Limits the work per input, since a small gzip file can expand to millions of frames.
 const MAX_FRAMES: usize = 1_000;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// A reader that yields one byte at a time.
 struct Trickle<'a>(&'a [u8]);
@@ -42,7 +43,7 @@ pub(crate) fn run(data: &[u8]) {
     }
     // Skip gzip input: how much of a corrupt stream is decoded before the error depends on
     // buffering.
-    if !data.starts_with(&[0x1f, 0x8b]) {
+    if !data.starts_with(&GZIP_MAGIC) {
         assert_eq!(frames, read(Trickle(data)));
     }
 }

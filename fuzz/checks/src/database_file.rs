@@ -18,7 +18,7 @@ fn read(file: &[u8], split: usize) -> Result<Contents, FileError> {
 
 fn with_headers(data: &[u8]) -> Vec<u8> {
     data.split_inclusive(|byte| *byte == b'\n')
-        .map(|line| {
+        .flat_map(|line| {
             let hash: String = Sha1::digest(line)
                 .iter()
                 .map(|byte| format!("{byte:02x}"))
@@ -29,7 +29,6 @@ fn with_headers(data: &[u8]) -> Vec<u8> {
             ]
             .concat()
         })
-        .flatten()
         .collect()
 }
 

@@ -38,7 +38,8 @@ pub(super) fn run(data: &[u8]) {
     };
     let limit = (usize::from(*limit) + 1) * 16;
     let (frames, error) = split_messages(stream, usize::from(*chunk) + 1, limit);
-    let whole = split_messages(stream, stream.len().max(1), limit.max(stream.len()));
+    let (unlimited_frames, _) =
+        split_messages(stream, stream.len().max(1), limit.max(stream.len()));
     let bytewise = split_messages(stream, 1, limit);
     assert_eq!(
         bytewise,
@@ -46,17 +47,17 @@ pub(super) fn run(data: &[u8]) {
         "the result depends on the read size"
     );
     assert!(
-        whole.0.starts_with(&frames),
+        unlimited_frames.starts_with(&frames),
         "a larger limit changed the messages"
     );
     for frame in &frames {
         assert!(frame.len() <= limit && frame.starts_with(b"{"));
-        read(frame);
+        parse_message(frame);
     }
 }
 
 /// Reads a message as a session would.
-fn read(frame: &Bytes) {
+fn parse_message(frame: &Bytes) {
     match Incoming::parse(frame) {
         Ok(Incoming::Reply {
             result: Ok(result), ..

@@ -10,10 +10,13 @@ use tokio::{
 };
 
 use super::{
-    http::{Request, chunk, head, send_json, wait_for_disconnect},
+    http::{Request, send_chunk, send_head, send_json, wait_for_disconnect},
     state::{Fault, Recorded, Shared, Verb},
     store::{EVENTS, NODES, Page, UPLINK_STATES},
 };
+
+/// The status recorded for a request that gets no response.
+const NO_RESPONSE: u16 = 0;
 
 /// Serves a client until it disconnects, or until the test cuts all connections.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: &Shared) {
@@ -69,7 +72,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         return if request.headers.get("authorization") == Some(&token) {
             cluster.answer(request, stream).await
         } else {
-            send_json(stream, 401, &failure(401)).await
+            send_json(stream, 401, &error_status(401)).await
         };
     }
     if request.method == "POST" && request.path == EVENTS {
@@ -92,7 +95,10 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
             *path == request.path && *fault_verb == verb
         };
         let position = state.faults.iter().position(matches_request);
-        let fault = position.map(|position| state.faults.remove(position).2);
+        let fault = position.map(|position| {
+            let (_, _, fault) = state.faults.remove(position);
+            fault
+        });
         let authorization = request.headers.get("authorization");
         let status = if authorization != Some(&format!("Bearer {}", state.token)) {
             401
@@ -106,8 +112,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
             match fault {
                 Some(Fault::Status(status)) => status,
                 Some(Fault::RetryAfter(_)) => 503,
-                // Status 0 records that no response was sent.
-                Some(Fault::Close | Fault::Silence) => 0,
+                Some(Fault::Close | Fault::Silence) => NO_RESPONSE,
                 _ => 200,
             }
         };
@@ -121,8 +126,8 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     };
 
     match (status, fault) {
-        (0, Some(Fault::Silence)) => wait_for_disconnect(stream).await,
-        (0, _) => Ok(false),
+        (NO_RESPONSE, Some(Fault::Silence)) => wait_for_disconnect(stream).await,
+        (NO_RESPONSE, _) => Ok(false),
         (200, fault) if verb == Verb::Watch => watch(request, stream, shared, fault).await,
         (200, fault) => list(request, stream, shared, fault).await,
         (_, Some(Fault::RetryAfter(seconds))) => {
@@ -132,7 +137,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
             stream.flush().await?;
             Ok(true)
         }
-        (status, _) => send_json(stream, status, &failure(status)).await,
+        (status, _) => send_json(stream, status, &error_status(status)).await,
     }
 }
 
@@ -152,14 +157,14 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
         .page(&request.path, limit, after.as_deref());
     let (status, mut body) = match page {
         Page::Found(list) => (200, list),
-        Page::Expired => (410, failure(410)),
+        Page::Expired => (410, error_status(410)),
     };
     if fault == Some(Fault::Empty) {
         body["items"] = Value::Null;
         body["metadata"]["continue"] = Value::Null;
-        body["metadata"]
-            .as_object_mut()
-            .map(|metadata| metadata.remove("continue"));
+        if let Some(metadata) = body["metadata"].as_object_mut() {
+            metadata.remove("continue");
+        }
     }
 
     let body = match &fault {
@@ -167,7 +172,7 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
         _ => body.to_string(),
     };
     let body = body.as_bytes();
-    head(stream, status, Some(body.len())).await?;
+    send_head(stream, status, Some(body.len())).await?;
     match fault {
         Some(Fault::Truncate) => {
             stream.write_all(&body[..body.len() / 2]).await?;
@@ -204,27 +209,30 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
     let deadline = Instant::now() + Duration::from_secs(seconds);
     let wants_bookmarks = request.parameter("allowWatchBookmarks").as_deref() == Some("true");
     let mut changes = shared.changes.subscribe();
-    let mut bookmarks = shared.state().store.bookmarks();
+    let mut next_bookmark = shared.state().store.bookmark_count();
 
-    head(stream, 200, None).await?;
+    send_head(stream, 200, None).await?;
     let _guard = CounterGuard::new(shared, |state| &mut state.watches);
     if fault == Some(Fault::SilentWatch) {
         return wait_for_disconnect(stream).await;
     }
     if let Some(Fault::Body(line)) = &fault {
-        chunk(stream, format!("{line}\n").as_bytes()).await?;
+        send_chunk(stream, format!("{line}\n").as_bytes()).await?;
     }
     loop {
         changes.borrow_and_update();
         let (events, is_served) = {
             let state = shared.state();
-            let mut events = state.store.since(&request.path, version);
-            if state.store.is_forgotten(version) {
-                events = vec![(version, json!({"type": "ERROR", "object": failure(410)}))];
+            let mut events = state.store.events_since(&request.path, version);
+            if state.store.is_compacted(version) {
+                events = vec![(
+                    version,
+                    json!({"type": "ERROR", "object": error_status(410)}),
+                )];
             }
-            while wants_bookmarks && bookmarks < state.store.bookmarks() {
-                events.push(state.store.bookmark_event(bookmarks, &request.path));
-                bookmarks += 1;
+            while wants_bookmarks && next_bookmark < state.store.bookmark_count() {
+                events.push(state.store.bookmark_event(next_bookmark, &request.path));
+                next_bookmark += 1;
             }
             (events, state.store.serves(&request.path))
         };
@@ -233,27 +241,27 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
             let line = format!("{event}\n");
             let line = line.as_bytes();
             if fault == Some(Fault::Truncate) {
-                chunk(stream, &line[..line.len() / 2]).await?;
+                send_chunk(stream, &line[..line.len() / 2]).await?;
                 return Ok(false);
             }
             match fault {
                 Some(Fault::Trickle(size)) => {
                     for piece in line.chunks(size) {
-                        chunk(stream, piece).await?;
+                        send_chunk(stream, piece).await?;
                         // Without a pause, the kernel would coalesce the pieces.
                         sleep(Duration::from_millis(1)).await;
                     }
                 }
-                _ => chunk(stream, line).await?,
+                _ => send_chunk(stream, line).await?,
             }
             version = version.max(event_version);
             if event["type"] == "ERROR" {
-                chunk(stream, b"").await?;
+                send_chunk(stream, b"").await?;
                 return Ok(true);
             }
         }
         if !is_served {
-            chunk(stream, b"").await?;
+            send_chunk(stream, b"").await?;
             return Ok(true);
         }
 
@@ -263,7 +271,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
                 return Ok(false);
             },
             () = sleep_until(deadline) => {
-                chunk(stream, b"").await?;
+                send_chunk(stream, b"").await?;
                 return Ok(true);
             }
             // A client sends nothing during a watch, so the read returns only on disconnect.
@@ -273,7 +281,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Builds the Kubernetes `Status` object for an HTTP error code.
-fn failure(code: u16) -> Value {
+fn error_status(code: u16) -> Value {
     let (reason, message) = match code {
         401 => ("Unauthorized", "Unauthorized"),
         403 => (

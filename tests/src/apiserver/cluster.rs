@@ -14,17 +14,17 @@ use super::{
     http::{Request, refuse, send_json},
 };
 
-type Commands = dyn Fn(&str, &[&str]) -> Exec + Send + Sync;
-type Ports = dyn Fn(&str, u16, &str) -> Option<String> + Send + Sync;
+type ExecHandler = dyn Fn(&str, &[&str]) -> Exec + Send + Sync;
+type PortForwardHandler = dyn Fn(&str, u16, &str) -> Option<String> + Send + Sync;
 
 /// A fixed set of objects, and the handlers for exec and port-forward requests.
 pub struct Cluster {
     /// The objects, keyed by the URL path of their list.
     objects: BTreeMap<String, Vec<Value>>,
-    commands: Arc<Commands>,
+    commands: Arc<ExecHandler>,
     /// Handles port-forward requests. Called with the pod name, port and request, and may block.
     /// Returning `None` simulates a closed port.
-    pub ports: Arc<Ports>,
+    pub ports: Arc<PortForwardHandler>,
     /// The user's RBAC permissions. `None` allows everything.
     pub rights: Option<Vec<Right>>,
 }
@@ -141,7 +141,7 @@ impl Cluster {
                 let ports = Arc::clone(&self.ports);
                 let pod = (*pod).to_owned();
                 let port = values("ports").concat().parse().map_err(io::Error::other)?;
-                forward::play(stream, port, move |request| ports(&pod, port, request)).await
+                forward::serve(stream, port, move |request| ports(&pod, port, request)).await
             }
             [_, pod, _] => {
                 let commands = Arc::clone(&self.commands);
@@ -151,10 +151,10 @@ impl Cluster {
                     let argv: Vec<_> = argv.iter().map(String::as_str).collect();
                     commands(&pod, &argv)
                 };
-                spawn_blocking(run).await?.play(stream).await
+                spawn_blocking(run).await?.serve(stream).await
             }
             [_, name] => {
-                let list = request.path.rsplit_once('/').unwrap_or_default().0;
+                let (list, _) = request.path.rsplit_once('/').unwrap_or_default();
                 let mut objects = self.objects.get(list).into_iter().flatten();
                 match objects.find(|object| object["metadata"]["name"] == *name) {
                     Some(object) => send_json(stream, 200, object).await,

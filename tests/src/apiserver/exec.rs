@@ -17,7 +17,11 @@ use tokio_tungstenite::{
 use super::http::{refuse, wait_for_disconnect};
 
 /// Maximum size of a kubelet message.
-const CHUNK: usize = 32 << 10;
+const CHUNK: usize = 32 * 1024;
+
+const STDOUT_CHANNEL: u8 = 1;
+const STDERR_CHANNEL: u8 = 2;
+const STATUS_CHANNEL: u8 = 3;
 
 /// The scripted outcome of an exec request.
 #[derive(Clone, Debug)]
@@ -46,7 +50,7 @@ impl From<Output> for Exec {
 
 impl Exec {
     /// Responds to one request. Returns whether the connection stays open.
-    pub(super) async fn play<S: AsyncRead + AsyncWrite + Unpin>(
+    pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         mut self,
         stream: &mut S,
     ) -> io::Result<bool> {
@@ -64,22 +68,22 @@ impl Exec {
                     sec-websocket-protocol: v5.channel.k8s.io\r\n\r\n";
         stream.write_all(head.as_bytes()).await?;
         let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
-        // Channel 1 is stdout, 2 is stderr, and 3 carries the exit status.
+        // The first byte of each message selects the channel.
         let mut send = async |channel: u8, bytes: &[u8]| {
             let message = Message::binary([&[channel], bytes].concat());
             socket.send(message).await.map_err(io::Error::other)
         };
 
         // The real server begins with an empty message.
-        send(1, &[]).await?;
+        send(STDOUT_CHANNEL, &[]).await?;
         if let Self::Exits(stdout, ..) | Self::Disconnects(stdout) = &self {
             for chunk in stdout.chunks(CHUNK) {
-                send(1, chunk).await?;
+                send(STDOUT_CHANNEL, chunk).await?;
             }
         }
         match self {
             Self::Exits(_, stderr, code) => {
-                send(2, stderr.as_bytes()).await?;
+                send(STDERR_CHANNEL, stderr.as_bytes()).await?;
                 let status = match code {
                     0 => json!({"metadata": {}, "status": "Success"}),
                     _ => json!({
@@ -87,12 +91,12 @@ impl Exec {
                         "details": {"causes": [{"reason": "ExitCode", "message": code.to_string()}]},
                     }),
                 };
-                send(3, status.to_string().as_bytes()).await?;
+                send(STATUS_CHANNEL, status.to_string().as_bytes()).await?;
                 // Wait for the client to close the connection.
                 socket.next().await;
             }
             Self::Endless => loop {
-                send(1, &[b' '; CHUNK]).await?;
+                send(STDOUT_CHANNEL, &[b' '; CHUNK]).await?;
             },
             _ => {}
         }

@@ -13,9 +13,12 @@ use tokio_tungstenite::{
     tungstenite::protocol::{Message, Role},
 };
 
+const DATA_CHANNEL: u8 = 0;
+const ERROR_CHANNEL: u8 = 1;
+
 /// Passes one request to `answer` and sends back the response. `answer` may block, and returns
 /// `None` to simulate a closed port.
-pub(super) async fn play<S: AsyncRead + AsyncWrite + Unpin>(
+pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     port: u16,
     answer: impl FnOnce(&str) -> Option<String> + Send + 'static,
@@ -25,22 +28,31 @@ pub(super) async fn play<S: AsyncRead + AsyncWrite + Unpin>(
     stream.write_all(head.as_bytes()).await?;
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
     let message = |channel: u8, bytes: &[u8]| Message::binary([&[channel], bytes].concat());
-    // The first message on both the data channel (0) and the error channel (1) is the port number.
-    for channel in [0, 1] {
-        let result = socket.send(message(channel, &port.to_le_bytes())).await;
-        result.map_err(io::Error::other)?;
+
+    // The first message on each channel is the port number.
+    for channel in [DATA_CHANNEL, ERROR_CHANNEL] {
+        socket
+            .send(message(channel, &port.to_le_bytes()))
+            .await
+            .map_err(io::Error::other)?;
     }
+
     let Some(Ok(Message::Binary(request))) = socket.next().await else {
         return Ok(false);
     };
     let request = String::from_utf8_lossy(&request[1..]).into_owned();
     let (channel, payload) = match spawn_blocking(move || answer(&request)).await? {
-        Some(answer) => (0, answer),
-        None => (1, format!("error forwarding port {port}: refused")),
+        Some(answer) => (DATA_CHANNEL, answer),
+        None => (
+            ERROR_CHANNEL,
+            format!("error forwarding port {port}: refused"),
+        ),
     };
     for chunk in payload.as_bytes().chunks(1_000) {
-        let result = socket.send(message(channel, chunk)).await;
-        result.map_err(io::Error::other)?;
+        socket
+            .send(message(channel, chunk))
+            .await
+            .map_err(io::Error::other)?;
     }
     // Wait for the client to close the connection.
     socket.next().await;

@@ -23,7 +23,7 @@ impl Request {
     pub(super) async fn read<S: AsyncRead + Unpin>(
         stream: &mut BufReader<S>,
     ) -> io::Result<Option<Self>> {
-        let Some(request_line) = line(stream).await? else {
+        let Some(request_line) = next_line(stream).await? else {
             return Ok(None);
         };
         let mut words = request_line.split(' ');
@@ -36,15 +36,19 @@ impl Request {
             query: query.to_owned(),
             ..Self::default()
         };
-        while let Some(line) = line(stream).await? {
+
+        while let Some(line) = next_line(stream).await? {
             let Some((name, value)) = line.split_once(':') else {
                 break;
             };
             let value = value.trim().to_owned();
             request.headers.insert(name.to_ascii_lowercase(), value);
         }
-        let length = request.headers.get("content-length");
-        let length = length.and_then(|length| length.parse().ok());
+
+        let length = request
+            .headers
+            .get("content-length")
+            .and_then(|length| length.parse().ok());
         request.body.resize(length.unwrap_or(0), 0);
         stream.read_exact(&mut request.body).await?;
         Ok(Some(request))
@@ -61,14 +65,14 @@ impl Request {
     }
 }
 
-async fn line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> io::Result<Option<String>> {
+async fn next_line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> io::Result<Option<String>> {
     let mut line = String::new();
     let length = stream.read_line(&mut line).await?;
     Ok((length > 0).then(|| line.trim_end().to_owned()))
 }
 
 /// Sends the status line and headers. Without `length`, the body is chunked.
-pub(super) async fn head<S: AsyncWrite + Unpin>(
+pub(super) async fn send_head<S: AsyncWrite + Unpin>(
     stream: &mut S,
     status: u16,
     length: Option<usize>,
@@ -83,7 +87,10 @@ pub(super) async fn head<S: AsyncWrite + Unpin>(
 }
 
 /// Sends one chunk. An empty chunk ends the body.
-pub(super) async fn chunk<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> io::Result<()> {
+pub(super) async fn send_chunk<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    bytes: &[u8],
+) -> io::Result<()> {
     let size = format!("{:x}\r\n", bytes.len());
     stream.write_all(size.as_bytes()).await?;
     stream.write_all(bytes).await?;
@@ -97,7 +104,7 @@ pub(super) async fn send_json<S: AsyncWrite + Unpin>(
     body: &Value,
 ) -> io::Result<bool> {
     let body = body.to_string();
-    head(stream, status, Some(body.len())).await?;
+    send_head(stream, status, Some(body.len())).await?;
     stream.write_all(body.as_bytes()).await?;
     stream.flush().await?;
     Ok(true)

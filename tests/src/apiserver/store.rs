@@ -78,14 +78,14 @@ impl Store {
     }
 
     /// Returns the number of bookmarks so far.
-    pub(super) const fn bookmarks(&self) -> usize {
+    pub(super) const fn bookmark_count(&self) -> usize {
         self.bookmarks.len()
     }
 
     /// Returns the resource version and watch event for the bookmark at the given index.
     pub(super) fn bookmark_event(&self, index: usize, path: &str) -> (u64, Value) {
         let version = self.bookmarks[index];
-        let (api, kind) = kind(path);
+        let (api, kind) = api_version_and_kind(path);
         let event = json!({"type": "BOOKMARK", "object": {
             "kind": kind, "apiVersion": api,
             "metadata": {"resourceVersion": version.to_string()},
@@ -112,7 +112,7 @@ impl Store {
             .unwrap_or(path == NODES)
     }
 
-    pub(super) const fn is_forgotten(&self, version: u64) -> bool {
+    pub(super) const fn is_compacted(&self, version: u64) -> bool {
         version < self.compacted
     }
 
@@ -123,9 +123,10 @@ impl Store {
             Some((version, last)) => (version.parse().unwrap_or(0), last),
             None => (self.version.max(1), ""),
         };
-        if self.is_forgotten(version) {
+        if self.is_compacted(version) {
             return Page::Expired;
         }
+
         let empty = BTreeMap::new();
         let rest: Vec<(&String, &Value)> = self
             .collections
@@ -135,26 +136,28 @@ impl Store {
             .iter()
             .filter(|(name, _)| last.is_empty() || name.as_str() > last)
             .collect();
+
         let page_len = limit.unwrap_or(usize::MAX).min(rest.len());
         let mut metadata = json!({"resourceVersion": version.to_string()});
         if page_len < rest.len() {
-            metadata["continue"] = json!(format!("{version}/{}", rest[page_len - 1].0));
+            let (last_name, _) = rest[page_len - 1];
+            metadata["continue"] = json!(format!("{version}/{last_name}"));
         }
         let items: Vec<&Value> = rest[..page_len].iter().map(|(_, object)| *object).collect();
-        let (api, kind) = kind(path);
+        let (api, kind) = api_version_and_kind(path);
         Page::Found(json!({
             "kind": format!("{kind}List"), "apiVersion": api, "metadata": metadata, "items": items,
         }))
     }
 
     /// Returns the events that are newer than `version`.
-    pub(super) fn since(&self, path: &str, version: u64) -> Vec<(u64, Value)> {
+    pub(super) fn events_since(&self, path: &str, version: u64) -> Vec<(u64, Value)> {
         self.collections
             .get(path)
             .map(|collection| &collection.events)
             .into_iter()
             .flatten()
-            .filter(|event| event.0 > version)
+            .filter(|(event_version, _)| *event_version > version)
             .cloned()
             .collect()
     }
@@ -163,7 +166,7 @@ impl Store {
 impl Collection {
     fn record(&mut self, version: u64, event_type: &str, path: &str, mut object: Value) {
         // Unlike list items, objects in watch events have `apiVersion` and `kind`.
-        let (api, kind) = kind(path);
+        let (api, kind) = api_version_and_kind(path);
         object["apiVersion"] = json!(api);
         object["kind"] = json!(kind);
         let event = json!({"type": event_type, "object": object});
@@ -171,7 +174,7 @@ impl Collection {
     }
 }
 
-fn kind(path: &str) -> (&'static str, &'static str) {
+fn api_version_and_kind(path: &str) -> (&'static str, &'static str) {
     match path {
         NODES => ("v1", "Node"),
         _ => ("k8s.ovn.org/v1alpha1", "UplinkState"),

@@ -152,7 +152,7 @@ fn main() -> ExitCode {
 
 fn run_soak(soak: &Soak) -> ExitCode {
     let time = Duration::from_mins(soak.minutes.into());
-    let run = |(steers, name): (bool, &str)| {
+    let run = |steers: bool, name: &str| {
         let report = soak::run(
             soak.versions.ovn,
             soak.versions.ovnkube,
@@ -170,10 +170,16 @@ fn run_soak(soak: &Soak) -> ExitCode {
         })
     };
     let is_quiet = thread::scope(|scope| {
-        let observer = scope.spawn(|| run((false, "observing")));
-        run((true, "steering")) & observer.join().unwrap_or_default()
+        let observer = scope.spawn(|| run(false, "observing"));
+        let steering_quiet = run(true, "steering");
+        let observer_quiet = observer.join().unwrap_or_default();
+        steering_quiet && observer_quiet
     });
-    ExitCode::from(u8::from(!is_quiet))
+    if is_quiet {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 fn bring_up(up: &Up) -> Result<ExitCode, LabError> {
@@ -234,7 +240,7 @@ fn take_down(down: &Down) -> Result<ExitCode, LabError> {
             None => !removed.is_empty(),
         };
         if !done {
-            let id = choose(down.id.as_deref())?;
+            let id = select_lab(down.id.as_deref())?;
             removed.extend(remove_labs(|state| state.id == id)?);
         }
     }
@@ -245,7 +251,7 @@ fn take_down(down: &Down) -> Result<ExitCode, LabError> {
 }
 
 /// Selects a lab that is not owned by a process. `id` may be omitted if there is exactly one.
-fn choose(id: Option<&str>) -> Result<String, LabError> {
+fn select_lab(id: Option<&str>) -> Result<String, LabError> {
     let candidates: Vec<String> = labs()
         .into_iter()
         .filter(|(_, _, owned)| !owned)
@@ -288,7 +294,7 @@ fn status() {
 }
 
 fn open_shell(shell: &Shell) -> Result<ExitCode, LabError> {
-    let id = choose(shell.id.as_deref())?;
+    let id = select_lab(shell.id.as_deref())?;
     let lab = Lab::attach(&id)?;
     let default = std::env::var("SHELL").unwrap_or_else(|_| "/bin/sh".to_owned());
     let (program, arguments) = match shell.command.split_first() {
@@ -297,14 +303,16 @@ fn open_shell(shell: &Shell) -> Result<ExitCode, LabError> {
     };
     if shell.command.is_empty() {
         eprintln!(
-            "lab {id}: neighsteer and the tools of Open vSwitch and OVN speak to it; `exit` leaves it up"
+            "lab {id}: neighsteer and the OVS and OVN tools are configured for this lab; `exit` leaves it running"
         );
     }
+
     let environment = lab.shell_environment();
     lab.link_control_sockets()?;
     let node = lab.node_netns().clone();
     // Detach first so that the lab keeps running no matter how the shell exits.
     lab.detach()?;
+
     let mut command: Command = node.command(&program);
     let status = command
         .args(arguments)

@@ -9,7 +9,11 @@ use neighsteer::ids::Mac;
 use serde::Serialize;
 
 use crate::control_plane;
-use crate::frames::{self, who_has};
+use crate::frames::{
+    self, arp,
+    ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
+    who_has,
+};
 use crate::lab::{
     BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Result,
     wait_until,
@@ -70,7 +74,7 @@ impl Addresses {
     }
 }
 
-fn translation(lab: &Lab, frame: &[u8]) -> Result<Translation> {
+fn trace_from_uplink(lab: &Lab, frame: &[u8]) -> Result<Translation> {
     let trace = lab.trace(&lab.uplink(), frame)?;
     Ok(Translation {
         lookups: trace.lookups,
@@ -85,7 +89,7 @@ fn translation(lab: &Lab, frame: &[u8]) -> Result<Translation> {
 /// If the trace fails.
 pub fn arp_reply(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
     let from = addresses.host_ipv4;
-    translation(
+    trace_from_uplink(
         lab,
         &frames::arp_reply(GATEWAY_MAC, from, BRIDGE_MAC, NODE_IPV4),
     )
@@ -94,7 +98,7 @@ pub fn arp_reply(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
 /// Traces a unicast Neighbor Advertisement from an unknown host.
 pub(crate) fn advertisement(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
     let target = addresses.host_ipv6;
-    translation(
+    trace_from_uplink(
         lab,
         &frames::neighbor_advertisement(GATEWAY_MAC, target, BRIDGE_MAC, NODE_IPV6),
     )
@@ -107,8 +111,8 @@ pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
     lab.send_from_outside(&[request], Duration::ZERO)?;
     let is_reply = |frame: &[u8]| {
         // ARP (EtherType at 12), operation reply (at 20), sender address (at 28).
-        frame.get(12..14) == Some(&[8, 6])
-            && frame.get(20..22) == Some(&[0, 2])
+        frame.get(12..14) == Some(&ETHERTYPE_ARP.to_be_bytes())
+            && frame.get(20..22) == Some(&arp::REPLY.to_be_bytes())
             && frame.get(28..32) == Some(&NODE_IPV4.octets())
     };
     wait_until(
@@ -149,7 +153,8 @@ pub struct Neighbours {
 /// If OVN learns none of the neighbours.
 pub fn new_neighbours(lab: &Lab, addresses: &Addresses, mirrored: bool) -> Result<Neighbours> {
     let neighbours: BTreeSet<_> = (1..=FRAMES)
-        .map(|number| addresses.neighbour(number).1.to_string())
+        .map(|number| addresses.neighbour(number))
+        .map(|(_, ip)| ip.to_string())
         .collect();
     let routers_by_neighbour = || -> Result<BTreeMap<String, usize>> {
         let mut routers = BTreeMap::new();
@@ -191,7 +196,9 @@ pub(super) fn sends_to_new_neighbour(
     let (mac, ip) = addresses.neighbour(1);
     let capture = lab.capture_outside()?;
     // Match the IPv4 EtherType (0x0800) at offset 12.
-    let is_packet = |frame: &[u8]| frame.starts_with(&mac.0) && frame.get(12..14) == Some(&[8, 0]);
+    let is_packet = |frame: &[u8]| {
+        frame.starts_with(&mac.0) && frame.get(12..14) == Some(&ETHERTYPE_IPV4.to_be_bytes())
+    };
     let deadline = Instant::now() + PING_TIMEOUT;
     let mut was_sent = false;
     while !was_sent && Instant::now() < deadline {
@@ -236,17 +243,17 @@ pub fn wait_until_idle(lab: &Lab) -> Result<()> {
         || -> Result<Duration> { daemons.into_iter().map(|daemon| lab.cpu(daemon)).sum() };
     let mut window = (Instant::now(), cpu_used()?);
     wait_until(SETTLE_TIMEOUT, "the daemons to be idle", || {
-        let (since, cpu_at_start) = window;
+        let (window_start, cpu_at_start) = window;
         let now = cpu_used().map_err(|error| error.to_string())?;
         if now.saturating_sub(cpu_at_start) > MAX_IDLE_CPU {
             window = (Instant::now(), now);
             return Err(format!(
                 "{:?} used in {:?}",
                 now.saturating_sub(cpu_at_start),
-                since.elapsed()
+                window_start.elapsed()
             ));
         }
-        if since.elapsed() < IDLE_WINDOW {
+        if window_start.elapsed() < IDLE_WINDOW {
             return Err("idle, but not for long".to_owned());
         }
         Ok(())

@@ -43,7 +43,7 @@ pub fn run(
     }
     progress.begin(STEPS);
     progress.step(format_args!("bringing up OVN {version} with {udns} UDNs"));
-    let last = Network(udns);
+    let last_udn = Network(udns);
     let lab = Lab::builder()
         .udns(udns)
         .pods(
@@ -57,7 +57,14 @@ pub fn run(
         .shuffle(false)
         .start()?;
     let versions = lab.versions()?;
-    let legacy = measure_mode(&lab, last, Addresses::for_run(1), progress, "legacy", false)?;
+    let legacy = measure_mode(
+        &lab,
+        last_udn,
+        Addresses::for_run(1),
+        progress,
+        "legacy",
+        false,
+    )?;
 
     progress.step("starting the agent");
     lab.clear_mac_bindings()?;
@@ -68,7 +75,14 @@ pub fn run(
     ])?;
     agent::wait_until_steered(&lab, &mut agent)?;
     agent::wait_for_shared_lookup(&lab)?;
-    let steered = measure_mode(&lab, last, Addresses::for_run(2), progress, "steered", true)?;
+    let steered = measure_mode(
+        &lab,
+        last_udn,
+        Addresses::for_run(2),
+        progress,
+        "steered",
+        true,
+    )?;
     let agent_resident_bytes = agent.resident_bytes()?;
 
     progress.step("taking the lab down");
@@ -87,7 +101,7 @@ pub fn run(
 
 fn measure_mode(
     lab: &Lab,
-    last: Network,
+    last_udn: Network,
     addresses: Addresses,
     progress: &mut Progress,
     name: &str,
@@ -102,7 +116,7 @@ fn measure_mode(
     let mut neighbours = new_neighbours(lab, &addresses, false)?;
     // Only a few networks have pods, so treat the last UDN as representative of all networks using
     // the shared lookup.
-    if has_shared_lookup && measure::sends_to_new_neighbour(lab, last, &addresses)? {
+    if has_shared_lookup && measure::sends_to_new_neighbour(lab, last_udn, &addresses)? {
         neighbours.routers = lab.networks().count();
     }
     lab.clear_mac_bindings()?;
@@ -116,7 +130,7 @@ fn measure_mode(
 
     progress.step(format_args!("{name}: first pings of the last UDN's pod"));
     let ping = |host: IpAddr| -> Result<FirstPing> {
-        let round_trip = measure::first_ping(lab, last, host)?;
+        let round_trip = measure::first_ping(lab, last_udn, host)?;
         Ok(FirstPing {
             round_trip_ms: round_trip.map(|time| time.as_secs_f64() * 1e3),
         })

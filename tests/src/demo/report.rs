@@ -74,6 +74,7 @@ impl Report {
                 unmet.push(text);
             }
         };
+
         for (kind, steered, legacy) in [
             ("ARP reply", steered.arp_reply, self.legacy.arp_reply),
             ("NA", steered.advertisement, self.legacy.advertisement),
@@ -109,6 +110,7 @@ impl Report {
             steered.stale_mac_seconds.is_some(),
             "with the agent, a stale MAC does not heal".to_owned(),
         );
+
         let retried = steered.together.retried;
         let legacy_retried = self.legacy.together.retried;
         check(
@@ -156,7 +158,7 @@ impl Report {
         let row = |label: &str, cell: &dyn Fn(&Mode) -> String| {
             [label.to_owned(), cell(&self.legacy), cell(&self.steered)]
         };
-        let limit = |translation: Translation| {
+        let format_lookups = |translation: Translation| {
             if translation.over_limit {
                 format!("more than {} (limit hit)", thousands(RESUBMIT_LIMIT))
             } else {
@@ -167,10 +169,10 @@ impl Report {
         let pods = together::networks(self.udns).count();
         vec![
             row("OVS resubmits, unicast ARP reply", &|mode| {
-                limit(mode.arp_reply)
+                format_lookups(mode.arp_reply)
             }),
             row("OVS resubmits, unicast NA", &|mode| {
-                limit(mode.advertisement)
+                format_lookups(mode.advertisement)
             }),
             row("copies of one ARP reply that OVN must process", &|mode| {
                 mode.arp_reply.routers_that_learn.to_string()
@@ -239,18 +241,23 @@ impl Display for Report {
                 .max()
                 .unwrap_or_default()
         };
-        let first = width(0);
-        let second = width(1);
-        let third = width(2);
+        let label_width = width(0);
+        let legacy_width = width(1);
+        let steered_width = width(2);
         for (number, [label, legacy, steered]) in lines.iter().enumerate() {
             writeln!(
                 formatter,
-                "{label:<first$}   {legacy:>second$}   {steered:>third$}"
+                "{label:<label_width$}   {legacy:>legacy_width$}   {steered:>steered_width$}"
             )?;
             if number == 0 {
-                writeln!(formatter, "{}", "─".repeat(first + second + third + 6))?;
+                writeln!(
+                    formatter,
+                    "{}",
+                    "─".repeat(label_width + legacy_width + steered_width + 6)
+                )?;
             }
         }
+
         let mebibytes = self.agent_resident_bytes / (1 << 20);
         writeln!(formatter, "agent's resident memory: {mebibytes} MiB")?;
         let Versions { ovn, open_vswitch } = &self.versions;
@@ -354,7 +361,7 @@ mod tests {
 
     #[test]
     fn verdict_claims_gains_only_on_success() {
-        let last = |ping| {
+        let last_line = |ping| {
             report(mode(1, 51, ping))
                 .to_string()
                 .lines()
@@ -362,8 +369,10 @@ mod tests {
                 .unwrap()
                 .to_owned()
         };
-        assert!(last(Some(1.0)).starts_with("Without the agent, 20 of 101 networks never get"));
-        assert!(last(None).starts_with("This run does not show"));
+        assert!(
+            last_line(Some(1.0)).starts_with("Without the agent, 20 of 101 networks never get")
+        );
+        assert!(last_line(None).starts_with("This run does not show"));
     }
 
     #[test]

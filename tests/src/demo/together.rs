@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::measure::wait_until_idle;
 use crate::control_plane;
+use crate::frames::{arp, ethernet::ETHERTYPE_ARP};
 use crate::lab::{GATEWAY_IPV4, Lab, Network, Result, TCP_RETRY};
 
 /// Number of participating UDNs. We use the first few, which the fan-out reaches regardless of node
@@ -68,10 +69,11 @@ pub(super) fn measure(lab: &Lab, hosts: &[Ipv4Addr]) -> Result<Together> {
         times.extend(connect(lab, *host)?);
     }
     times.sort_by_key(|time| time.unwrap_or(Duration::MAX));
+
     let is_request = |frame: &[u8]| {
         // ARP (EtherType at 12), operation request (at 20), target address (at 38).
-        frame.get(12..14) == Some(&[8, 6])
-            && frame.get(20..22) == Some(&[0, 1])
+        frame.get(12..14) == Some(&ETHERTYPE_ARP.to_be_bytes())
+            && frame.get(20..22) == Some(&arp::REQUEST.to_be_bytes())
             && hosts
                 .iter()
                 .any(|host| frame.get(38..42) == Some(&host.octets()))

@@ -25,6 +25,9 @@ pub const NO_NEXT_HEADER: u8 = 59;
 /// Next header: destination options.
 pub const DESTINATION_OPTIONS: u8 = 60;
 
+/// Option type for multi-byte padding.
+const OPTION_PADN: u8 = 1;
+
 /// An IPv6 extension header. Its first byte, the Next Header field, is filled in when the packet is
 /// encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +47,7 @@ impl Extension {
         let mut bytes = vec![0; length];
         bytes[1] = extra;
         if number != ROUTING {
-            bytes[2] = 1;
+            bytes[2] = OPTION_PADN;
             bytes[3] = u8::try_from(length - 4).unwrap_or(u8::MAX);
         }
         Self { number, bytes }
@@ -65,6 +68,7 @@ impl Extension {
     /// Builds a fragment header. `offset` is in units of 8 bytes.
     #[must_use]
     pub fn fragment(offset: u16, more: bool) -> Self {
+        // The offset fills the top 13 bits, and the M flag is the lowest bit.
         let field = (offset << 3) | u16::from(more);
         let mut bytes = vec![0, 0, 0, 0, 0x12, 0x34, 0x56, 0x78];
         bytes[2..4].copy_from_slice(&field.to_be_bytes());
@@ -128,6 +132,7 @@ impl Ipv6 {
         .to_bytes()
         .to_vec();
         bytes[0] = (self.version << 4) | (bytes[0] & 0x0f);
+
         for (extension, next) in self.extensions.iter().zip(&next_headers[1..]) {
             let start = bytes.len();
             bytes.extend_from_slice(&extension.bytes);

@@ -17,6 +17,10 @@ pub const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 /// ICMPv6 type: Redirect.
 pub const REDIRECT: u8 = 137;
 
+// Neighbor Advertisement flags.
+const FLAG_SOLICITED: u8 = 0x40;
+const FLAG_OVERRIDE: u8 = 0x20;
+
 /// The link-local all-nodes multicast address.
 pub const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 /// The link-local all-routers multicast address.
@@ -90,7 +94,11 @@ impl Ndp {
     /// Builds a Neighbor Advertisement with the override flag: `target` is at `mac`.
     #[must_use]
     pub fn advertisement(target: Ipv6Addr, solicited: bool, mac: Mac) -> Self {
-        let flags = if solicited { 0x60 } else { 0x20 };
+        let flags = if solicited {
+            FLAG_SOLICITED | FLAG_OVERRIDE
+        } else {
+            FLAG_OVERRIDE
+        };
         Self {
             kind: NEIGHBOR_ADVERTISEMENT,
             code: 0,

@@ -38,14 +38,17 @@ fn packet() -> impl Strategy<Value = Arp> {
         operation,
         (link::source(), address()),
         (link::source(), address()),
-        sizes(),
+        address_format(),
     )
-        .prop_map(|(operation, sender, target, sizes)| Arp {
-            hardware_type: sizes.0,
-            protocol_type: sizes.1,
-            hardware_length: sizes.2,
-            protocol_length: sizes.3,
-            ..Arp::new(operation, sender, target)
+        .prop_map(|(operation, sender, target, format)| {
+            let (hardware_type, protocol_type, hardware_length, protocol_length) = format;
+            Arp {
+                hardware_type,
+                protocol_type,
+                hardware_length,
+                protocol_length,
+                ..Arp::new(operation, sender, target)
+            }
         })
 }
 
@@ -60,7 +63,7 @@ fn address() -> impl Strategy<Value = Ipv4Addr> {
 
 /// Generates `(hardware type, protocol type, hardware length, protocol length)`, occasionally
 /// randomising one field.
-fn sizes() -> impl Strategy<Value = (u16, u16, u8, u8)> {
+fn address_format() -> impl Strategy<Value = (u16, u16, u8, u8)> {
     prop_oneof![
         12 => Just((1, 0x0800, 6, 4)),
         1 => any::<u16>().prop_map(|value| (value, 0x0800, 6, 4)),

@@ -7,8 +7,8 @@ use crate::lab::{LabError, Result};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn write(file: &Path, text: &str) -> Result<()> {
-    file.parent()
-        .map_or(Ok(()), fs::create_dir_all)
-        .and_then(|()| fs::write(file, text))
-        .map_err(LabError::io("write", file.display()))
+    if let Some(parent) = file.parent() {
+        fs::create_dir_all(parent).map_err(LabError::io("write", file.display()))?;
+    }
+    fs::write(file, text).map_err(LabError::io("write", file.display()))
 }

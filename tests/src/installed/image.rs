@@ -29,14 +29,14 @@ const RUN: &str = "podman run --network=host --cgroups=disabled --read-only --re
 /// An agent running in a container.
 pub(super) struct Pod<'a> {
     machine: &'a Machine,
-    run: String,
+    one_off_command: String,
     api: ApiServer,
 }
 
 impl<'a> Pod<'a> {
     /// Loads `/packages/new.oci.tar` and starts it.
     pub(super) fn start(lab: &Lab, machine: &'a Machine, root: &Path) -> Result<Self> {
-        let api = serve(lab)?;
+        let api = start_api_server(lab)?;
         // The agent would treat an empty node list as an error, and retry.
         api.put(NODES, json!({"metadata": {"name": "node"}}));
         let account = root.join("pod/account");
@@ -63,7 +63,7 @@ impl<'a> Pod<'a> {
         machine.run(&format!("{run} --detach --name=agent {image} {arguments}"))?;
         Ok(Self {
             machine,
-            run: format!("{run} --rm {image}"),
+            one_off_command: format!("{run} --rm {image}"),
             api,
         })
     }
@@ -81,12 +81,14 @@ impl<'a> Pod<'a> {
     /// Stops the agent, and runs `cleanup` in another container.
     pub(super) fn clean_up(self) -> Result<()> {
         self.machine.run("podman stop agent")?;
-        self.machine.run(&format!("{} cleanup", self.run)).map(drop)
+        self.machine
+            .run(&format!("{} cleanup", self.one_off_command))
+            .map(drop)
     }
 }
 
 /// Starts a mock API server on the node's loopback interface. It runs until this process exits.
-fn serve(lab: &Lab) -> Result<ApiServer> {
+fn start_api_server(lab: &Lab) -> Result<ApiServer> {
     let node = lab.node_netns().clone();
     let (server_tx, server) = mpsc::channel();
     thread::spawn(move || {

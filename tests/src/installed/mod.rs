@@ -50,9 +50,12 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
                      NEIGHSTEER_OVN_SB=unix:/run/openvswitch/sb.sock\n";
     write(&root.join("etc/default/neighsteer"), variables)?;
     let machine = Machine::boot(&lab, root)?;
-    let service = Service(&machine, "");
+    let service = Service {
+        machine: &machine,
+        command_prefix: "",
+    };
     let check_clean = || {
-        expect("the bridge at the end", &lab.bridge_state()?, &before)?;
+        ensure_eq("the bridge at the end", &lab.bridge_state()?, &before)?;
         ensure_no_leftover_files(&machine)
     };
 
@@ -62,13 +65,14 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         status["steering_gate"] == false
     })?;
     let verify_output = machine.run("systemd-analyze verify --man=no neighsteer.service 2>&1")?;
-    expect(
+    ensure_eq(
         "the output of systemd-analyze verify",
         &verify_output,
         &String::new(),
     )?;
     // Exposure scores range from 0 to 100. An unrestricted unit scores 96.
     machine.run("systemd-analyze security --threshold=40 neighsteer.service")?;
+
     progress.step("changing its settings: it steers, observes and steers again");
     let reload_with = |settings: &str| {
         write(&root.join("etc/neighsteer/config.toml"), settings)?;
@@ -92,10 +96,11 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
             run_in_shell("neighsteer status && neighsteer audit && neighsteer bindings");
         check_result.map(drop).map_err(|error| error.to_string())
     })?;
+
     reload_with("steer = false\n")?;
     wait_until(TIMEOUT, "the bridge to be as before", || {
         lab.bridge_state()
-            .and_then(|now| expect("the bridge", &now, &before))
+            .and_then(|now| ensure_eq("the bridge", &now, &before))
             .map_err(|error| error.to_string())
     })?;
     // The older package may not support the `steer` setting.
@@ -122,7 +127,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let [kill_recovery, hang_recovery] = result?;
     machine.run(&format!("rm -r {DROP_INS} && systemctl daemon-reload"))?;
     let is_noticed_in_time = hang_recovery < kill_recovery + WATCHDOG * 2;
-    expect(
+    ensure_eq(
         "whether a hang is noticed in time",
         &is_noticed_in_time,
         &true,
@@ -134,7 +139,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         during_stream(&lab, &reply, || machine.run("dpkg --purge neighsteer"));
     removal_result?;
     let received = host.count_when_quiet(QUIET, |frame| frame == reply)?;
-    expect(
+    ensure_eq(
         "frames that the host got",
         &received,
         &usize::try_from(sent + sent_during_removal).unwrap_or_default(),
@@ -151,20 +156,26 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
          && systemctl enable --now neighsteer",
     )?;
     service.wait_for_steering()?;
+
     progress.step("removing the RPM");
     machine.run("rpm --erase --nodeps neighsteer && chown root:root /run/openvswitch/db.sock")?;
     check_clean()?;
 
     progress.step("running the image as the chart does: it steers");
     let pod = Pod::start(&lab, &machine, root)?;
-    let service = Service(&machine, image::ENTER);
+    let service = Service {
+        machine: &machine,
+        command_prefix: image::ENTER,
+    };
     service.wait_for_steering()?;
     pod.wait_for_node_watch()?;
     let (sent_to_image, ()) = during_stream(&lab, &reply, || ());
     service.wait_for_frame_count(&lab, sent_to_image)?;
+
     progress.step("cleaning up from the image");
     pod.clean_up()?;
     check_clean()?;
+
     progress.end();
     println!(
         "the package: {} frames, none was lost; the {sent} before its removal were each counted once",
@@ -179,21 +190,27 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
 
 /// Handle to an installed agent: the machine it runs on, and a command prefix such as
 /// `podman exec`.
-struct Service<'a>(&'a Machine, &'static str);
+struct Service<'a> {
+    machine: &'a Machine,
+    command_prefix: &'static str,
+}
 
 impl Service<'_> {
     fn install(&self, package: &str) -> Result<()> {
-        self.0.run(&format!(
+        self.machine.run(&format!(
             "dpkg --install --force-confold /packages/{package}"
         ))?;
-        let active = self.0.run("systemctl is-active neighsteer")?;
-        expect("the unit", &active.trim(), &"active")
+        let active = self.machine.run("systemctl is-active neighsteer")?;
+        ensure_eq("the unit", &active.trim(), &"active")
     }
 
     fn query(&self, subcommand: &str) -> Result<Value> {
-        let Self(machine, enter) = self;
+        let Self {
+            machine,
+            command_prefix,
+        } = self;
         let output = machine.run(&format!(
-            "{enter} neighsteer {subcommand} --output json || true"
+            "{command_prefix} neighsteer {subcommand} --output json || true"
         ))?;
         Ok(serde_json::from_str(&output).unwrap_or_default())
     }
@@ -220,7 +237,7 @@ impl Service<'_> {
 
     /// Sets `WatchdogSec` for the next start.
     fn set_watchdog(&self) -> Result<()> {
-        self.0.run(&format!(
+        self.machine.run(&format!(
             "mkdir -p {DROP_INS} && printf '[Service]\\nWatchdogSec={WATCHDOG:?}\\n' > {DROP_INS}/watchdog.conf \
              && systemctl daemon-reload"
         )).map(drop)
@@ -228,9 +245,9 @@ impl Service<'_> {
 
     fn ensure_watchdog_override(&self) -> Result<()> {
         let watchdog = self
-            .0
+            .machine
             .run("systemctl show --value --property WatchdogUSec neighsteer")?;
-        expect(
+        ensure_eq(
             "the unit's WatchdogSec",
             &watchdog.trim(),
             &&*format!("{WATCHDOG:?}"),
@@ -239,13 +256,16 @@ impl Service<'_> {
 
     /// Sends a signal to the agent and returns how long its replacement takes to start steering.
     fn measure_restart(&self, signal: &str) -> Result<Duration> {
-        let process = || self.0.run("systemctl show --property MainPID neighsteer");
-        let old_pid = process()?;
+        let main_pid = || {
+            self.machine
+                .run("systemctl show --property MainPID neighsteer")
+        };
+        let old_pid = main_pid()?;
         let start = Instant::now();
-        self.0.run(&format!(
+        self.machine.run(&format!(
             "systemctl kill --kill-whom main --signal {signal} neighsteer"
         ))?;
-        wait_until(TIMEOUT, "another agent", || match process() {
+        wait_until(TIMEOUT, "another agent", || match main_pid() {
             Ok(now) if now != old_pid && !now.contains("=0") => Ok(()),
             now => Err(format!("{now:?}")),
         })?;
@@ -289,14 +309,14 @@ impl Service<'_> {
 
 fn ensure_no_leftover_files(machine: &Machine) -> Result<()> {
     let find_leftovers = "find /sys/fs/bpf /usr /run/systemd -mindepth 1 -name '*neighsteer*'";
-    expect(
+    ensure_eq(
         "files that are left",
         &machine.run(find_leftovers)?,
         &String::new(),
     )
 }
 
-fn expect<T: PartialEq + std::fmt::Debug>(what: &str, actual: &T, expected: &T) -> Result<()> {
+fn ensure_eq<T: PartialEq + std::fmt::Debug>(what: &str, actual: &T, expected: &T) -> Result<()> {
     if actual == expected {
         Ok(())
     } else {

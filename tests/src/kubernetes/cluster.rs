@@ -37,7 +37,7 @@ impl Cluster {
             nodes.push(Node::start(number, shape, &mut record)?);
         }
         let (first, last) = nodes.first().zip(nodes.last()).context("no node")?;
-        last.lab.name_pod(TENANT, POD.0, POD.1)?;
+        last.lab.name_pod(TENANT, POD.namespace, POD.name)?;
         let switches = Switches::connect(&first.lab, &nodes)?;
         record.set_control(&switches.control)?;
         files::write(directory, &nodes)?;
@@ -52,7 +52,7 @@ impl Cluster {
 
         progress.step("starting containerd and the kubelets");
         for node in &mut nodes {
-            node.machine = machine::start_node(node, &mut record)?;
+            node.machine_pid = machine::start_node(node, &mut record)?;
         }
         for node in &nodes {
             node.join(&user).with_context(log_hint)?;
@@ -69,7 +69,8 @@ impl Cluster {
     /// Creates the namespaces and tenant pod that would already exist before neighsteer is
     /// installed.
     fn create_objects(&self) -> Result<()> {
-        let (namespace, pod) = POD;
+        let namespace = POD.namespace;
+        let pod = POD.name;
         let user = &self.user;
         user.run("kubectl create namespace ovn-kubernetes")?;
         user.run(&format!("kubectl create namespace {namespace}"))?;

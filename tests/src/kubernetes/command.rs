@@ -10,7 +10,9 @@ use std::{
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
 
-use super::{cluster::Cluster, host::Host, record::Record, scenario, shape::Shape, user::User};
+use super::{
+    cluster::Cluster, host::HostSnapshot, record::Record, scenario, shape::Shape, user::User,
+};
 use crate::demo::Progress;
 
 /// Arguments for `neighsteer-lab cluster`.
@@ -89,14 +91,14 @@ fn leave_up(cluster: Cluster) -> Result<()> {
     }
     cluster.detach()?;
     eprintln!(
-        "the cluster is up; `cargo xtask cluster shell` has kubectl and helm, and `cargo xtask cluster down` ends it"
+        "the cluster is up; `cargo xtask cluster shell` has kubectl and helm, and `cargo xtask cluster down` stops it"
     );
     Ok(())
 }
 
 fn test(folder: &Path, shape: &Shape, numbers: &[usize], keep: bool) -> Result<()> {
     let steps = scenario::steps(numbers)?;
-    let before = Host::read();
+    let before = HostSnapshot::read();
     let mut progress = Progress::new();
     progress.begin(Cluster::STEPS + steps.len() as u64);
     let cluster = start(folder, shape, &mut progress)?;

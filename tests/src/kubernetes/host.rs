@@ -29,9 +29,9 @@ const DIRECTORIES: [&str; 10] = [
 ];
 
 /// A snapshot of the host, with one line per sysctl or directory.
-pub(super) struct Host(Vec<String>);
+pub(super) struct HostSnapshot(Vec<String>);
 
-impl Host {
+impl HostSnapshot {
     pub(super) fn read() -> Self {
         let settings = SYSCTLS.iter().chain(&["kernel/hostname"]).map(|name| {
             let value = fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default();

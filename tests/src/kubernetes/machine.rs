@@ -11,20 +11,20 @@ use crate::lab::{Lab, Namespace};
 /// that root would prevent the kubelet from using controllers.
 const ENTER_CGROUPS: &str =
     r#"until [ "$1" = -- ]; do echo 0 >"$1/cgroup.procs"; shift; done; exec unshare --cgroup "$@""#;
-const MACHINE: &str = include_str!("machine.sh");
-const CONTROL: &str = include_str!("control.sh");
-const NODE: &str = include_str!("node.sh");
+const MACHINE_SCRIPT: &str = include_str!("machine.sh");
+const CONTROL_SCRIPT: &str = include_str!("control.sh");
+const NODE_SCRIPT: &str = include_str!("node.sh");
 
 /// Starts etcd and the control plane. They are stopped when `lab` is torn down.
 pub(super) fn start_control(lab: &Lab, network: &Namespace, record: &mut Record) -> Result<()> {
-    start("control", lab, network, CONTROL, record).map(drop)
+    start("control", lab, network, CONTROL_SCRIPT, record).map(drop)
 }
 
 /// Starts containerd and the kubelet. Returns the PID of a process in the node's mount namespace.
 pub(super) fn start_node(node: &Node, record: &mut Record) -> Result<u32> {
     let address = node.addresses.ipv4;
     let version = env!("CARGO_PKG_VERSION");
-    let script = format!("address={address} version={version}\n{NODE}");
+    let script = format!("address={address} version={version}\n{NODE_SCRIPT}");
     start(
         &node.name,
         &node.lab,
@@ -59,7 +59,7 @@ fn start(
     command
         .args(["sh", "-euc", ENTER_CGROUPS, "sh"])
         .args(groups);
-    command.args(["--", "sh", "-euc", MACHINE, "sh", name]);
+    command.args(["--", "sh", "-euc", MACHINE_SCRIPT, "sh", name]);
     command.arg(&record.folder).arg(lab.directory()).arg(script);
     let log = record.folder.join(format!("logs/{name}.log"));
     Ok(lab.spawn(command, &log)?)

@@ -16,7 +16,7 @@ use crate::lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Namespace};
 pub(super) const API_SERVER: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 /// Name of the Linux bridge in both namespaces. Its ports are named after the nodes.
 const SWITCH: &str = "switch";
-const CONTROL: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+const CONTROL_IP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// Interface name used by hosts on the external segment.
 pub(super) const HOST_INTERFACE: &str = "eth0";
 
@@ -43,13 +43,15 @@ impl Switches {
              addr add {GATEWAY_IPV6}/64 dev {SWITCH} nodad\n"
         ))?;
         segment.disable_checksum_offload(SWITCH)?;
+
         let control = owner.add_namespace("control")?;
         control.ip(&format!(
             "link add {SWITCH} address 02:00:c0:00:02:01 type bridge\n\
              link set {SWITCH} up\n\
-             addr add {CONTROL}/24 dev {SWITCH}\n\
+             addr add {CONTROL_IP}/24 dev {SWITCH}\n\
              addr add {API_SERVER}/32 dev {SWITCH}\n"
         ))?;
+
         for Node {
             name,
             lab,
@@ -64,7 +66,7 @@ impl Switches {
             node.sysctl("net/ipv4/conf/mgmt0/arp_ignore", "1")?;
             node.ip(&format!(
                 "addr add {management}/24 dev mgmt0\n\
-                 route add {API_SERVER} via {CONTROL}\n"
+                 route add {API_SERVER} via {CONTROL_IP}\n"
             ))?;
         }
         Ok(Self { segment, control })

@@ -20,14 +20,17 @@ pub(super) struct Node {
     /// The address at which the API server reaches the node's kubelet.
     pub(super) management: Ipv4Addr,
     /// PID of a process in the node's mount namespace. Set once the machine has started.
-    pub(super) machine: u32,
+    pub(super) machine_pid: u32,
 }
 
 impl Node {
     /// Starts the lab for node `number` (1 to 9).
     pub(super) fn start(number: u8, shape: &Shape, record: &mut Record) -> Result<Self> {
-        let builder = Lab::builder().udns(shape.udns).version(shape.ovn);
-        let lab = builder.pods([0, TENANT.0]).start()?;
+        let lab = Lab::builder()
+            .udns(shape.udns)
+            .version(shape.ovn)
+            .pods([0, TENANT.0])
+            .start()?;
         record.add_lab(&lab)?;
         let addresses = Addresses::ending_in(10 + number);
         lab.readdress(&addresses)?;
@@ -37,7 +40,7 @@ impl Node {
             lab,
             addresses,
             management: Ipv4Addr::new(192, 0, 2, 10 + number),
-            machine: 0,
+            machine_pid: 0,
         })
     }
 
@@ -53,8 +56,8 @@ impl Node {
     }
 
     /// Translates a path inside the node to a path on the host.
-    fn file(&self, path: &str) -> PathBuf {
-        PathBuf::from(format!("/proc/{}/root", self.machine)).join(path)
+    fn host_path(&self, path: &str) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/root", self.machine_pid)).join(path)
     }
 
     /// Lists everything that an agent could leave on the node, one line per item.
@@ -66,12 +69,14 @@ impl Node {
                 .iter()
                 .map(|port| format!("no-flood {port}")),
         );
+
         let fdb = lab.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE])?;
         lines.extend(
             fdb.lines()
                 .filter(|entry| entry.contains("static"))
                 .map(str::to_owned),
         );
+
         let meters = lab.ofctl_on(BRIDGE, &["-O", "OpenFlow13", "dump-meters"], &[])?;
         lines.extend(
             meters
@@ -80,22 +85,25 @@ impl Node {
                 .map(str::to_owned),
         );
         lines.extend(lab.static_bindings()?.iter().map(|row| format!("{row:?}")));
+
         for direction in ["ingress", "egress"] {
             let mut tc = lab.node_netns().command("tc");
             let filters = run(tc.args(["filter", "show", "dev", &lab.uplink(), direction]))?;
             lines.extend(filters.lines().map(str::to_owned));
         }
+
         let mut find = Command::new("find");
-        find.arg(self.file("sys/fs/bpf"));
+        find.arg(self.host_path("sys/fs/bpf"));
         let pins = run(find.args(["-mindepth", "1", "-printf", "pin %P\\n"]));
         lines.extend(
             pins.context("cannot list the pins")?
                 .lines()
                 .map(str::to_owned),
         );
+
         // `cleanup` leaves the state file in place, but it must not list anything still awaiting
         // removal.
-        let state = fs::read(self.file("run/neighsteer/state.json"));
+        let state = fs::read(self.host_path("run/neighsteer/state.json"));
         if let Ok(state) = state {
             let state: Value = serde_json::from_slice(&state).context("state.json is not JSON")?;
             if state["bridges"] != json!({}) || state["static_ports"] != json!([]) {

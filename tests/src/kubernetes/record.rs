@@ -30,7 +30,7 @@ impl Record {
         let is_up = folder.join(FILE).exists();
         ensure!(
             !is_up,
-            "a cluster is up; `cargo xtask cluster down` ends it"
+            "a cluster is up; `cargo xtask cluster down` stops it"
         );
         Ok(())
     }
@@ -41,7 +41,8 @@ impl Record {
             folder,
             ..Self::default()
         };
-        record.write().map(|()| record)
+        record.write()?;
+        Ok(record)
     }
 
     pub(super) fn read(folder: &Path) -> Result<Self> {
@@ -55,8 +56,7 @@ impl Record {
     fn write(&self) -> Result<()> {
         let temp_file = self.folder.join("cluster.new");
         let file = self.folder.join(FILE);
-        let result = fs::write(&temp_file, serde_json::to_vec_pretty(self)?);
-        result
+        fs::write(&temp_file, serde_json::to_vec_pretty(self)?)
             .and_then(|()| fs::rename(&temp_file, &file))
             .with_context(|| format!("cannot write {}", file.display()))
     }

@@ -4,8 +4,17 @@ use clap::Args;
 
 use crate::lab::{Network, OvnVersion};
 
-/// `(namespace, name)` of the only tenant Pod object. It runs on the last node.
-pub(super) const POD: (&str, &str) = ("shop", "web");
+/// Identifies a Kubernetes Pod.
+pub(super) struct PodName {
+    pub(super) namespace: &'static str,
+    pub(super) name: &'static str,
+}
+
+/// The name of the only tenant Pod object. It runs on the last node.
+pub(super) const POD: PodName = PodName {
+    namespace: "shop",
+    name: "web",
+};
 /// The UDN that [`POD`] belongs to. Every node also has a simulated lab pod on this network.
 pub(super) const TENANT: Network = Network(1);
 

@@ -68,10 +68,15 @@ impl User {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let stdout = text(&output.stdout);
         let stderr = text(&output.stderr);
+
         let file = self.directory.join(TRANSCRIPT);
-        let log = File::options().create(true).append(true).open(&file);
-        log.and_then(|mut log| writeln!(log, "$ {line}\n{stdout}{stderr}({})\n", output.status))
+        File::options()
+            .create(true)
+            .append(true)
+            .open(&file)
+            .and_then(|mut log| writeln!(log, "$ {line}\n{stdout}{stderr}({})\n", output.status))
             .with_context(|| format!("cannot write {}", file.display()))?;
+
         let line = line.to_owned();
         let code = output.status.code();
         Ok(CommandOutput {

@@ -8,12 +8,12 @@ use std::{
 };
 
 /// Environment variable that selects the container engine. `none` runs everything on the host.
-const ENGINE: &str = "CONTAINER_ENGINE";
+const ENGINE_VARIABLE: &str = "CONTAINER_ENGINE";
 /// Environment variable that overrides the base image. The build argument has the same name.
-const BUILDER: &str = "BUILDER_IMAGE";
+const BUILDER_VARIABLE: &str = "BUILDER_IMAGE";
 const IMAGE: &str = "localhost/neighsteer-tools";
 /// Environment variables with these prefixes (ignoring case) are passed to the container.
-const INHERITED: [&str; 9] = [
+const INHERITED_PREFIXES: [&str; 9] = [
     "CARGO_BUILD_JOBS",
     "CARGO_INCREMENTAL",
     "HTTPS_PROXY",
@@ -26,7 +26,7 @@ const INHERITED: [&str; 9] = [
 ];
 
 pub(crate) fn is_disabled() -> bool {
-    env::var(ENGINE).is_ok_and(|engine| engine == "none")
+    env::var(ENGINE_VARIABLE).is_ok_and(|engine| engine == "none")
 }
 
 /// Runs a program silently. On failure, the error includes its stderr.
@@ -41,7 +41,7 @@ pub(crate) fn probe(program: &str, argument: &str) -> Result<(), String> {
 
 /// Returns the installed container engines, or an error if there are none.
 pub(crate) fn installed_engines() -> Result<Vec<String>, String> {
-    let mut engines = match env::var(ENGINE) {
+    let mut engines = match env::var(ENGINE_VARIABLE) {
         Ok(engine) if !engine.is_empty() => vec![engine],
         _ => vec!["podman".to_owned(), "docker".to_owned()],
     };
@@ -90,6 +90,7 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
     if io::stdin().is_terminal() && io::stdout().is_terminal() {
         run.args(["--interactive", "--tty"]);
     }
+
     for (from, to) in [
         (clone.clone(), clone.clone()),
         // Binaries built on the host may need a newer C library than the container has.
@@ -101,13 +102,18 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
             .map_err(|error| format!("cannot create {}: {error}", from.display()))?;
         run.arg(format!("--volume={}:{}", from.display(), to.display()));
     }
+
     for (name, _) in env::vars_os() {
         let upper = name.to_string_lossy().to_uppercase();
-        if upper == "CI" || INHERITED.iter().any(|prefix| upper.starts_with(prefix)) {
+        if upper == "CI"
+            || INHERITED_PREFIXES
+                .iter()
+                .any(|prefix| upper.starts_with(prefix))
+        {
             run.arg("--env").arg(name);
         }
     }
-    run.arg(format!("--env={ENGINE}=none"));
+    run.arg(format!("--env={ENGINE_VARIABLE}=none"));
     run.arg("--workdir").arg(clone);
     // tini reaps the lab daemons. `--init` relies on a helper that some podman installations lack.
     run.args([IMAGE, "tini", "-g", "--", "cargo", "xtask"]);
@@ -128,14 +134,14 @@ fn build(engine: &str, clone: &Path) -> Result<(), String> {
     if cfg!(target_arch = "aarch64") {
         build.arg("--build-arg=BUILDER_PLATFORM=linux/arm64");
     }
-    if let Ok(image) = env::var(BUILDER) {
-        build.arg(format!("--build-arg={BUILDER}={image}"));
+    if let Ok(image) = env::var(BUILDER_VARIABLE) {
+        build.arg(format!("--build-arg={BUILDER_VARIABLE}={image}"));
     }
     // Keep stdout free for the command's result, which may be JSON.
     match build.arg(clone).stdout(io::stderr()).status() {
         Ok(status) if status.success() => Ok(()),
         _ => Err(format!(
-            "`{engine} build` failed. If the base image cannot be pulled, set {BUILDER} to a copy of it"
+            "`{engine} build` failed. If the base image cannot be pulled, set {BUILDER_VARIABLE} to a copy of it"
         )),
     }
 }
@@ -148,7 +154,9 @@ mod tests {
     fn containerfile_has_tools_stage_and_matching_rust_version() {
         let file = include_str!("../../../Containerfile");
         let rust = env!("CARGO_PKG_RUST_VERSION");
-        assert!(file.contains(&format!("ARG {BUILDER}=docker.io/library/rust:{rust}-")));
+        assert!(file.contains(&format!(
+            "ARG {BUILDER_VARIABLE}=docker.io/library/rust:{rust}-"
+        )));
         assert!(file.contains(" AS tools\n"));
     }
 

@@ -43,7 +43,7 @@ fn command() -> Result<Command, Vec<String>> {
         .map(|arg| arg.display().to_string())
         .collect();
     let args: Vec<_> = args.iter().map(String::as_str).collect();
-    let needs = Needs::of(&args);
+    let needs = Needs::for_command(&args);
     let command_line = format!("cargo xtask {}", args.join(" "));
     if !cfg!(target_os = "linux") && needs.debian == Debian::Required {
         return Err(vec![format!(
@@ -55,7 +55,7 @@ fn command() -> Result<Command, Vec<String>> {
     let missing = if needs.root == Root::Unused {
         None
     } else {
-        Missing::here()
+        Missing::detect()
     };
     if needs.root == Root::Required
         && let Some(missing) = &missing

@@ -38,14 +38,15 @@ const LOCAL_OPTIONS: [&str; 5] = [
 ];
 
 impl Needs {
-    pub(crate) fn of(arguments: &[&str]) -> Self {
+    pub(crate) fn for_command(arguments: &[&str]) -> Self {
         let words: Vec<_> = arguments
             .iter()
             .flat_map(|word| word.splitn(2, '='))
             .collect();
         let has = |options: &[&str]| words.iter().any(|word| options.contains(word));
         let wants_help = has(&["--help", "-h"]);
-        let (root, debian) = match words.as_slice() {
+
+        let (requires_root, debian) = match words.as_slice() {
             // Even `--help` needs Debian here, because the lab binary prints it.
             ["demo" | "twins", ..] => (!wants_help, Debian::Required),
             _ if wants_help => (false, Debian::Unused),
@@ -62,7 +63,7 @@ impl Needs {
             _ => (false, Debian::Unused),
         };
         let root = match words.as_slice() {
-            _ if root => Root::Required,
+            _ if requires_root => Root::Required,
             ["test", ..] if !wants_help && !has(&["--tier"]) => Root::Preferred,
             _ => Root::Unused,
         };
@@ -110,7 +111,7 @@ mod tests {
             ("", Root::Unused, Debian::Unused),
         ] {
             let words: Vec<_> = line.split_whitespace().collect();
-            assert_eq!(Needs::of(&words), Needs { root, debian }, "{line}");
+            assert_eq!(Needs::for_command(&words), Needs { root, debian }, "{line}");
         }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) enum Missing {
 
 impl Missing {
     /// Checks this process. Returns `None` if no privilege is known to be missing.
-    pub(crate) fn here() -> Option<Self> {
+    pub(crate) fn detect() -> Option<Self> {
         if !fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {
             return Some(Self::Root);
         }
@@ -72,7 +72,7 @@ impl Missing {
 fn missing_capabilities(status: &str) -> Vec<&'static str> {
     let mask = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    let is_missing = |bit| mask.is_some_and(|mask| mask >> bit & 1 == 0);
+    let is_missing = |bit: u8| mask.is_some_and(|mask| mask & (1 << bit) == 0);
     CAPABILITIES
         .into_iter()
         .filter(|(bit, _)| is_missing(*bit))

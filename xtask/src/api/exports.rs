@@ -24,7 +24,7 @@ const TRAITS: [&str; 12] = [
 
 /// Compares two rustdoc JSON documents and returns the public paths and trait impls that were
 /// removed.
-pub(super) fn lost(old: &str, current: &str) -> anyhow::Result<Vec<String>> {
+pub(super) fn removed(old: &str, current: &str) -> anyhow::Result<Vec<String>> {
     let old = exports(old)?;
     let current = exports(current)?;
     Ok(old.difference(&current).cloned().collect())
@@ -126,6 +126,14 @@ mod tests {
 
     use super::*;
 
+    // Item IDs in the test crate.
+    const MAC: u8 = 1;
+    const DISPLAY_IMPL: u8 = 2;
+    const REEXPORT: u8 = 3;
+    const PRIVATE_MODULE: u8 = 4;
+    const GLOB: u8 = 5;
+    const FOREIGN_ITEM: u8 = 99;
+
     /// Builds rustdoc JSON for a test crate. `root` lists the IDs of the top-level items, and
     /// `impls` lists the `impl` blocks on `Mac`.
     fn document(root: &[u8], impls: &[u8]) -> String {
@@ -137,11 +145,21 @@ mod tests {
         let display = json!({"impl": {"trait": {"path": "fmt::Display"}}});
         let index: serde_json::Map<_, _> = [
             item(0, "agent", "public", json!({"module": {"items": root}})),
-            item(1, "Mac", "public", json!({"struct": {"impls": impls}})),
-            item(2, "", "default", display),
-            item(3, "", "public", import("mirror", 99, false)),
-            item(4, "released", "crate", json!({"module": {"items": [1, 3]}})),
-            item(5, "", "public", import("released", 4, true)),
+            item(MAC, "Mac", "public", json!({"struct": {"impls": impls}})),
+            item(DISPLAY_IMPL, "", "default", display),
+            item(
+                REEXPORT,
+                "",
+                "public",
+                import("mirror", FOREIGN_ITEM, false),
+            ),
+            item(
+                PRIVATE_MODULE,
+                "released",
+                "crate",
+                json!({"module": {"items": [MAC, REEXPORT]}}),
+            ),
+            item(GLOB, "", "public", import("released", PRIVATE_MODULE, true)),
         ]
         .into_iter()
         .collect();
@@ -150,18 +168,26 @@ mod tests {
 
     #[test]
     fn reports_removed_reexport_and_trait_impl() {
-        let lost = lost(&document(&[1, 3], &[2]), &document(&[1, 4], &[])).unwrap();
-        assert_eq!(lost, ["agent::Mac: Display", "agent::mirror"]);
+        let removed = removed(
+            &document(&[MAC, REEXPORT], &[DISPLAY_IMPL]),
+            &document(&[MAC, PRIVATE_MODULE], &[]),
+        )
+        .unwrap();
+        assert_eq!(removed, ["agent::Mac: Display", "agent::mirror"]);
     }
 
     #[test]
     fn moving_items_behind_glob_reexport_is_compatible() {
-        let lost = lost(&document(&[1, 3], &[2]), &document(&[4, 5], &[2])).unwrap();
-        assert_eq!(lost, [""; 0]);
+        let removed = removed(
+            &document(&[MAC, REEXPORT], &[DISPLAY_IMPL]),
+            &document(&[PRIVATE_MODULE, GLOB], &[DISPLAY_IMPL]),
+        )
+        .unwrap();
+        assert!(removed.is_empty(), "{removed:?}");
     }
 
     #[test]
     fn rejects_unknown_json_format() {
-        assert!(lost("{}", "{}").is_err());
+        assert!(removed("{}", "{}").is_err());
     }
 }

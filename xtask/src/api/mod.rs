@@ -24,7 +24,7 @@ use crate::{
 const BASELINE: &str = "ca3b8118";
 
 /// Directories containing the product crates. Test and tool crates have no stable API.
-const PRODUCT: [&str; 2] = ["common", "userspace"];
+const PRODUCT_DIRS: [&str; 2] = ["common", "userspace"];
 
 /// A rustdoc wrapper that unlocks the unstable JSON output. Setting `RUSTC_BOOTSTRAP` globally
 /// would rebuild all dependencies, because build scripts watch it.
@@ -43,7 +43,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     check_without_released(workspace)?;
     let program = tools::cargo_semver_checks(workspace)?;
     let baseline = baseline(workspace)?;
-    let current = document(workspace, &workspace.root, workspace.cargo(), "current")?;
+    let current = generate_json(workspace, &workspace.root, workspace.cargo(), "current")?;
     let mut released: Vec<_> = files::list(&baseline).collect();
     ensure!(!released.is_empty(), "{} is empty", baseline.display());
     released.sort();
@@ -75,9 +75,9 @@ fn is_compatible(program: &Path, name: &str, old: &Path, current: &Path) -> anyh
     if old_json == new_json {
         return Ok(true);
     }
-    let lost = exports::lost(&old_json, &new_json)
+    let removed = exports::removed(&old_json, &new_json)
         .with_context(|| format!("cannot read the rustdoc JSON for {name}"))?;
-    for export in &lost {
+    for export in &removed {
         eprintln!("gone: {export}");
     }
 
@@ -94,7 +94,7 @@ fn is_compatible(program: &Path, name: &str, old: &Path, current: &Path) -> anyh
     if !status.success() || report.contains("--- warning") {
         eprint!("cargo-semver-checks on {name}:\n{report}");
     }
-    Ok(status.success() && lost.is_empty())
+    Ok(status.success() && removed.is_empty())
 }
 
 /// Returns the directory holding the last release's JSON. It is cached per rustdoc version, since
@@ -116,7 +116,7 @@ fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     files::write_program(&wrapper, "#!/bin/sh\nexec \"$@\"\n")?;
     let mut cargo = workspace.cargo();
     cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
-    let generated = document(workspace, &source, cargo, BASELINE)?;
+    let generated = generate_json(workspace, &source, cargo, BASELINE)?;
 
     // Copy and then rename, so an interrupted run can't leave an incomplete baseline.
     let partial = cached.with_added_extension("partial");
@@ -137,7 +137,7 @@ fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
 
 /// Generates rustdoc JSON for the library crates under `root`, using the product's feature set.
 /// Returns the output directory.
-fn document(
+fn generate_json(
     workspace: &Workspace,
     root: &Path,
     mut cargo: Command,
@@ -171,13 +171,13 @@ fn check_without_released(workspace: &Workspace) -> anyhow::Result<()> {
     let mut cargo = workspace.cargo();
     cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
     select_product(&workspace.root, cargo.args(["check", "--lib", "--locked"]))?;
-    exec::step("compiling without the modules `released`", &mut cargo)
+    exec::step("compiling without the `released` modules", &mut cargo)
 }
 
 fn select_product(root: &Path, cargo: &mut Command) -> anyhow::Result<()> {
     for package in workspace::metadata(&root.join("Cargo.toml"), &["--no-deps"])?.packages {
         let is_in = |folder: &&str| package.manifest_path.starts_with(root.join(folder));
-        if PRODUCT.iter().any(is_in) {
+        if PRODUCT_DIRS.iter().any(is_in) {
             cargo.args(["--package", &package.name]);
         }
     }

@@ -28,7 +28,7 @@ pub(super) const FLAGS: [&str; 2] = ["-Cdebuginfo=2", "-Clink-arg=--btf"];
 
 /// A wrapper that runs the linker in a directory where the remapped source paths resolve. The
 /// linker copies source lines into the BTF, for the verifier and bpftool.
-const LINK: &str = "#!/bin/sh\ncd \"${0%/*}\" && exec \"$BPF_LINKER\" \"$@\"\n";
+const LINKER_WRAPPER: &str = "#!/bin/sh\ncd \"${0%/*}\" && exec \"$BPF_LINKER\" \"$@\"\n";
 
 /// The result of a build.
 pub(super) struct Build {
@@ -64,10 +64,13 @@ pub(super) fn build(
         sources: manifests.map(|name| workspace.root.join(name)).into(),
     };
     for binary in binaries {
-        let built = dir(workspace).join(TARGET).join("release").join(binary);
+        let built = target_dir(workspace)
+            .join(TARGET)
+            .join("release")
+            .join(binary);
         build.objects.push(stripped(toolchain, &built)?);
         let dependencies = files::read(&built.with_extension("d"))?;
-        build.sources.extend(sources(&dependencies));
+        build.sources.extend(parse_dep_info(&dependencies));
     }
     step.done();
     Ok(build)
@@ -79,9 +82,10 @@ pub(crate) fn cargo(
     toolchain: &Toolchain,
     mut cargo: Command,
 ) -> anyhow::Result<Command> {
-    let names = dir(workspace).join("names");
-    let linker = names.join("bpf-linker");
-    files::write_program(&linker, LINK)?;
+    let link_dir = target_dir(workspace).join("names");
+    let linker = link_dir.join("bpf-linker");
+    files::write_program(&linker, LINKER_WRAPPER)?;
+
     let mut flags = FLAGS.map(OsString::from).to_vec();
     let mut linker_flag = OsString::from("-Clinker=");
     linker_flag.push(&linker);
@@ -90,14 +94,15 @@ pub(crate) fn cargo(
         let remap = OsStr::new("--remap-path-prefix=");
         let parts = [remap, dir.as_os_str(), "=".as_ref(), &name];
         flags.push(parts.into_iter().collect::<OsString>());
-        link(&dir, &names.join(name))?;
+        ensure_symlink(&dir, &link_dir.join(name))?;
     }
+
     cargo
         .args(["--release", "--locked", "-Zbuild-std=core"])
         .args(["--target", TARGET, "--manifest-path"])
         .arg(workspace.manifest("ebpf"))
         // A separate target directory, because the compiler differs from the workspace's.
-        .env("CARGO_TARGET_DIR", dir(workspace))
+        .env("CARGO_TARGET_DIR", target_dir(workspace))
         .env("BPF_LINKER", &toolchain.linker)
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f".as_ref()));
     Ok(cargo)
@@ -120,7 +125,7 @@ fn sources_by_name(
         .collect())
 }
 
-fn link(to: &Path, name: &Path) -> anyhow::Result<()> {
+fn ensure_symlink(to: &Path, name: &Path) -> anyhow::Result<()> {
     if fs::read_link(name).is_ok_and(|old| old == to) {
         return Ok(());
     }
@@ -171,7 +176,7 @@ pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
 }
 
 /// Parses the source paths from a cargo dep-info file (`BINARY: FILE FILE…`).
-fn sources(dependencies: &str) -> BTreeSet<PathBuf> {
+fn parse_dep_info(dependencies: &str) -> BTreeSet<PathBuf> {
     let (_, files) = dependencies.split_once(": ").unwrap_or_default();
     // Spaces in file names are backslash-escaped.
     let files = files.trim().replace("\\ ", "\0");
@@ -181,7 +186,7 @@ fn sources(dependencies: &str) -> BTreeSet<PathBuf> {
         .collect()
 }
 
-fn dir(workspace: &Workspace) -> PathBuf {
+fn target_dir(workspace: &Workspace) -> PathBuf {
     workspace.target.join("ebpf")
 }
 
@@ -193,6 +198,6 @@ mod tests {
     fn parses_dep_info_with_escaped_spaces() {
         let list = "/a/ebpf/neighsteer: /a/common/src/arp.rs /a/my\\ clone/main.rs\n";
         let wanted = ["/a/common/src/arp.rs", "/a/my clone/main.rs"].map(PathBuf::from);
-        assert_eq!(sources(list), BTreeSet::from(wanted));
+        assert_eq!(parse_dep_info(list), BTreeSet::from(wanted));
     }
 }

@@ -69,7 +69,7 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
 /// Lists the reasons why the committed objects are stale: one line for each changed file.
 pub(crate) fn changed(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
     let flags = compile::FLAGS.join(" ");
-    stamp::changed(&workspace.root, &stamp(workspace), &flags)
+    stamp::changed(&workspace.root, &stamp_path(workspace), &flags)
 }
 
 /// Builds the object with logging enabled and returns its path.
@@ -96,7 +96,7 @@ fn build(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     build.sources.extend(paths.iter().cloned());
     stamp::write(
         &workspace.root,
-        &stamp(workspace),
+        &stamp_path(workspace),
         &compile::compilers(&toolchain)?,
         &compile::FLAGS.join(" "),
         &build.sources,
@@ -138,7 +138,7 @@ fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
 /// If the compilers are unavailable, or their versions differ from the stamp.
 pub(crate) fn stamped_toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
     let toolchain = setup::toolchain(workspace)?;
-    let stamped = stamp::compilers(&stamp(workspace))?;
+    let stamped = stamp::compilers(&stamp_path(workspace))?;
     let installed = compile::compilers(&toolchain)?;
     ensure!(
         installed == stamped,
@@ -153,7 +153,7 @@ pub(crate) fn object(workspace: &Workspace, name: &str) -> PathBuf {
 }
 
 /// Returns the path of the objects' stamp.
-fn stamp(workspace: &Workspace) -> PathBuf {
+fn stamp_path(workspace: &Workspace) -> PathBuf {
     workspace.root.join("ebpf/objects/STAMP")
 }
 

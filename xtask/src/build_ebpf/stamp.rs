@@ -12,13 +12,15 @@ use crate::{exec, files};
 /// The stamp's header.
 const HEADER: &str = "# Written by `cargo xtask build-ebpf`: what made the objects beside this file, and the\n\
                     # SHA-256 of all sources and of the objects.\n";
-const COMPILERS: &str = "compilers: ";
-const FLAGS: &str = "flags: ";
+const COMPILERS_PREFIX: &str = "compilers: ";
+const FLAGS_PREFIX: &str = "flags: ";
 
 /// Reads the versions of the compiler and the linker from a stamp.
 pub(super) fn compilers(stamp: &Path) -> anyhow::Result<String> {
     let text = files::read(stamp)?;
-    let compilers = text.lines().find_map(|line| line.strip_prefix(COMPILERS));
+    let compilers = text
+        .lines()
+        .find_map(|line| line.strip_prefix(COMPILERS_PREFIX));
     Ok(compilers.unwrap_or_default().to_owned())
 }
 
@@ -35,7 +37,7 @@ pub(super) fn write(
         .map(|path| path.strip_prefix(root).unwrap_or(path));
     let mut sums = Command::new("sha256sum");
     let sums = exec::stdout(sums.current_dir(root).arg("--").args(names))?;
-    let text = format!("{HEADER}{COMPILERS}{compilers}\n{FLAGS}{flags}\n{sums}");
+    let text = format!("{HEADER}{COMPILERS_PREFIX}{compilers}\n{FLAGS_PREFIX}{flags}\n{sums}");
     files::write(stamp, text)
 }
 
@@ -54,7 +56,7 @@ pub(super) fn changed(root: &Path, stamp: &Path, flags: &str) -> anyhow::Result<
     })?;
     if !status.success() && changed.is_empty() {
         changed.push("the eBPF objects have no stamp".to_owned());
-    } else if !files::read(stamp)?.contains(&format!("\n{FLAGS}{flags}\n")) {
+    } else if !files::read(stamp)?.contains(&format!("\n{FLAGS_PREFIX}{flags}\n")) {
         changed.push("compiler flags have changed since the eBPF objects were built".to_owned());
     }
     Ok(changed)
@@ -68,22 +70,24 @@ mod tests {
     fn detects_stale_or_missing_stamp() {
         let root = std::env::temp_dir().join(format!("xtask-stamp-{}", std::process::id()));
         let stamp = root.join("STAMP");
-        let sources = ["a.rs", "b.rs", "c.rs"];
-        let sources = sources.map(|name| root.join(name));
+        let sources = ["a.rs", "b.rs", "c.rs"].map(|name| root.join(name));
         for source in &sources {
             files::write(source, "as it was").unwrap();
         }
         let changed = |flags| super::changed(&root, &stamp, flags).unwrap();
         assert_eq!(changed("-Ca").len(), 1, "there is no stamp");
+
         write(&root, &stamp, "rustc 1", "-Ca", &sources.clone().into()).unwrap();
         assert_eq!(compilers(&stamp).unwrap(), "rustc 1");
-        assert_eq!(changed("-Ca"), [""; 0]);
+        assert!(changed("-Ca").is_empty());
+
         files::write(&sources[0], "otherwise").unwrap();
         std::fs::remove_file(&sources[1]).unwrap();
         let reasons = changed("-Cb");
         assert_eq!(reasons.len(), 3, "{reasons:?}");
         assert!(reasons[0].starts_with("a.rs has changed"), "{reasons:?}");
         assert!(reasons[1].starts_with("b.rs has changed"), "{reasons:?}");
+
         files::write(&stamp, "").unwrap();
         assert_eq!(changed("-Ca").len(), 1, "the stamp is empty");
         files::remove(&root).unwrap();

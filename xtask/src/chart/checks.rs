@@ -28,11 +28,11 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow::Resu
         "dependencies": [{ "name": "neighsteer", "version": "*", "tags": ["neighsteer"] }],
     });
     files::write(&umbrella.join("Chart.yaml"), description.to_string())?;
-    let own = json!({
+    let umbrella_values = json!({
         "tags": { "neighsteer": true },
         "global": { "image": { "repository": "other" }, "imagePullSecretName": "" },
     });
-    files::write(&umbrella.join("values.yaml"), own.to_string())?;
+    files::write(&umbrella.join("values.yaml"), umbrella_values.to_string())?;
 
     let defaults = ("values.yaml", vec![Values::File(chart.join("values.yaml"))]);
     let profiles = profiles::all(chart).map(|profile| (profile.name, profile.values));
@@ -43,21 +43,24 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, dir: &Path) -> anyhow::Resu
             "{name}: as a subchart, the chart renders different objects"
         );
     }
+
     let render = |values| helm.template(&umbrella, &[Values::Json(values)], "");
-    let own = render(json!({ "global": { "of-the-parent": 1 }, "neighsteer": {
+    let manifest = render(json!({ "global": { "of-the-parent": 1 }, "neighsteer": {
         "enabled": true, "steer": true, "image": { "tag": "7" },
     } }))?;
     ensure!(
-        own.contains("image: neighsteer:7")
-            && own.contains("flood = true")
-            && !own.contains("WARNING"),
-        "as a subchart, the chart loses its own values or warns of the umbrella's"
+        manifest.contains("image: neighsteer:7")
+            && manifest.contains("flood = true")
+            && !manifest.contains("WARNING"),
+        "as a subchart, the chart loses its own values or warns about the umbrella's"
     );
+
     let nested_tag = render(json!({ "neighsteer": { "tags": { "neighsteer-dpu": true } } }))?;
     ensure!(
         nested_tag.contains("WARNING: neighsteer.tags.neighsteer-dpu is ignored"),
-        "as a subchart, the chart does not warn of its own tags"
+        "as a subchart, the chart does not warn about nested tags"
     );
+
     let disabled = render(json!({ "tags": { "neighsteer": false } }))?;
     ensure!(
         disabled.trim().is_empty(),

@@ -165,7 +165,7 @@ fn names_stay_strings(chart: &Chart) -> anyhow::Result<()> {
         .template(chart.path, &[Values::Json(values)], "/rbac.yaml")?;
     ensure!(
         !roles.contains("name: 123"),
-        "the roles name the account by a number"
+        "the service account name is rendered as a number"
     );
     Ok(())
 }

@@ -208,13 +208,13 @@ impl Chart<'_> {
         });
         ensure!(
             render(empty)? == render(json!({}))?,
-            "an empty key does not have its default"
+            "a null key does not fall back to its default"
         );
         let render = |values: Value| self.helm.template(self.path, &[Values::Json(values)], "");
         let empty = json!({ "global": null, "monitoring": null, "networkPolicy": null });
         ensure!(
             render(empty)? == render(json!({}))?,
-            "an empty section does not have its defaults"
+            "a null section does not fall back to its defaults"
         );
         Ok(())
     }
@@ -252,7 +252,7 @@ impl Chart<'_> {
             let manifest = self.helm.template(self.path, &[Values::Json(values)], "")?;
             ensure!(
                 manifest.contains(r#"metrics = "[::]:9478""#),
-                "metricsAddress {address} gives no socket address"
+                "metricsAddress {address} does not render as a socket address"
             );
         }
         Ok(())
@@ -289,7 +289,7 @@ impl Chart<'_> {
             let found = ["heal = true", "heal = false"]
                 .into_iter()
                 .find(|line| rendered.contains(line));
-            ensure!(found == setting, "{values} gives the setting {found:?}");
+            ensure!(found == setting, "{values} renders the setting {found:?}");
         }
         Ok(())
     }

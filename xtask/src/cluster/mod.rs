@@ -62,7 +62,7 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
         Subcommand::Up(shape) | Subcommand::Test { shape, .. } => {
             ensure!(
                 !is_up,
-                "a cluster is up; `cargo xtask cluster down` ends it"
+                "a cluster is up; `cargo xtask cluster down` stops it"
             );
             contents::write_programs(workspace, shape, &dir)?;
             trees::ensure_ovn(workspace, &shape.ovn)?;

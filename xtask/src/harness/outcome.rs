@@ -3,10 +3,10 @@
 use std::{env, fmt, ops::AddAssign, process::ExitCode};
 
 /// A test prints a line with this prefix when it cannot run on this machine.
-const SKIPPED: &str = "SKIPPED: ";
+const SKIP_PREFIX: &str = "SKIPPED: ";
 
 /// The prefix of a table row.
-const TABLE: &str = "| ";
+const TABLE_PREFIX: &str = "| ";
 
 /// The numbers of passed, failed and skipped tests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,9 +26,11 @@ impl AddAssign for Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let passed = self.passed;
-        let failed = self.failed;
-        let skipped = self.skipped;
+        let Self {
+            passed,
+            failed,
+            skipped,
+        } = self;
         write!(f, "{passed} passed, {failed} failed, {skipped} skipped")
     }
 }
@@ -59,21 +61,22 @@ impl Reader {
         }
         if let Some(result) = line.strip_prefix("test result: ") {
             self.in_successes = false;
-            self.take_result(result);
+            self.add_summary(result);
             return Some(line);
         }
         if !self.in_successes {
             return Some(line);
         }
+
         if line.starts_with("---- ") {
             self.skip_recorded = false;
         }
-        let skipped = line.starts_with(SKIPPED);
+        let skipped = line.starts_with(SKIP_PREFIX);
         if skipped && !self.skip_recorded {
             self.skip_recorded = true;
             self.skipped += 1;
         }
-        if skipped || line.starts_with(TABLE) {
+        if skipped || line.starts_with(TABLE_PREFIX) {
             Some(line)
         } else {
             None
@@ -82,7 +85,7 @@ impl Reader {
 
     /// Adds a summary such as `ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out;
     /// finished in 0.00s`.
-    fn take_result(&mut self, result: &str) {
+    fn add_summary(&mut self, result: &str) {
         let number = |label: &str| {
             result
                 .split([';', '.'])

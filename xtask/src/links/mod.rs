@@ -12,7 +12,7 @@ use crate::{exec, workspace::Workspace};
 
 /// Files allowed to mention nonexistent pages: the changelog, recordings and this module's
 /// examples.
-const HISTORY: [&str; 3] = ["CHANGELOG.md", "tests/tests/released/", "xtask/src/links/"];
+const EXEMPT_PATHS: [&str; 3] = ["CHANGELOG.md", "tests/tests/released/", "xtask/src/links/"];
 
 /// Checks Markdown links, plain-text page references, and links printed by released versions.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
@@ -55,7 +55,7 @@ fn broken_links(root: &Path, file: &str, text: &str) -> Vec<String> {
             }
         }
     }
-    if !HISTORY.iter().any(|prefix| file.starts_with(prefix)) {
+    if !EXEMPT_PATHS.iter().any(|prefix| file.starts_with(prefix)) {
         for link in citations::find(text) {
             check(root, &link);
         }

@@ -6,6 +6,10 @@ use anyhow::bail;
 
 use crate::{files, workspace::Workspace};
 
+// Little-endian values of the ELF `e_machine` field.
+const EM_X86_64: &[u8] = &[62, 0];
+const EM_AARCH64: &[u8] = &[183, 0];
+
 /// An agent binary and its architecture.
 pub(crate) struct Agent {
     /// The architecture name used by Debian and container images.
@@ -26,8 +30,8 @@ impl Agent {
     pub(crate) fn read(binary: PathBuf) -> anyhow::Result<Self> {
         let bytes = files::read_bytes(&binary)?;
         let (architecture, cpu) = match (bytes.get(..4), bytes.get(18..20)) {
-            (Some(b"\x7fELF"), Some([62, 0])) => ("amd64", "x86_64"),
-            (Some(b"\x7fELF"), Some([183, 0])) => ("arm64", "aarch64"),
+            (Some(b"\x7fELF"), Some(EM_X86_64)) => ("amd64", "x86_64"),
+            (Some(b"\x7fELF"), Some(EM_AARCH64)) => ("arm64", "aarch64"),
             _ => bail!(
                 "{} is not a Linux program for amd64 or arm64",
                 binary.display()
@@ -74,7 +78,11 @@ mod tests {
         assert!(native.is_native());
         let file = tempfile::NamedTempFile::new().unwrap();
         assert!(Agent::read(file.path().into()).is_err());
-        files::write(file.path(), [&b"\x7fELF"[..], &[0; 14], &[183, 0]].concat()).unwrap();
+        files::write(
+            file.path(),
+            [&b"\x7fELF"[..], &[0; 14], EM_AARCH64].concat(),
+        )
+        .unwrap();
         assert_eq!(
             Agent::read(file.path().into()).unwrap().architecture,
             "arm64"

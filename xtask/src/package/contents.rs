@@ -42,12 +42,12 @@ pub(super) fn write(
     let drop_in = read_deploy_file("openvswitch-user.conf")?;
     write("usr/share/neighsteer/openvswitch-user.conf", &drop_in)?;
     write_manual(host_agent, root)?;
-    documents(workspace, root, crates)?;
+    write_documents(workspace, root, crates)?;
 
     let control = read_deploy_file("debian/control")?
         .replace("@VERSION@", env!("CARGO_PKG_VERSION"))
         .replace("@ARCHITECTURE@", agent.architecture)
-        .replace("@LIBC@", &libc(&agent.binary)?);
+        .replace("@LIBC@", &min_glibc_version(&agent.binary)?);
     write("DEBIAN/control", &control)?;
     write("DEBIAN/conffiles", "/etc/neighsteer/config.toml\n")?;
     for script in SCRIPTS {
@@ -58,7 +58,7 @@ pub(super) fn write(
 }
 
 /// Writes the documentation, the SBOM and the licences.
-pub(super) fn documents(
+pub(super) fn write_documents(
     workspace: &Workspace,
     root: &Path,
     crates: &[Package],
@@ -103,7 +103,7 @@ fn write_manual(host_agent: &Path, root: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns the minimum glibc version, such as `2.34`, from the binary's symbol versions.
-pub(super) fn libc(binary: &Path) -> anyhow::Result<String> {
+pub(super) fn min_glibc_version(binary: &Path) -> anyhow::Result<String> {
     const VERSION: &[u8] = b"GLIBC_2.";
     let bytes = std::fs::read(binary).with_context(|| binary.display().to_string())?;
     let versions = bytes.windows(VERSION.len() + 2).filter_map(|window| {

@@ -37,11 +37,16 @@ pub(super) fn components(host_files: &[HostFile]) -> anyhow::Result<Vec<Value>> 
     let vendor = field("ID=").context("/etc/os-release has no ID")?;
     // Debian testing and sid don't set a version number.
     let release = field("VERSION_ID=").unwrap_or("sid");
+
     let mut paths = BTreeMap::<_, Vec<_>>::new();
     for file in host_files {
         let location = json!({ "location": Path::new("/").join(&file.to) });
-        paths.entry(owner(&file.from)?).or_default().push(location);
+        paths
+            .entry(owning_package(&file.from)?)
+            .or_default()
+            .push(location);
     }
+
     let mut components =
         vec![json!({ "type": "operating-system", "name": vendor, "version": release })];
     for (package, occurrences) in paths {
@@ -68,7 +73,7 @@ pub(super) fn components(host_files: &[HostFile]) -> anyhow::Result<Vec<Value>> 
 /// Returns the copyright files of the packages that own these files, and the licences that they
 /// cite.
 pub(super) fn licences(host_files: &[HostFile]) -> anyhow::Result<String> {
-    let owners = host_files.iter().map(|file| owner(&file.from));
+    let owners = host_files.iter().map(|file| owning_package(&file.from));
     let mut notices = String::new();
     for package in owners.collect::<anyhow::Result<BTreeSet<_>>>()? {
         let name = package.split_once(':').map_or(&*package, |(name, _)| name);
@@ -87,7 +92,7 @@ pub(super) fn licences(host_files: &[HostFile]) -> anyhow::Result<String> {
 }
 
 /// Returns the package that owns `file`, e.g. `libc6:amd64`.
-fn owner(file: &Path) -> anyhow::Result<String> {
+fn owning_package(file: &Path) -> anyhow::Result<String> {
     let real = fs::canonicalize(file).with_context(|| format!("cannot find {}", file.display()))?;
     // On Debian 12, dpkg records files in /usr/lib under /lib.
     let unmerged = real

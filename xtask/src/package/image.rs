@@ -17,9 +17,9 @@ use crate::{
     workspace::{Package, Workspace},
 };
 
-const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
-const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+const CONFIG_MEDIA_TYPE: &str = "application/vnd.oci.image.config.v1+json";
+const LAYER_MEDIA_TYPE: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
+const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const PROGRAM: &str = "usr/bin/neighsteer";
 const ENTRYPOINT: &str = "/usr/bin/neighsteer";
 const NSSWITCH: &str = "etc/nsswitch.conf";
@@ -38,12 +38,14 @@ pub(super) fn write(
     let root = dir.join("root");
     files::copy_stripped(&agent.strip(), &agent.binary, &root.join(PROGRAM))?;
     let libraries = add_libraries(agent, &root)?;
-    contents::documents(workspace, &root, crates)?;
+    contents::write_documents(workspace, &root, crates)?;
+
     let notices = root.join(DOCS).join(notices::NAME);
     files::write(
         &notices,
         files::read(&notices)? + &host_files::licences(&libraries)?,
     )?;
+
     let mut components: Vec<_> = crates.iter().map(sbom::component).collect();
     components.extend(host_files::components(&libraries)?);
     files::write(&root.join(sbom::PATH), sbom::document(&components)?)?;
@@ -88,7 +90,11 @@ pub(crate) fn archive(
     pack(&root, &tar)?;
     let diff_id = files::sha256(&tar)?;
     exec::stdout(Command::new("gzip").args(["-6", "-n", "-f"]).arg(&tar))?;
-    let layer = blob(&blobs, LAYER, &fs::read(dir.join("layer.tar.gz"))?)?;
+    let layer = write_blob(
+        &blobs,
+        LAYER_MEDIA_TYPE,
+        &fs::read(dir.join("layer.tar.gz"))?,
+    )?;
 
     let config = json!({
         "architecture": architecture,
@@ -96,16 +102,16 @@ pub(crate) fn archive(
         "config": { "Entrypoint": entrypoint, "Env": ["PATH=/usr/bin"] },
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{diff_id}")] },
     });
-    let config = blob(&blobs, CONFIG, config.to_string().as_bytes())?;
+    let config = write_blob(&blobs, CONFIG_MEDIA_TYPE, config.to_string().as_bytes())?;
 
     // Docker reads only this file, unless it keeps its images in containerd.
     let docker = json!([{ "Config": blob_path(&config), "RepoTags": [name], "Layers": [blob_path(&layer)] }]);
     files::write(&layout.join("manifest.json"), docker.to_string())?;
 
     let manifest = json!({
-        "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer],
+        "schemaVersion": 2, "mediaType": MANIFEST_MEDIA_TYPE, "config": config, "layers": [layer],
     });
-    let mut manifest = blob(&blobs, MANIFEST, manifest.to_string().as_bytes())?;
+    let mut manifest = write_blob(&blobs, MANIFEST_MEDIA_TYPE, manifest.to_string().as_bytes())?;
     let annotations = json!({
         "org.opencontainers.image.ref.name": name,
         "io.containerd.image.name": format!("docker.io/library/{name}"),
@@ -218,7 +224,7 @@ fn pack(dir: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 /// Stores content under its digest, and returns its OCI descriptor.
-fn blob(blobs: &Path, kind: &str, content: &[u8]) -> anyhow::Result<Value> {
+fn write_blob(blobs: &Path, kind: &str, content: &[u8]) -> anyhow::Result<Value> {
     let file = blobs.join("next");
     files::write(&file, content)?;
     let digest = files::sha256(&file)?;
@@ -244,7 +250,7 @@ mod tests {
         files::write(&dir.join("root/file"), "content").unwrap();
         let tar = dir.join("image.tar");
         archive(dir, name, "arm64", &[ENTRYPOINT], &tar).unwrap();
-        let member = |verb, path: &str| {
+        let run_tar = |verb, path: &str| {
             exec::stdout(
                 Command::new("tar")
                     .arg(verb)
@@ -253,14 +259,14 @@ mod tests {
             )
             .unwrap()
         };
-        let read = |path: &str| serde_json::from_str::<Value>(&member("-xOf", path)).unwrap();
+        let read = |path: &str| serde_json::from_str::<Value>(&run_tar("-xOf", path)).unwrap();
         let image = &read("manifest.json")[0];
         assert_eq!(image["RepoTags"], json!([name]));
         assert_eq!(
             read(image["Config"].as_str().unwrap())["architecture"],
             "arm64"
         );
-        member("-tf", image["Layers"][0].as_str().unwrap());
+        run_tar("-tf", image["Layers"][0].as_str().unwrap());
     }
 
     #[test]

@@ -68,7 +68,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     };
     if !args.image {
         for file in plugin::write(workspace, &args.profile, &args.plugin_target)? {
-            announce(&file)?;
+            print_artifact(&file)?;
         }
     }
     if formats.is_empty() {
@@ -86,12 +86,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     };
     let packages = pack(workspace, &args.profile, &agent, &host_agent, &formats)?;
     for file in &packages {
-        announce(file)?;
+        print_artifact(file)?;
     }
 
     if let (Some(release), [deb, rpm, image]) = (args.install, packages.as_slice()) {
         let lab = host_agent.with_file_name("neighsteer-lab");
-        let root = root(workspace, &agent);
+        let root = staging_dir(workspace, &agent);
         let former = args.former.as_deref();
         install::run(workspace, release, &root, [deb, rpm, image], former, &lab)?;
     }
@@ -114,7 +114,7 @@ fn possible_formats(args: &Args) -> anyhow::Result<Vec<Format>> {
 }
 
 /// Returns the staging directory for the Debian package.
-fn root(workspace: &Workspace, agent: &Agent) -> PathBuf {
+fn staging_dir(workspace: &Workspace, agent: &Agent) -> PathBuf {
     workspace.target.join("package").join(agent.architecture)
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn pack(
 ) -> anyhow::Result<Vec<PathBuf>> {
     let step = progress::step(format!("packing the agent for {}", agent.architecture));
     let dir = workspace.target.join("package");
-    let root = root(workspace, agent);
+    let root = staging_dir(workspace, agent);
     let crates = crates::agent_dependencies(workspace)?;
     if formats != [Format::Image] {
         files::remove(&root)?;
@@ -175,10 +175,10 @@ fn write_deb(root: &Path, package: PathBuf, best_compression: bool) -> anyhow::R
 }
 
 /// Prints the path and the size of a file.
-pub(crate) fn announce(file: &Path) -> anyhow::Result<()> {
+pub(crate) fn print_artifact(file: &Path) -> anyhow::Result<()> {
     let metadata =
-        std::fs::metadata(file).with_context(|| format!("cannot read {}", file.display()));
-    let size = metadata?.len();
+        std::fs::metadata(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let size = metadata.len();
     println!("{} ({:.1} MB)", file.display(), size as f64 / 1e6);
     Ok(())
 }

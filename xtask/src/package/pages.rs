@@ -54,6 +54,6 @@ mod tests {
         let docs = dir.path().join("doc/neighsteer");
         copy(&Workspace::discover().unwrap().root, &docs).unwrap();
         assert!(docs.join("troubleshooting.md").exists() && docs.join("CHANGELOG.md").exists());
-        assert_eq!(dead_links(&docs), [""; 0]);
+        assert_eq!(dead_links(&docs), Vec::<String>::new());
     }
 }

@@ -24,7 +24,7 @@ struct Platform {
 }
 
 impl Platform {
-    fn of(target: &str) -> anyhow::Result<Self> {
+    fn from_target(target: &str) -> anyhow::Result<Self> {
         let has = |word: &str| target.split('-').any(|part| part == word);
         let os = ["linux", "darwin", "windows"]
             .into_iter()
@@ -54,7 +54,7 @@ impl Platform {
     }
 
     /// Returns the platform's entry in the krew manifest.
-    fn entry(self, sha256: &str) -> String {
+    fn manifest_entry(self, sha256: &str) -> String {
         let Self { os, arch } = self;
         let archive = self.archive();
         let [program, _] = self.programs();
@@ -77,7 +77,12 @@ pub(crate) fn write(
     targets: &[String],
 ) -> anyhow::Result<Vec<PathBuf>> {
     let host = format!("{}-{}", std::env::consts::ARCH, std::env::consts::OS);
-    let mut platforms = vec![(Platform::of(&host.replace("macos", "darwin"))?, None, None)];
+    // Each entry is (platform, explicit target, directory of prebuilt binaries).
+    let mut platforms = vec![(
+        Platform::from_target(&host.replace("macos", "darwin"))?,
+        None,
+        None,
+    )];
     for target in targets {
         let (target, prebuilt) = match target.split_once('=') {
             Some((target, dir)) => (target, Some(PathBuf::from(dir))),
@@ -85,7 +90,7 @@ pub(crate) fn write(
         };
         // krew allows one archive per platform, so an explicit target (e.g. a static build)
         // replaces the host build.
-        let platform = Platform::of(target)?;
+        let platform = Platform::from_target(target)?;
         platforms.retain(|(other, ..)| *other != platform);
         platforms.push((platform, Some(target), prebuilt));
     }
@@ -126,7 +131,7 @@ pub(crate) fn write(
 
         let archive = dir.join(platform.archive());
         pack(&content, &platform.programs(), &archive)?;
-        manifest += &platform.entry(&files::sha256(&archive)?);
+        manifest += &platform.manifest_entry(&files::sha256(&archive)?);
         artifacts.push(archive);
     }
 
@@ -181,7 +186,11 @@ mod tests {
     #[test]
     fn manifest_has_entry_per_platform() {
         let targets = ["aarch64-apple-darwin", "x86_64-pc-windows-gnu"];
-        let entries = targets.map(|target| Platform::of(target).unwrap().entry("0123"));
+        let entries = targets.map(|target| {
+            Platform::from_target(target)
+                .unwrap()
+                .manifest_entry("0123")
+        });
         let text =
             include_str!("../../../deploy/krew/neighsteer.yaml").to_owned() + &entries.concat();
         let manifest: Value = serde_saphyr::from_str(&text).unwrap();
@@ -199,6 +208,6 @@ mod tests {
                 .unwrap()
                 .ends_with("_windows_amd64.tar.gz")
         );
-        assert!(Platform::of("wasm32-wasip1").is_err());
+        assert!(Platform::from_target("wasm32-wasip1").is_err());
     }
 }

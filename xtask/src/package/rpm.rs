@@ -41,7 +41,7 @@ pub(super) fn write(
     let spec = files::read(&deploy.join("rpm/neighsteer.spec"))?
         .replace("@VERSION@", version)
         .replace("@LICENCES@", licences)
-        .replace("@LIBC@", &contents::libc(&agent.binary)?)
+        .replace("@LIBC@", &contents::min_glibc_version(&agent.binary)?)
         .replace("@ROOT@", &content.display().to_string())
         .replace("@PRERM@", &prerm);
     let spec_file = dir.join("neighsteer.spec");

@@ -14,7 +14,7 @@ use anyhow::{Context as _, bail};
 use crate::{exec, files, progress::Step, workspace::Workspace};
 
 /// Trust only Debian's keyring. By default, apt would accept any key the host trusts.
-const KEYS: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// Dependencies to skip. They are only needed by package scripts or by programs we never run.
 const SUPERFLUOUS: [&str; 13] = [
     "adduser",
@@ -36,7 +36,7 @@ const SUPERFLUOUS: [&str; 13] = [
 pub(crate) fn can_fetch() -> bool {
     let release = files::read(Path::new("/etc/os-release")).unwrap_or_default();
     release.lines().any(|line| line == "ID=debian")
-        && Path::new(KEYS).is_file()
+        && Path::new(KEYRING).is_file()
         && index_uris().is_ok()
 }
 
@@ -60,7 +60,7 @@ impl Suite {
             }
         }
         bail!(
-            "no archive of apt's sources here has Debian's {name}, signed by a key in {KEYS}{reasons}"
+            "no configured apt source provides Debian {name} signed by a key in {KEYRING}{reasons}"
         )
     }
 
@@ -71,11 +71,11 @@ impl Suite {
         for subpath in ["lists/partial", "cache/archives/partial"] {
             files::make_folder(&folder.join(subpath))?;
         }
-        let mut sources = source(archive, name);
+        let mut sources = source_line(archive, name);
         let mut configuration = configuration(&folder.display().to_string(), &architecture);
         // experimental is only an overlay on sid, and apt does not use it by default.
         if name == "experimental" {
-            sources += &source(archive, "sid");
+            sources += &source_line(archive, "sid");
             configuration += "APT::Default-Release \"experimental\";\n";
         }
         files::write(&folder.join("sources.list"), sources)?;
@@ -119,7 +119,7 @@ impl Suite {
         let status: String = superfluous
             .iter()
             .filter(|name| !packages.contains(name))
-            .map(|name| installed(name, &self.architecture))
+            .map(|name| status_entry(name, &self.architecture))
             .collect();
         files::write(&self.folder.join("status"), &status)?;
         let archives = self.folder.join("cache/archives");
@@ -165,7 +165,7 @@ impl Suite {
 /// proxies.
 fn configuration(folder: &str, architecture: &str) -> String {
     format!(
-        r#"// What this machine prefers, and does after an update, is about what it has installed.
+        r#"// The host's preferences and update hooks only apply to its own installation.
 #clear APT::Default-Release;
 #clear APT::Update;
 Dir::Etc::preferences "/dev/null";
@@ -176,11 +176,11 @@ Dir::State "{folder}";
 Dir::State::lists "{folder}/lists";
 Dir::State::status "{folder}/status";
 Dir::Cache "{folder}/cache";
-// Images of containers turn these off: each call would then take seconds to read the lists.
+// Container images disable these caches, which adds seconds to every call.
 Dir::Cache::pkgcache "pkgcache.bin";
 Dir::Cache::srcpkgcache "srcpkgcache.bin";
 APT::Architectures "{architecture}";
-// Its usual user may not be let into this folder.
+// apt's default sandbox user may not have access to this directory.
 APT::Sandbox::User "root";
 Acquire::GzipIndexes "false";
 Acquire::Languages "none";
@@ -190,7 +190,7 @@ Acquire::IndexTargets::deb::DEP-11::DefaultEnabled "false";
 }
 
 /// Returns a dpkg status entry that marks a package as installed.
-fn installed(package: &str, architecture: &str) -> String {
+fn status_entry(package: &str, architecture: &str) -> String {
     format!(
         "Package: {package}\nStatus: install ok installed\nArchitecture: {architecture}\nMulti-Arch: allowed\n\
          Version: 9999\nMaintainer: none\nDescription: not needed\n\n"
@@ -213,15 +213,15 @@ pub(super) fn sources(release: &str) -> anyhow::Result<String> {
     let lines = |security, suite: String| {
         archives(&index_uris, security)
             .into_iter()
-            .map(|archive| source(&archive, &suite))
+            .map(|archive| source_line(&archive, &suite))
             .collect::<String>()
     };
     Ok(lines(false, release.to_owned()) + &lines(true, format!("{release}-security")))
 }
 
 /// Returns a line of `sources.list`.
-fn source(archive: &str, suite: &str) -> String {
-    format!("deb [signed-by={KEYS}] {archive} {suite} main\n")
+fn source_line(archive: &str, suite: &str) -> String {
+    format!("deb [signed-by={KEYRING}] {archive} {suite} main\n")
 }
 
 /// Returns the URIs that `apt-get update` would fetch. This works before the first update.

@@ -43,7 +43,7 @@ const EXCLUDED_DIRS: [&str; 6] = [
 ];
 
 /// The first release with TCX.
-const TCX: (u32, u32) = (6, 6);
+const FIRST_TCX_VERSION: (u32, u32) = (6, 6);
 
 /// The kernels to test on, in execution order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -65,7 +65,8 @@ impl Kernel {
             .split(['.', '-'])
             .map_while(|number| number.parse().ok());
         let host_version: Option<(u32, u32)> = numbers.next().zip(numbers.next());
-        self == Self::V6_12 && host_version.is_some_and(|host_version| host_version >= TCX)
+        self == Self::V6_12
+            && host_version.is_some_and(|host_version| host_version >= FIRST_TCX_VERSION)
     }
 
     fn suite(self) -> &'static str {
@@ -100,7 +101,7 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
     let cache = cache(workspace, kernel);
     let what = format!("a {kernel} kernel for virtual machines");
     cache.ensure(workspace, &what, |folder, step| {
-        make(workspace, kernel, folder, step)
+        fetch_and_unpack(workspace, kernel, folder, step)
     })?;
     let folder = cache.folder;
     let release = files::read(&folder.join("release"))?;
@@ -109,12 +110,13 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
 
 /// Returns a description for `setup --check` if a kernel is missing.
 pub(super) fn missing(workspace: &Workspace) -> Option<&'static str> {
-    let mut all = Kernel::value_variants().iter();
-    let all_exist = all.all(|&kernel| cache(workspace, kernel).is_current());
-    if !all_exist {
-        Some("kernels for virtual machines")
-    } else {
+    let all_exist = Kernel::value_variants()
+        .iter()
+        .all(|&kernel| cache(workspace, kernel).is_current());
+    if all_exist {
         None
+    } else {
+        Some("kernels for virtual machines")
     }
 }
 
@@ -125,7 +127,7 @@ fn cache(workspace: &Workspace, kernel: Kernel) -> CachedFolder {
     }
 }
 
-fn make(
+fn fetch_and_unpack(
     workspace: &Workspace,
     kernel: Kernel,
     destination: &Path,

@@ -57,7 +57,7 @@ fn install() -> anyhow::Result<(Compiler, PathBuf)> {
         .into_iter()
         .find(Compiler::is_from_distribution);
     let major = compiler
-        .context("bpf-linker cannot link what Debian's compiler makes")?
+        .context("bpf-linker does not support Debian's compiler")?
         .llvm;
     let llvm = ["llvm", "libpolly"].map(|package| format!("{package}-{major}-dev"));
     packages::install(&llvm.each_ref().map(String::as_str))?;

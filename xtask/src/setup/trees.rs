@@ -69,7 +69,7 @@ pub(crate) const NEWER: Tree = Tree {
 /// release, so the versions depend on the time of the download.
 pub(crate) const NEWEST: Tree = Tree {
     name: "sid",
-    description: "Open vSwitch and OVN of Debian's sid",
+    description: "Open vSwitch and OVN from Debian sid",
     suite: "sid",
     ..NEWER
 };
@@ -78,7 +78,7 @@ pub(crate) const NEWEST: Tree = Tree {
 /// sid's.
 const EXPERIMENTAL: Tree = Tree {
     name: "experimental",
-    description: "Open vSwitch and OVN of Debian's experimental",
+    description: "Open vSwitch and OVN from Debian experimental",
     suite: "experimental",
     ..NEWER
 };
@@ -133,7 +133,7 @@ pub(crate) const MACHINES: Tree = Tree {
 /// The emulator for arm64 programs.
 pub(crate) const ARM64: Tree = Tree {
     name: "arm64",
-    description: "QEMU for programs of arm64",
+    description: "QEMU for arm64 programs",
     // Programs from a newer cross compiler need a recent C library. Older ones run with it too.
     suite: "trixie",
     packages: &["qemu-user", "libgcc-s1-arm64-cross"],

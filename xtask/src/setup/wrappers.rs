@@ -45,11 +45,11 @@ exec unshare --mount sh -ec '
 pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
     let libraries: Vec<String> = ["lib", "usr/lib"]
         .iter()
-        .flat_map(|dir| names(&tree.join(dir)).map(move |name| format!("{dir}/{name}")))
+        .flat_map(|dir| file_names(&tree.join(dir)).map(move |name| format!("{dir}/{name}")))
         .filter(|path| path.ends_with("-linux-gnu"))
         .collect();
     let loader = libraries.iter().find_map(|libraries| {
-        names(&tree.join(libraries))
+        file_names(&tree.join(libraries))
             .find(|name| name.starts_with("ld-linux"))
             .map(|name| format!("{libraries}/{name}"))
     });
@@ -57,7 +57,7 @@ pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
     let mut missing = wanted.to_vec();
     let mut wrapped = BTreeSet::new();
     for dir in FOLDERS {
-        for name in names(&tree.join(dir)) {
+        for name in file_names(&tree.join(dir)) {
             let Some(pattern) = wanted.iter().find(|wanted| matches(wanted, &name)) else {
                 continue;
             };
@@ -106,6 +106,7 @@ fn script(
         .and_then(|mut file| file.read(&mut header))
         .ok()?;
     let header = header.get(..read)?;
+
     let (variables, arguments) = settings(name);
     let command = if header.starts_with(b"\x7fELF") {
         match loader {
@@ -164,14 +165,16 @@ fn resolve(tree: &Path, path: &str) -> String {
         match component {
             Component::RootDir => resolved.clear(),
             // Normalise `..`, or the path comparison in `write` would fail and delete the program.
-            Component::ParentDir => drop(resolved.pop()),
+            Component::ParentDir => {
+                resolved.pop();
+            }
             other => resolved.push(other),
         }
     }
     resolved.display().to_string()
 }
 
-fn names(dir: &Path) -> impl Iterator<Item = String> + use<> {
+fn file_names(dir: &Path) -> impl Iterator<Item = String> + use<> {
     files::list(dir).map(|path| files::name(&path))
 }
 

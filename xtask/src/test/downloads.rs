@@ -25,7 +25,7 @@ pub(super) fn ensure(workspace: &Workspace, tiers: &[Tier]) -> anyhow::Result<()
     if tiers.contains(&Tier::Lab)
         && let Err(error) = HELM.provide_to_tests(workspace)
     {
-        eprintln!("warning: the tests of the chart's values will be skipped: {error:#}");
+        eprintln!("warning: skipping the chart values tests: {error:#}");
     }
     Ok(())
 }

@@ -63,7 +63,10 @@ pub(crate) struct Args {
 /// # Errors
 /// Fails if setup or a build fails. Test failures only affect the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    let seed = args.seed.map_or_else(seed::inherited, Ok)?;
+    let seed = match args.seed {
+        Some(seed) => seed,
+        None => seed::inherited()?,
+    };
     println!("property tests have the seed {seed}; `--seed {seed}` repeats their cases");
     let missing_privileges = env::var(MISSING_PRIVILEGES).ok();
     let Selection {
@@ -74,7 +77,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         println!("{line}");
     }
     if !cfg!(target_arch = "x86_64") && tiers.contains(&Tier::Vm) {
-        eprintln!("warning: the tier vm does not run: it needs x86-64");
+        eprintln!("warning: skipping the vm tier, which needs x86-64");
         tiers.retain(|tier| *tier != Tier::Vm);
     }
 
@@ -87,7 +90,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let rows = run_tiers(workspace, args, &tiers, seed)?;
     ensure!(
         rows.iter().any(|row| row.counts != Counts::default()),
-        "no test of the selected tiers matches; check --tier and --filter"
+        "no matching tests in the selected tiers; check --tier and --filter"
     );
     Ok(summary::print(&rows, &left_out))
 }

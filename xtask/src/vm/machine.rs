@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The test binary that runs an agent on a lab.
-const WITH_AGENT: &str = "vm_agent";
+const AGENT_TEST_BINARY: &str = "vm_agent";
 /// The number of vCPUs, which is also the number of test threads for most jobs.
 const PROCESSORS: &str = "2";
 /// Emulates all vCPUs in one thread. With a thread each, one vCPU can run code that another has
@@ -30,7 +30,7 @@ const CPU_MODEL: &str = "max,-erms,-fsrm,-la57";
 /// would mistake emulation overhead and host load for agent latency.
 const CLOCK: &str = "shift=0";
 /// Memory per VM, in MiB.
-pub(super) const MEMORY: usize = 2048;
+pub(super) const MEMORY_MIB: usize = 2048;
 /// Time limit per VM. VMs have lower priority than labs, so on two cores they may have to wait for
 /// every lab to finish.
 const TIMEOUT_SECONDS: &str = "3000";
@@ -65,7 +65,7 @@ pub(super) struct Job {
 impl Job {
     /// Creates a job that runs a test binary with an optional name filter.
     pub(super) fn test(name: &str, filter: Option<&str>) -> Self {
-        let has_agent = name == WITH_AGENT;
+        let has_agent = name == AGENT_TEST_BINARY;
         let threads = if has_agent { "1" } else { PROCESSORS };
         let arguments = [
             "--include-ignored",
@@ -216,7 +216,7 @@ fn qemu(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
         .args(["--pdeathsig", "TERM", "--", "nice", "-n", nice])
         .args(["timeout", TIMEOUT_SECONDS, "qemu-system-x86_64"])
         .args(["-nodefaults", "-no-user-config", "-no-reboot"])
-        .args(["-display", "none", "-m", &MEMORY.to_string()])
+        .args(["-display", "none", "-m", &MEMORY_MIB.to_string()])
         // Always emulate, since /dev/kvm can be present but unusable.
         .args(["-accel", ACCELERATOR, "-cpu", CPU_MODEL, "-smp", PROCESSORS])
         .args(["-icount", CLOCK])

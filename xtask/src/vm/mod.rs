@@ -21,7 +21,7 @@ use std::{
 use anyhow::ensure;
 use clap::ValueEnum as _;
 
-use self::machine::{Job, MEMORY, Machine};
+use self::machine::{Job, MEMORY_MIB, Machine};
 use crate::{
     build_ebpf, files,
     harness::{self, Counts},
@@ -82,10 +82,14 @@ pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Res
         }
         Subcommand::Twins { kernel, options } => {
             let (dir, _lock) = lock_folder(workspace)?;
-            programs::lay_out_lab(workspace, &dir.join("share"))?;
+            programs::stage_lab(workspace, &dir.join("share"))?;
             let counts =
                 Machine::prepare(workspace, *kernel, &dir, seed, &Job::twins(options))?.run()?;
-            Ok(ExitCode::from(u8::from(counts.failed > 0)))
+            Ok(if counts.failed > 0 {
+                ExitCode::FAILURE
+            } else {
+                ExitCode::SUCCESS
+            })
         }
     }
 }
@@ -108,24 +112,24 @@ pub(crate) struct Machines {
 
 impl Machines {
     /// Builds the binaries in `tests` (or the whole tier if empty) and prepares a VM for each
-    /// kernel and binary that `runs` accepts.
+    /// kernel and binary that `should_run` accepts.
     pub(crate) fn prepare(
         workspace: &Workspace,
         kernels: &[Kernel],
         tests: &[String],
         filter: Option<&str>,
         seed: u64,
-        runs: impl Fn(Kernel, &str) -> bool,
+        should_run: impl Fn(Kernel, &str) -> bool,
     ) -> anyhow::Result<Self> {
         let (dir, lock) = lock_folder(workspace)?;
-        let mut tests = programs::lay_out(workspace, tests, &dir.join("share"))?;
+        let mut tests = programs::stage_tests(workspace, tests, &dir.join("share"))?;
         if let Some(filter) = filter {
             tests.retain(|test| programs::has_test(&dir.join("share"), test, filter));
         }
         let mut machines = Vec::new();
         for kernel in kernels {
             // Each VM uses one host thread. One VM per test binary keeps all cores busy to the end.
-            for test in tests.iter().filter(|test| runs(*kernel, test)) {
+            for test in tests.iter().filter(|test| should_run(*kernel, test)) {
                 let job = Job::test(test, filter);
                 machines.push(Machine::prepare(workspace, *kernel, &dir, seed, &job)?);
             }
@@ -170,7 +174,7 @@ fn max_parallel() -> usize {
         .ok()
         .and_then(|text| available_mib(&text))
         .unwrap_or(0);
-    processors.min(memory / (MEMORY + 512)).max(1)
+    processors.min(memory / (MEMORY_MIB + 512)).max(1)
 }
 
 /// Parses the available memory from `/proc/meminfo`, in MiB.

@@ -29,7 +29,7 @@ struct Artifact {
 /// Builds the VM test binaries (restricted to `only` if non-empty), copies them and the agent to
 /// `share`, and returns their names. Symbols are stripped because they take a second to read under
 /// emulation.
-pub(super) fn lay_out(
+pub(super) fn stage_tests(
     workspace: &Workspace,
     only: &[String],
     share: &Path,
@@ -74,7 +74,7 @@ pub(super) fn lay_out(
 }
 
 /// Builds the lab binary and the agent, and writes stripped copies to `share`.
-pub(super) fn lay_out_lab(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
+pub(super) fn stage_lab(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
     lab::build(workspace)?;
     let artifact = workspace.target.join("debug").join(lab::BINARY);
     files::copy_stripped("strip", &artifact, &share.join(lab::BINARY))?;

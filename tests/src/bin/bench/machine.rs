@@ -7,28 +7,29 @@ use neighsteer_tests::{lab::Release, performance::Machine};
 
 /// Describes the machine. The versions of Open vSwitch and OVN are filled in once a lab runs.
 pub(crate) fn read(ovnkube: Release) -> anyhow::Result<Machine> {
-    let file = |path: &str| fs::read_to_string(path).with_context(|| format!("cannot read {path}"));
-    let memory = value(&file("/proc/meminfo")?, "MemTotal", ':');
+    let read_file =
+        |path: &str| fs::read_to_string(path).with_context(|| format!("cannot read {path}"));
+    let memory = lookup(&read_file("/proc/meminfo")?, "MemTotal", ':');
     let kilobytes = memory.split(' ').next().unwrap_or_default();
     Ok(Machine {
         date: stdout("date", &["-u", "+%F"])?,
         version: Some(env!("CARGO_PKG_VERSION").to_owned()),
         commit: stdout("git", &["describe", "--always", "--dirty"])
             .unwrap_or_else(|_| "unknown".to_owned()),
-        processor: value(&file("/proc/cpuinfo")?, "model name", ':'),
+        processor: lookup(&read_file("/proc/cpuinfo")?, "model name", ':'),
         processors: thread::available_parallelism()?.get(),
         memory_gb: kilobytes.parse::<u64>().unwrap_or_default() / 1_000_000,
-        system: value(&file("/etc/os-release")?, "PRETTY_NAME", '='),
-        kernel: file("/proc/sys/kernel/osrelease")?.trim().to_owned(),
+        system: lookup(&read_file("/etc/os-release")?, "PRETTY_NAME", '='),
+        kernel: read_file("/proc/sys/kernel/osrelease")?.trim().to_owned(),
         open_vswitch: "–".to_owned(),
         ovn: "–".to_owned(),
         ovnkube: ovnkube.to_string(),
-        busy: busy()?,
+        busy: cpu_busy_percent()?,
     })
 }
 
 /// Looks up `name` in the contents of a key-value file from `/proc` or `/etc`.
-fn value(text: &str, name: &str, separator: char) -> String {
+fn lookup(text: &str, name: &str, separator: char) -> String {
     let value = text
         .lines()
         .filter_map(|line| line.split_once(separator))
@@ -38,7 +39,7 @@ fn value(text: &str, name: &str, separator: char) -> String {
 }
 
 /// Samples CPU utilisation for one second and returns it as a percentage.
-fn busy() -> anyhow::Result<f64> {
+fn cpu_busy_percent() -> anyhow::Result<f64> {
     let times = || -> anyhow::Result<[f64; 2]> {
         let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
         // The columns are user, nice, system, idle, iowait, etc. See proc(5).
@@ -50,7 +51,9 @@ fn busy() -> anyhow::Result<f64> {
             .skip(1)
             .filter_map(|ticks| ticks.parse().ok())
             .collect();
-        Ok([times.iter().sum(), times.iter().skip(3).take(2).sum()])
+        let total = times.iter().sum();
+        let idle_and_iowait = times.iter().skip(3).take(2).sum();
+        Ok([total, idle_and_iowait])
     };
     let [total, idle] = times()?;
     // Sampling window.

@@ -93,6 +93,7 @@ fn main() -> anyhow::Result<ExitCode> {
         Some(word) if word == "report" => *word = "--report".into(),
         _ => {}
     }
+
     let args = Args::parse_from(argv);
     let earlier = args.keep.as_deref().map(read).transpose()?;
     let (mut run, mut data) = match &args.from {
@@ -103,6 +104,7 @@ fn main() -> anyhow::Result<ExitCode> {
         run.keep(&earlier);
         data = to_json(&run)?;
     }
+
     // Print the results first so that they are not lost if the report directory is unwritable.
     if args.output == Output::Json {
         println!("{}", serde_json::to_string(&run)?);
@@ -119,13 +121,18 @@ fn main() -> anyhow::Result<ExitCode> {
         (Output::Json, Some(page)) => eprintln!("{}", page.display()),
         (Output::Json, None) => {}
     }
+
     for failure in &run.failures {
         eprintln!(
             "not measured: {}, {}: {}",
             failure.section, failure.what, failure.error
         );
     }
-    Ok(ExitCode::from(u8::from(!run.failures.is_empty())))
+    Ok(if run.failures.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// Loads a previous run, returning both the parsed results and the raw JSON.
@@ -149,7 +156,10 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
             .contains(name)
         });
     }
-    let ovn = args.ovn.map_or_else(|| "newest".parse(), Ok)?;
+    let ovn = match args.ovn {
+        Some(ovn) => ovn,
+        None => "newest".parse()?,
+    };
     let partial = args.output_dir().join(PARTIAL);
     let save = |run: &Run| {
         let data = serde_json::to_string(run).map_err(anyhow::Error::from);
@@ -187,8 +197,9 @@ fn report(args: &Args, run: &Run, data: &str) -> anyhow::Result<PathBuf> {
 }
 
 fn write(file: &Path, text: &str) -> anyhow::Result<()> {
-    file.parent()
-        .map_or(Ok(()), fs::create_dir_all)
-        .and_then(|()| fs::write(file, text))
-        .with_context(|| format!("cannot write {}", file.display()))
+    let context = || format!("cannot write {}", file.display());
+    if let Some(parent) = file.parent() {
+        fs::create_dir_all(parent).with_context(context)?;
+    }
+    fs::write(file, text).with_context(context)
 }

@@ -69,7 +69,7 @@ impl<'a> Mirror<'a> {
             Kind::Legacy | Kind::None => Self::None,
             Kind::Reference => Self::Reference(Reference::start(lab, age)?),
             Kind::Default | Kind::Asked | Kind::RowsAlone => {
-                Self::Agent(lab, node::agent(lab, kind.flags())?)
+                Self::Agent(lab, node::start_agent(lab, kind.flags())?)
             }
         })
     }
@@ -79,7 +79,7 @@ impl<'a> Mirror<'a> {
         match self {
             Self::None => Ok(()),
             Self::Reference(reference) => reference.settle(),
-            Self::Agent(lab, _) => node::settled(lab, |_| true),
+            Self::Agent(lab, _) => node::wait_until_settled(lab, |_| true),
         }
     }
 
@@ -88,7 +88,7 @@ impl<'a> Mirror<'a> {
         Ok(match self {
             Self::None => 0,
             Self::Reference(reference) => reference.status()?.written,
-            Self::Agent(lab, _) => node::mirror(lab)?.written(),
+            Self::Agent(lab, _) => node::mirror_status(lab)?.written(),
         })
     }
 

@@ -39,14 +39,14 @@ pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(56);
 
 /// Returns a `--bpffs` flag pointing at the lab's private pin directory, to avoid touching programs
 /// loaded by other agents.
-fn pins(lab: &Lab) -> String {
+fn bpffs_flag(lab: &Lab) -> String {
     format!("--bpffs={}", lab.pins().display())
 }
 
 /// Removes all agent state and MAC bindings from the node, then installs the given OVN-Kubernetes
 /// flow set.
 pub(crate) fn reset(lab: &Lab, flows: FlowSet) -> anyhow::Result<()> {
-    let mut cleanup = lab.neighsteer(&["cleanup", &pins(lab)])?;
+    let mut cleanup = lab.neighsteer(&["cleanup", &bpffs_flag(lab)])?;
     let output = cleanup.args(lab.agent_flags()).output()?;
     anyhow::ensure!(
         // Exit code 1 means that cleanup completed but reported findings.
@@ -115,7 +115,7 @@ pub(crate) fn resident_mb(pid: u32) -> anyhow::Result<f64> {
 /// Starts an observe-only agent with the eBPF program enabled.
 pub(crate) fn spawn_observer(lab: &Lab) -> anyhow::Result<AgentProcess> {
     bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
-    Ok(lab.agent([pins(lab)])?)
+    Ok(lab.agent([bpffs_flag(lab)])?)
 }
 
 /// Starts a steering agent with the eBPF program enabled.
@@ -124,16 +124,16 @@ pub(crate) fn spawn_agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProc
     let steering_flags = [
         "--enable-network-segmentation",
         "--disable-udn-arp-ndp-flood",
-        &pins(lab),
+        &bpffs_flag(lab),
     ];
     Ok(lab.agent(steering_flags.iter().chain(flags))?)
 }
 
 /// Starts a steering agent, and waits until it has converged.
-pub(crate) fn agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
+pub(crate) fn start_agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
     let mut agent = spawn_agent(lab, flags)?;
     agent.wait_for_log("group", TIMEOUT)?;
-    settled(lab, |mirror| mirror.followers == lab.udns().count())?;
+    wait_until_settled(lab, |mirror| mirror.followers == lab.udns().count())?;
     Ok(agent)
 }
 
@@ -172,7 +172,7 @@ impl MirrorStatus {
 }
 
 /// Fetches the mirror status from the agent.
-pub(crate) fn mirror(lab: &Lab) -> anyhow::Result<MirrorStatus> {
+pub(crate) fn mirror_status(lab: &Lab) -> anyhow::Result<MirrorStatus> {
     // A status request can time out while the node is overloaded.
     let mirror = wait_until(TIMEOUT, "the agent's status", || status(lab))?
         .mirror
@@ -204,7 +204,10 @@ pub(crate) fn wait_for_shared_lookup(lab: &Lab) -> anyhow::Result<()> {
 }
 
 /// Waits until the agent is idle and its mirror status satisfies `predicate`.
-pub(crate) fn settled(lab: &Lab, predicate: impl Fn(&MirrorStatus) -> bool) -> anyhow::Result<()> {
+pub(crate) fn wait_until_settled(
+    lab: &Lab,
+    predicate: impl Fn(&MirrorStatus) -> bool,
+) -> anyhow::Result<()> {
     wait_until(TIMEOUT, "the agent to converge", || {
         let mut status = status(lab).map_err(|error| format!("{error:#}"))?;
         let ready = status.settled && status.mirror_lock.as_deref() == Some("held");

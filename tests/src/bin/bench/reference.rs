@@ -91,10 +91,10 @@ impl Reference {
         let output = self.process.stdout.as_mut().context("no pipes")?;
         input
             .write_all(b"\n")
-            .context("the reference mirror has ended")?;
+            .context("the reference mirror has exited")?;
         let mut line = String::new();
         BufReader::new(output).read_line(&mut line)?;
-        serde_json::from_str(&line).context("the reference mirror has ended")
+        serde_json::from_str(&line).context("the reference mirror has exited")
     }
 
     /// Waits until the followers have all rows.
@@ -122,7 +122,7 @@ impl Drop for Reference {
 struct Neighbour {
     mac: Arc<str>,
     /// When the neighbour's rows were last written; `None` before the first write.
-    written: Option<Instant>,
+    last_written: Option<Instant>,
     /// Whether the last write failed, so that the rows must be deleted and inserted again.
     needs_rewrite: bool,
     is_queued: bool,
@@ -193,6 +193,7 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
         refresh: Worker::default(),
         written: 0,
     };
+
     let mut scan = tokio::time::interval(mirror.scan_interval());
     let (sender, mut requests) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
@@ -202,6 +203,7 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
             }
         }
     });
+
     let mut is_synced = false;
     loop {
         tokio::select! {
@@ -213,8 +215,8 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
                 Event::Changes(batch) => mirror.apply(&batch.changes),
                 Event::Disconnected { error } => return Err(error.into()),
             },
-            (ip, response) = mirror.new.finished() => mirror.settle(&ip, response),
-            (ip, response) = mirror.refresh.finished() => mirror.settle(&ip, response),
+            (ip, response) = mirror.new.finished() => mirror.finish_write(&ip, response),
+            (ip, response) = mirror.refresh.finished() => mirror.finish_write(&ip, response),
             _ = scan.tick() => mirror.scan(),
             request = requests.recv(), if is_synced => {
                 if request.is_none() {
@@ -223,7 +225,7 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
                 println!("{}", serde_json::to_string(&mirror.status())?);
             }
         }
-        mirror.pump();
+        mirror.start_writes();
     }
 }
 
@@ -278,13 +280,14 @@ impl Mirror {
         }
         let neighbour = self.neighbours.entry(Arc::clone(&ip)).or_insert(Neighbour {
             mac: "".into(),
-            written: None,
+            last_written: None,
             needs_rewrite: false,
             is_queued: false,
         });
         if neighbour.mac != mac {
             neighbour.mac = mac;
-            if !std::mem::replace(&mut neighbour.is_queued, true) {
+            if !neighbour.is_queued {
+                neighbour.is_queued = true;
                 self.new.queue.push_back(ip);
             }
         }
@@ -296,16 +299,17 @@ impl Mirror {
         let now = Instant::now();
         for (ip, neighbour) in &mut self.neighbours {
             let expires_soon = neighbour
-                .written
+                .last_written
                 .is_some_and(|at| at + self.age < now + next);
-            if expires_soon && !std::mem::replace(&mut neighbour.is_queued, true) {
+            if expires_soon && !neighbour.is_queued {
+                neighbour.is_queued = true;
                 self.refresh.queue.push_back(Arc::clone(ip));
             }
         }
     }
 
     /// Starts the next queued write on each idle worker.
-    fn pump(&mut self) {
+    fn start_writes(&mut self) {
         for worker in [&mut self.new, &mut self.refresh] {
             while worker.in_flight.is_none() {
                 let Some(ip) = worker.queue.pop_front() else {
@@ -323,14 +327,15 @@ impl Mirror {
         }
     }
 
-    fn settle(&mut self, ip: &Arc<str>, response: TransactResult) {
+    fn finish_write(&mut self, ip: &Arc<str>, response: TransactResult) {
         let Some(neighbour) = self.neighbours.get_mut(ip) else {
             return;
         };
         neighbour.needs_rewrite = response.is_err();
         if neighbour.needs_rewrite {
             // The write conflicted with a row that a router learnt on its own, so retry.
-            if !std::mem::replace(&mut neighbour.is_queued, true) {
+            if !neighbour.is_queued {
+                neighbour.is_queued = true;
                 self.new.queue.push_back(Arc::clone(ip));
             }
             return;
@@ -340,7 +345,7 @@ impl Mirror {
         // Stagger the initial refreshes across the row lifetime.
         let jitter = self.age * 13 / 16 * fastrand::u32(..1_000) / 1_000;
         let first = now.checked_sub(jitter).unwrap_or(now);
-        neighbour.written = Some(if neighbour.written.is_none() {
+        neighbour.last_written = Some(if neighbour.last_written.is_none() {
             first
         } else {
             now
@@ -362,7 +367,7 @@ fn operations(
             Clause::equal("logical_port", Arc::clone(port)),
             Clause::equal("ip", Arc::clone(ip)),
         ];
-        if neighbour.written.is_some() && !neighbour.needs_rewrite {
+        if neighbour.last_written.is_some() && !neighbour.needs_rewrite {
             let update = Operation::update(MAC_BINDING)
                 .filter(Clause::new("timestamp", Function::Less, timestamp))
                 .set("mac", Arc::clone(&neighbour.mac))

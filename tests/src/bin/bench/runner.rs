@@ -74,6 +74,7 @@ pub(crate) fn run(
             earlier: BTreeMap::new(),
         },
     };
+
     let mut progress = Progress::new();
     let start = Instant::now();
     progress.begin(u64::try_from(steps.len())?);
@@ -116,6 +117,7 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
     let programs: Measure<'_> =
         Box::new(|runner| programs::measure(runner.plan, &mut runner.run.figures));
     let mut steps = vec![("programs", "tc and XDP".to_owned(), programs)];
+
     for &udns in &plan.networks {
         for (scenario, measure) in LAB_SCENARIOS {
             if plan.sizes(scenario).contains(&udns) {
@@ -124,38 +126,46 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
             }
         }
     }
+
     let measure: Measure<'_> = Box::new(|runner| {
         runner.lab = None;
         let cases = rest::cases(runner.plan)?;
         if let Some(case) = cases.first() {
-            runner.record_versions(&case.lab, true)?;
+            runner.record_versions(&case.lab)?;
         }
         rest::measure(&cases, runner.plan, &mut runner.run.figures)
     });
     steps.push(("rest", format!("labs: {}", plan.rest.len()), measure));
+
     let measure: Measure<'_> = Box::new(|runner| {
         runner.lab = None;
         let lab = busy::lab(runner.plan)?;
-        runner.record_versions(&lab, true)?;
+        runner.record_versions(&lab)?;
         busy::measure(&lab, &mut runner.run.figures)
     });
     steps.push(("busy", "live datapath flows".to_owned(), measure));
+
     for &(ovn, followers, others) in &plan.nodes {
         let measure: Measure<'_> = Box::new(move |runner| {
             // Stop the previous lab, whose daemons would compete with the next one.
             runner.lab = None;
             let lab = nodes::lab(ovn, runner.plan.ovnkube, followers)?;
-            runner.record_versions(&lab, ovn == runner.plan.ovn)?;
+            if ovn == runner.plan.ovn {
+                runner.record_versions(&lab)?;
+            }
             nodes::measure(&lab, ovn, others, &mut runner.run.figures)
         });
         let what = format!("OVN {ovn}, followers × nodes: {followers} × {others}");
         steps.push(("nodes", what, measure));
     }
+
     let measure: Measure<'_> = Box::new(|runner| {
         runner.lab = None;
-        let builder = Lab::builder().version(runner.plan.ovn);
-        let lab = builder.release(runner.plan.ovnkube).start()?;
-        runner.record_versions(&lab, true)?;
+        let lab = Lab::builder()
+            .version(runner.plan.ovn)
+            .release(runner.plan.ovnkube)
+            .start()?;
+        runner.record_versions(&lab)?;
         zone::measure(lab, runner.plan, &mut runner.run.figures)
     });
     steps.push((
@@ -176,25 +186,26 @@ impl Runner<'_> {
                 report_activity("starting OVN");
                 let pods = active_udns(udns).max(together::UDNS).min(udns);
                 // Don't shuffle: the scenarios measure the first and last UDNs in the fan-out.
-                let builder = Lab::builder().udns(udns).shuffle(false);
-                let builder = builder.release(self.plan.ovnkube);
-                let builder = builder.pods((0..=pods).chain([udns]));
-                builder.version(self.plan.ovn).start()?
+                Lab::builder()
+                    .udns(udns)
+                    .shuffle(false)
+                    .release(self.plan.ovnkube)
+                    .pods((0..=pods).chain([udns]))
+                    .version(self.plan.ovn)
+                    .start()?
             }
         };
-        self.record_versions(&lab, true)?;
+        self.record_versions(&lab)?;
         // After a failure the lab's state is unknown, so it is not reused.
         measure(&lab, self.plan, &mut self.run.figures)?;
         self.lab = Some(lab);
         Ok(())
     }
 
-    fn record_versions(&mut self, lab: &Lab, is_selected_release: bool) -> anyhow::Result<()> {
-        if is_selected_release {
-            let Versions { ovn, open_vswitch } = lab.versions()?;
-            self.run.machine.ovn = ovn;
-            self.run.machine.open_vswitch = open_vswitch;
-        }
+    fn record_versions(&mut self, lab: &Lab) -> anyhow::Result<()> {
+        let Versions { ovn, open_vswitch } = lab.versions()?;
+        self.run.machine.ovn = ovn;
+        self.run.machine.open_vswitch = open_vswitch;
         Ok(())
     }
 }

@@ -26,7 +26,10 @@ const RUN_ISOLATED: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
 const VOLATILE_FIELDS: [&str; 5] = ["age_ms", "changed_ms", "figures", "last_ms", "what"];
 
 pub(super) fn read_elsewhere(scene: &Scene) -> Result<()> {
-    let why = format!("why {}/{} {GATEWAY_IPV4} --passive", POD.0, POD.1);
+    let why = format!(
+        "why {}/{} {GATEWAY_IPV4} --passive",
+        POD.namespace, POD.name
+    );
     let last = scene.cluster.last()?;
     with_duplicate(scene, "case", |announce| {
         // Retry, since a row may change between collecting the bundle and querying the live node.

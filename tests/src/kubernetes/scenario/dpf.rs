@@ -49,9 +49,11 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
     values["fullnameOverride"] = json!("neighsteer-renamed");
     values["neighsteer-node"] = json!({ "settings": { "host-representor": [REPRESENTOR] } });
     fs::write(user.home().join("dpf.json"), values.to_string())?;
+
     let veth = format!("link add {REPRESENTOR} up type veth\n");
     node.lab.node_netns().ip(&veth)?;
     node.lab.vsctl(["add-port", BRIDGE, REPRESENTOR])?;
+
     // Make sure that no Node matches the chassis ID, forcing the agent to use the host's node name.
     let host = &scene.cluster.last()?.name;
     user.run(&format!(
@@ -73,7 +75,9 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
         );
         Ok(())
     })?;
-    scene.follow_docs(docs::REMOVE[0])?;
+
+    let [start_removal, ..] = docs::REMOVE;
+    scene.follow_docs(start_removal)?;
     user.run(&format!(
         "{KUBECTL} rollout status daemonset neighsteer-renamed-dpu --timeout 6m"
     ))?;

@@ -29,7 +29,10 @@ const HOSTS: [(&str, Mac); 2] = [
 pub(super) fn why(scene: &Scene) -> Result<()> {
     let first = scene.cluster.first()?;
     let last = scene.cluster.last()?;
-    let from = format!("{}/{} on {}, network tenant-1", POD.0, POD.1, last.name);
+    let from = format!(
+        "{}/{} on {}, network tenant-1",
+        POD.namespace, POD.name, last.name
+    );
     let expected = [&from, &GATEWAY_MAC.to_string(), &first.name];
     let why = why_gateway(scene)?.expect_exit(0)?;
     why.expect_output(&expected.map(String::as_str)).map(drop)
@@ -137,7 +140,10 @@ pub(super) fn unreachable_node(scene: &Scene) -> Result<()> {
 }
 
 fn why_gateway(scene: &Scene) -> Result<CommandOutput> {
-    scene.plugin(&format!("why {}/{} {GATEWAY_IPV4}", POD.0, POD.1))
+    scene.plugin(&format!(
+        "why {}/{} {GATEWAY_IPV4}",
+        POD.namespace, POD.name
+    ))
 }
 
 fn open_incidents(scene: &Scene) -> Result<Vec<Value>> {

@@ -16,7 +16,7 @@ use crate::kubernetes::{node::Node, shape::POD, wait::until};
 pub(super) fn upgrade(scene: &Scene) -> Result<()> {
     let node = scene.cluster.last()?;
     let user = &scene.cluster.user;
-    let tenant = format!("kubectl --namespace {}", POD.0);
+    let tenant = format!("kubectl --namespace {}", POD.namespace);
     let pod = filler(scene, node)?;
     user.run(&format!("echo '{pod}' | {tenant} create --filename -"))?;
     user.until(&format!("{tenant} wait --for condition=Ready pod/filler"))?;

@@ -50,7 +50,7 @@ const STEPS: [Step; 28] = [
     ("all nodes steer", rollout::steer_all, OnFailure::Stop),
     ("why finds a pod's node", faults::why, OnFailure::Continue),
     (
-        "the documented roles are enough, and needed",
+        "the documented roles are necessary and sufficient",
         rights::least_roles,
         OnFailure::Continue,
     ),
@@ -60,17 +60,17 @@ const STEPS: [Step; 28] = [
         OnFailure::Continue,
     ),
     (
-        "a cut uplink is reported for that node alone",
+        "a cut uplink is reported only for that node",
         faults::cut_uplink,
         OnFailure::Continue,
     ),
     (
-        "a node that does not answer is named",
+        "an unresponsive node is reported",
         faults::unreachable_node,
         OnFailure::Continue,
     ),
     (
-        "a bundle gives the live answers elsewhere",
+        "a bundle read offline matches the live node",
         bundle::read_elsewhere,
         OnFailure::Continue,
     ),
@@ -85,7 +85,7 @@ const STEPS: [Step; 28] = [
         OnFailure::Stop,
     ),
     (
-        "they come back if a new agent ends after it has taken over",
+        "the old agents resume if a new agent exits after taking over",
         upgrades::to_agent_killed_after_takeover,
         OnFailure::Stop,
     ),
@@ -153,7 +153,7 @@ const STEPS: [Step; 28] = [
 pub(super) fn steps(numbers: &[usize]) -> Result<Vec<usize>> {
     let last = STEPS.len();
     let all_exist = numbers.iter().all(|number| (1..=last).contains(number));
-    ensure!(all_exist, "the steps have the numbers 1 to {last}");
+    ensure!(all_exist, "step numbers must be from 1 to {last}");
     let is_chosen = |number: &usize| numbers.is_empty() || numbers.contains(number);
     Ok((1..=last).filter(is_chosen).collect())
 }
@@ -176,8 +176,11 @@ pub(super) fn play(
         folder,
         before,
     };
-    let all = (1_usize..).zip(STEPS);
-    let steps: Vec<_> = all.filter(|(number, _)| numbers.contains(number)).collect();
+
+    let steps: Vec<_> = (1_usize..)
+        .zip(STEPS)
+        .filter(|(number, _)| numbers.contains(number))
+        .collect();
     let mut results = Vec::new();
     for &(_, (name, step, on_failure)) in &steps {
         progress.step(name);
@@ -189,6 +192,7 @@ pub(super) fn play(
         }
     }
     progress.end();
+
     for (index, (number, (name, ..))) in steps.iter().enumerate() {
         match results.get(index) {
             Some(Ok(())) => println!("ok      {number:2} {name}"),
@@ -196,7 +200,7 @@ pub(super) fn play(
             None => println!("not run {number:2} {name}"),
         }
     }
-    let passed = results.iter().flatten().count();
+    let passed = results.iter().filter(|result| result.is_ok()).count();
     ensure!(
         passed == steps.len(),
         "{passed} of {} steps passed; {} has all commands and their output",

@@ -25,7 +25,7 @@ pub(super) fn least_roles(scene: &Scene) -> Result<()> {
     // Retry, since role bindings take a moment to apply.
     let expect_allowed = |arguments: &str| until(arguments, || as_user(arguments)?.expect_exit(0));
     let [apply, bind_role, bind_cluster_role] = docs::GRANT;
-    let why = format!("why {}/{} {GATEWAY_IPV4}", POD.0, POD.1);
+    let why = format!("why {}/{} {GATEWAY_IPV4}", POD.namespace, POD.name);
 
     expect_denied("status", "list pods")?;
     scene.follow_docs(apply)?;

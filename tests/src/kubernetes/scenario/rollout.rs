@@ -143,7 +143,10 @@ pub(super) fn install_former(scene: &Scene) -> Result<()> {
         .expect_exit(0)?
         .expect_output(&[&GATEWAY_MAC.to_string()])?;
     // Use `--passive` because the old chart doesn't grant NET_RAW, which probes require.
-    let why = format!("why {}/{} {GATEWAY_IPV4} --passive", POD.0, POD.1);
+    let why = format!(
+        "why {}/{} {GATEWAY_IPV4} --passive",
+        POD.namespace, POD.name
+    );
     scene
         .plugin(&why)?
         .expect_exit(0)?

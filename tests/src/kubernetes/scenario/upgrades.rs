@@ -21,6 +21,10 @@ use crate::{
 const HOST_MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 0x0c]);
 const HOST_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 60);
 
+// Cookie matches for `ovs-ofctl`.
+const FALLBACK_FLOWS: &str = "cookie=0x6e65696766616c6c/-1";
+const SHARED_LOOKUP_FLOWS: &str = "cookie=0x6e6569676c6f6f6b/-1";
+
 pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
     let lab = &scene.cluster.last()?.lab;
     let switches = &scene.cluster.switches;
@@ -55,12 +59,16 @@ pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
 pub(super) fn to_a_missing_tag(scene: &Scene) -> Result<()> {
     // Keep the kubelets from pulling the image.
     let upgrade = docs::UPGRADE.replace("TAG", "missing") + " --set image.pullPolicy=Never";
-    ensure_old_agents_survive(scene, &upgrade, &pod_in(scene, "ErrImageNeverPull"))
+    ensure_old_agents_survive(
+        scene,
+        &upgrade,
+        &pod_status_check(scene, "ErrImageNeverPull"),
+    )
 }
 
 pub(super) fn to_a_failing_agent(scene: &Scene) -> Result<()> {
     let upgrade = "helm upgrade … --set global.neighsteer.settings.ovn-nb=unix:/nowhere";
-    ensure_old_agents_survive(scene, upgrade, &pod_in(scene, "CrashLoopBackOff"))
+    ensure_old_agents_survive(scene, upgrade, &pod_status_check(scene, "CrashLoopBackOff"))
 }
 
 pub(super) fn to_agent_killed_after_takeover(scene: &Scene) -> Result<()> {
@@ -75,7 +83,7 @@ pub(super) fn to_agent_killed_after_takeover(scene: &Scene) -> Result<()> {
 }
 
 /// Returns a check that passes once `kubectl get pods` shows `status`.
-fn pod_in(scene: &Scene, status: &str) -> impl Fn() -> Result<()> {
+fn pod_status_check(scene: &Scene, status: &str) -> impl Fn() -> Result<()> {
     move || {
         let output = scene.cluster.user.attempt(&format!("{KUBECTL} get pods"))?;
         output.expect_exit(0)?.expect_output(&[status]).map(drop)
@@ -122,6 +130,7 @@ pub(super) fn from_0_1_0_and_back(scene: &Scene) -> Result<()> {
         commonLabels.team=net,monitorng=1";
     rollout::install_release(scene, image, ignored_values)?;
     scene.expect_agents(true, image)?;
+
     // Use the current chart with the old image, whose agent cannot wait for another agent to hand
     // over.
     let expected_mentions = [
@@ -138,6 +147,7 @@ pub(super) fn from_0_1_0_and_back(scene: &Scene) -> Result<()> {
     let list_by_label = format!("{KUBECTL} get daemonsets --selector team=net --output name");
     user.attempt(&list_by_label)?
         .expect_output(&["/neighsteer"])?;
+
     rollout::upgrade(scene)?;
     scene.follow_docs(&format!("{} 1", docs::ROLL_BACK))?;
     scene.expect_agents(true, image)?;
@@ -156,7 +166,7 @@ pub(super) fn from_0_2_0_and_back(scene: &Scene) -> Result<()> {
         // `audit` in 0.2.0 flags the fallback flows, so delete them before checking that it is
         // otherwise clean.
         node.lab
-            .ofctl_on(BRIDGE, &["del-flows"], &["cookie=0x6e65696766616c6c/-1"])?;
+            .ofctl_on(BRIDGE, &["del-flows"], &[FALLBACK_FLOWS])?;
         until("`audit` to find nothing", || {
             scene.on_node(node, "audit")?.expect_exit(0)
         })?;
@@ -219,8 +229,9 @@ fn expect_healthy_nodes(scene: &Scene) -> Result<()> {
 fn expect_shared_lookup(scene: &Scene, expect_present: bool) -> Result<()> {
     scene.cluster.nodes.iter().try_for_each(|node| {
         until("the shared lookup's flows to be added or removed", || {
-            let cookie = ["cookie=0x6e6569676c6f6f6b/-1"];
-            let flows = node.lab.ofctl_on("br-int", &["dump-flows"], &cookie)?;
+            let flows = node
+                .lab
+                .ofctl_on("br-int", &["dump-flows"], &[SHARED_LOOKUP_FLOWS])?;
             ensure!(flows.contains("actions=") == expect_present, "{flows}");
             Ok(())
         })

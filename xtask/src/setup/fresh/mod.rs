@@ -40,11 +40,11 @@ const WITH_SYSTEMD: [&str; 6] = [
     "podman",
 ];
 /// The script that bootstraps the system from packages.
-const INSTALL: &str = include_str!("install.sh");
+const INSTALL_SCRIPT: &str = include_str!("install.sh");
 /// The script that runs a command in the system. `.cargo/run` uses it too.
-const ENTER: &str = include_str!("enter.sh");
+const ENTER_SCRIPT: &str = include_str!("enter.sh");
 /// The script that installs potentially conflicting versions of QEMU and Open vSwitch.
-const NEWER: &str = include_str!("newer.sh");
+const INSTALL_NEWER_SCRIPT: &str = include_str!("newer.sh");
 
 /// Arguments of `fresh`.
 #[derive(clap::Args)]
@@ -122,11 +122,11 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let cargo = env::var_os("CARGO_HOME").map_or_else(|| home.join(".cargo"), PathBuf::from);
     let rustup = env::var_os("RUSTUP_HOME").map_or_else(|| home.join(".rustup"), PathBuf::from);
     let path = format!("{}/bin:/usr/sbin:/usr/bin", cargo.display());
-    let on_machine = || {
+    let command_in_rootfs = || {
         let mut command = Command::new("unshare");
         command
             .current_dir(&clone)
-            .args(["--mount", "sh", "-c", ENTER, "sh"])
+            .args(["--mount", "sh", "-c", ENTER_SCRIPT, "sh"])
             .args([&machine, &clone, &cargo, &rustup])
             .arg("--")
             .env_clear()
@@ -140,9 +140,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 
     if args.with_newer {
         let text = "installing newer versions than ours";
-        exec::step(text, on_machine().args(["sh", "-c", NEWER]))?;
+        exec::step(
+            text,
+            command_in_rootfs().args(["sh", "-c", INSTALL_NEWER_SCRIPT]),
+        )?;
     }
-    let mut command = on_machine();
+    let mut command = command_in_rootfs();
     match args.command.as_slice() {
         [] => command.args(["cargo", "xtask", "demo", "--udns", "5"]),
         user_command => command.args(user_command),
@@ -153,30 +156,35 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 
 /// Returns a minimal Debian root file system, creating it if needed.
 pub(crate) fn plain(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
-    debian(workspace, release, ("", "a plain"), &PACKAGES)
+    ensure_rootfs(workspace, release, "", "a plain", &PACKAGES)
 }
 
 /// Returns a Debian root file system with systemd, rpm and podman, creating it if needed.
 pub(crate) fn with_systemd(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
-    debian(workspace, release, ("-systemd", "a"), &WITH_SYSTEMD)
+    ensure_rootfs(workspace, release, "-systemd", "a", &WITH_SYSTEMD)
 }
 
-fn debian(
+fn ensure_rootfs(
     workspace: &Workspace,
     release: Release,
-    (kind, article): (&str, &str),
+    dir_suffix: &str,
+    label_prefix: &str,
     packages: &[&str],
 ) -> anyhow::Result<PathBuf> {
     let cache = CachedFolder {
-        folder: workspace.target.join(format!("fresh/{release}{kind}")),
+        folder: workspace
+            .target
+            .join(format!("fresh/{release}{dir_suffix}")),
         recipe: format!("{RECIPE} {}\n", packages.join(" ")),
     };
-    let what = format!("{article} Debian ({release}{kind})");
+    let what = format!("{label_prefix} Debian ({release}{dir_suffix})");
     cache.ensure(workspace, &what, |root, step| {
         let suite = Suite::open(workspace, &release.to_string())?;
         let packages = suite.fetch(packages, &[], step)?;
         let mut install = Command::new("sh");
-        install.args(["-c", INSTALL, "sh"]).args([root, &packages]);
+        install
+            .args(["-c", INSTALL_SCRIPT, "sh"])
+            .args([root, &packages]);
         exec::with_progress(&mut install, step)?;
         files::remove(&packages)
     })?;

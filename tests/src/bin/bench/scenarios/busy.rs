@@ -17,9 +17,10 @@ const LIVE_FLOWS: u32 = 2_000;
 const PHASE_SECONDS: u32 = 45;
 
 pub(crate) fn lab(plan: &Plan) -> anyhow::Result<Lab> {
-    let builder = Lab::builder().version(plan.ovn).release(plan.ovnkube);
     // Use a high age threshold so that OVN's probes don't trigger extra revalidations.
-    Ok(builder
+    Ok(Lab::builder()
+        .version(plan.ovn)
+        .release(plan.ovnkube)
         .udns(5)
         .pods(PODS)
         .age_threshold(node::LONG_AGE_S)
@@ -36,7 +37,7 @@ pub(crate) fn measure(lab: &Lab, figures: &mut Vec<Figure>) -> anyhow::Result<()
 
     report_activity(variant::DEFAULT);
     let busy = BusyNode::new(lab, LIVE_FLOWS, false)?;
-    let _agent = node::agent(lab, &[])?;
+    let _agent = node::start_agent(lab, &[])?;
     node::wait_for_shared_lookup(lab)?;
     add_figures(variant::DEFAULT, busy.measure(PHASE_SECONDS)?, figures);
     Ok(())

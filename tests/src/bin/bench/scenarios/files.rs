@@ -26,6 +26,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             ["logical_port", "ip"],
         ))
         .table(TableRequest::new("Datapath_Binding", ["external_ids"]));
+
     let mut tool_ms = Vec::new();
     let mut reader_ms = Vec::new();
     for _ in 0..plan.rounds {
@@ -35,10 +36,12 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
         let start = Instant::now();
         ensure!(query.output()?.status.success(), "{query:?} failed");
         tool_ms.push(start.elapsed().as_secs_f64() * 1e3);
+
         let start = Instant::now();
         DatabaseFile::open(copy.reopen()?)?.read(&request)?;
         reader_ms.push(start.elapsed().as_secs_f64() * 1e3);
     }
+
     for (variant, samples) in [
         (variant::OVSDB_TOOL, tool_ms),
         ("neighsteer's reader", reader_ms),

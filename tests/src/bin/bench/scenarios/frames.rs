@@ -41,16 +41,18 @@ fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()>
     let addresses = Addresses::for_run(if has_agent { 101 } else { 1 });
     let trace = arp_reply(lab, &addresses)?;
     let new = new_neighbours(lab, &addresses, false)?;
+
     let udns = lab.state().udns;
     let figure = |name, unit, value| Figure::new(name, variant, udns, unit, vec![value]);
     figures.push(figure("vswitchd-cpu-new", "s", new.cpu_seconds_per_1000));
-    let share = f64::from(u32::try_from(new.routers)?) / (f64::from(udns) + 1.0);
+    let router_fraction = f64::from(u32::try_from(new.routers)?) / (f64::from(udns) + 1.0);
     let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
     figures.extend([
         figure("lookups", "", f64::from(u32::try_from(trace.lookups)?)).note(note),
-        figure("routers", "%", share * 100.0),
+        figure("routers", "%", router_fraction * 100.0),
         figure("vswitchd-cpu", "s", known_neighbours(lab, &addresses)?),
     ]);
+
     let trace = service_request(lab, has_agent)?;
     let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
     let lookups = u32::try_from(trace.lookups)?.into();

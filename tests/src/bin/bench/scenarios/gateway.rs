@@ -34,6 +34,8 @@ use crate::{
 
 /// An address behind the gateway.
 const DESTINATION: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
+const DISCARD_PORT: u16 = 9;
+const ETHERTYPE_IPV4: [u8; 2] = [0x08, 0x00];
 /// Interval between the pod's datagrams. This sets the resolution of the measurement.
 const SEND_INTERVAL: Duration = Duration::from_millis(1);
 /// How long traffic must flow before the new MAC is announced.
@@ -111,8 +113,12 @@ fn round(lab: &Lab, kind: Kind) -> anyhow::Result<Samples> {
         lab.sync()?;
         wait_until_idle(lab)?;
         control_plane::wait_for_refill();
+
         let old = std::mem::replace(&mut mac, random_mac());
-        let time = node::under_load(|stop| stream(lab, stop), || fail_over(lab, old, mac))?;
+        let time = node::under_load(
+            |stop| send_datagrams(lab, stop),
+            || fail_over(lab, old, mac),
+        )?;
         samples.push(time);
         if time.is_none() {
             break;
@@ -144,11 +150,11 @@ fn set_gateway_mac(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
 }
 
 /// Sends datagrams from the last UDN's pod through the gateway.
-fn stream(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
+fn send_datagrams(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
     let pod = lab.pod_netns(Network(lab.state().udns));
     let socket = pod.enter(|| UdpSocket::bind("0.0.0.0:0"))??;
     while stop.recv_timeout(SEND_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-        socket.send_to(&[0], (DESTINATION, 9))?;
+        socket.send_to(&[0], (DESTINATION, DISCARD_PORT))?;
     }
     Ok(())
 }
@@ -160,6 +166,7 @@ fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> 
         .enter(|| packet_socket(EXTERNAL_INTERFACE))??;
     let steady = steady_since(&wire, old, WARM_UP, SETUP_TIMEOUT)?;
     steady.context("the pod's packets do not reach the gateway")?;
+
     set_gateway_mac(lab, new)?;
     // Drain the socket so that the backlog doesn't delay reading new packets.
     while recv(wire.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT).is_ok() {}
@@ -169,7 +176,7 @@ fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> 
     let announcement = arp_announcement(new, GATEWAY_IPV4);
     let start = Instant::now();
     send(wire.as_raw_fd(), &announcement, MsgFlags::empty())?;
-    Ok(steady_since(&wire, new, hold, TIMEOUT)?.map(|since| since - start))
+    Ok(steady_since(&wire, new, hold, TIMEOUT)?.map(|streak_start| streak_start - start))
 }
 
 /// Waits until the pod's packets have been addressed to `mac` continuously for `hold`. Returns the
@@ -181,20 +188,21 @@ fn steady_since(
     timeout: Duration,
 ) -> anyhow::Result<Option<Instant>> {
     let start = Instant::now();
-    let mut since = None::<Instant>;
+    let mut streak_start = None::<Instant>;
     // Room for the Ethernet and IPv4 headers. The destination MAC is at offset 0, the `EtherType`
     // at 12 and the destination IP at 30.
     let mut frame = [0; 34];
     loop {
         match recv(wire.as_raw_fd(), &mut frame, MsgFlags::empty()) {
-            Ok(34) if frame[12..14] == [8, 0] && frame[30..] == DESTINATION.octets() => {
-                since = (frame[..6] == mac.0).then(|| since.unwrap_or_else(Instant::now));
+            Ok(34) if frame[12..14] == ETHERTYPE_IPV4 && frame[30..] == DESTINATION.octets() => {
+                streak_start =
+                    (frame[..6] == mac.0).then(|| streak_start.unwrap_or_else(Instant::now));
             }
             Ok(_) | Err(Errno::EAGAIN | Errno::EINTR) => {}
             Err(error) => return Err(error).context("cannot read the gateway's interface"),
         }
-        match since {
-            Some(since) if since.elapsed() >= hold => return Ok(Some(since)),
+        match streak_start {
+            Some(streak_start) if streak_start.elapsed() >= hold => return Ok(Some(streak_start)),
             None if start.elapsed() >= timeout => return Ok(None),
             _ => {}
         }

@@ -51,11 +51,11 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
     agent.terminate(TIMEOUT)?;
 
     // On a large node, replies only reach the host when steering is enabled.
-    let mut agent = node::agent(lab, &["--heal=false"])?;
+    let mut agent = node::start_agent(lab, &["--heal=false"])?;
     measure_outages(variant::LINUX, lab.node_netns(), 1)?;
     agent.terminate(TIMEOUT)?;
 
-    let _agent = node::agent(lab, &[])?;
+    let _agent = node::start_agent(lab, &[])?;
     node::wait_for_shared_lookup(lab)?;
     measure_outages(variant::DEFAULT, &lab.pod_netns(Network(udns)), 3)
 }

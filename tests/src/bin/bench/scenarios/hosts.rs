@@ -41,7 +41,9 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let quiet_at = Instant::now() + node::ANNOUNCEMENTS;
-    let hosts: Vec<_> = (0..lab.state().udns.max(POOLS + PINGS)).map(host).collect();
+    let hosts: Vec<_> = (0..lab.state().udns.max(POOLS + PINGS))
+        .map(host_address)
+        .collect();
     for host in &hosts {
         lab.add_external_host(*host)?;
     }
@@ -73,7 +75,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
             round.learn_and_use_hosts(&hosts, &pool_pairs)?;
         }
         if kind != Kind::Asked {
-            round.first_pings(&ping_pairs)?;
+            round.measure_first_pings(&ping_pairs)?;
         }
     }
     for host in hosts {
@@ -83,7 +85,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
 }
 
 /// Returns a host address: IPv4 for even numbers and IPv6 for odd ones.
-fn host(number: u16) -> IpAddr {
+fn host_address(number: u16) -> IpAddr {
     let index = number / 2 + 1;
     if number.is_multiple_of(2) {
         let [high, low] = index.to_be_bytes();
@@ -146,7 +148,7 @@ impl Round<'_> {
         let before = DAEMONS.map(|(_, daemon)| lab.cpu(daemon));
         learn(lab, hosts.to_vec())?;
         self.count_rows("hosts known")?;
-        self.pools(pairs)?;
+        self.measure_pools(pairs)?;
         for _ in 0..USE_SECONDS {
             lab.connect_pairs(pairs, TIMEOUT)?;
             thread::sleep(Duration::from_secs(1));
@@ -169,7 +171,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn pools(&mut self, pairs: &[(Network, IpAddr)]) -> anyhow::Result<()> {
+    fn measure_pools(&mut self, pairs: &[(Network, IpAddr)]) -> anyhow::Result<()> {
         for (family, is_ipv4) in [("IPv4", true), ("IPv6", false)] {
             let mut times = Vec::new();
             for &(pod, host) in pairs.iter().filter(|(_, host)| host.is_ipv4() == is_ipv4) {
@@ -191,7 +193,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn first_pings(&mut self, pairs: &[(Network, IpAddr)]) -> anyhow::Result<()> {
+    fn measure_first_pings(&mut self, pairs: &[(Network, IpAddr)]) -> anyhow::Result<()> {
         let mut times = Vec::new();
         for &(pod, host) in pairs {
             self.mirror.wait_until_shared(self.lab, host)?;

@@ -29,8 +29,12 @@ const UNMANAGED_IP: &str = "169.254.0.99";
 
 /// Starts a separate lab, because static bindings would remain on a shared one.
 pub(crate) fn lab(ovn: OvnVersion, ovnkube: Release, followers: u16) -> anyhow::Result<Lab> {
-    let builder = Lab::builder().udns(followers).release(ovnkube);
-    Ok(builder.flows(FlowSet::Base).version(ovn).start()?)
+    Ok(Lab::builder()
+        .udns(followers)
+        .release(ovnkube)
+        .flows(FlowSet::Base)
+        .version(ovn)
+        .start()?)
 }
 
 pub(crate) fn measure(
@@ -42,7 +46,7 @@ pub(crate) fn measure(
     // Each node has an IPv4 and an IPv6 address.
     let rows = u32::from(lab.state().udns) * u32::from(nodes) * 2;
     let variant = format!("OVN {ovn}");
-    let mut add = |name, unit, value| {
+    let mut add_figure = |name, unit, value| {
         figures.push(Figure::new(name, &variant, rows, unit, vec![value]));
     };
     let manifests = lab.manifests()?;
@@ -57,7 +61,7 @@ pub(crate) fn measure(
                 .chain(["--node-bindings=static"]),
         )
     };
-    let (mac, ipv4, ipv6) = node(0);
+    let (mac, ipv4, ipv6) = node_addresses(0);
     lab.add_host_neighbours(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
     let mut agent = start_agent()?;
     wait_for_static_rows(lab, &mut agent, 0)?;
@@ -67,29 +71,29 @@ pub(crate) fn measure(
     let start = Instant::now();
     manifests.write("others", &node_list(nodes))?;
     wait_for_static_rows(lab, &mut agent, rows)?;
-    add("static-written", "s", start.elapsed().as_secs_f64());
+    add_figure("static-written", "s", start.elapsed().as_secs_f64());
     // Retry, because a large node can take longer than a single `sync` timeout.
     while let Err(error) = lab.sync() {
         if !matches!(error, LabError::Deadline { .. }) || start.elapsed() > TIMEOUT {
             return Err(error.into());
         }
     }
-    add("static-followed", "s", start.elapsed().as_secs_f64());
+    add_figure("static-followed", "s", start.elapsed().as_secs_f64());
 
     report_activity("restarting the agent");
     agent.terminate(Duration::from_secs(30))?;
     let mut agent = start_agent()?;
     wait_for_static_rows(lab, &mut agent, rows)?;
-    add("static-memory", "MB", resident_mb(agent.pid())?);
+    add_figure("static-memory", "MB", resident_mb(agent.pid())?);
 
     let start = Instant::now();
     add_one_row(lab)?;
-    add("static-one-more", "s", start.elapsed().as_secs_f64());
+    add_figure("static-one-more", "s", start.elapsed().as_secs_f64());
     Ok(())
 }
 
 /// Returns the MAC and IP addresses for the given remote node.
-fn node(number: u16) -> (Mac, Ipv4Addr, Ipv6Addr) {
+fn node_addresses(number: u16) -> (Mac, Ipv4Addr, Ipv6Addr) {
     let [high, low] = number.to_be_bytes();
     (
         Mac([0x02, 0x42, 0xad, 0, high, low]),
@@ -101,7 +105,7 @@ fn node(number: u16) -> (Mac, Ipv4Addr, Ipv6Addr) {
 /// Builds a list of remote nodes in the format of `kubectl get nodes -o json`.
 fn node_list(nodes: u16) -> Value {
     let items = (0..nodes).map(|number| {
-        let (mac, ipv4, ipv6) = node(number);
+        let (mac, ipv4, ipv6) = node_addresses(number);
         node_manifest(
             &format!("ovn-worker{number}.others"),
             &format!("chassis-other-{number}"),
@@ -131,7 +135,7 @@ fn wait_for_static_rows(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyho
         }
     })?;
     match exit {
-        Some(exit) => anyhow::bail!("the agent ended with {exit}: {}", agent.log()),
+        Some(exit) => anyhow::bail!("the agent exited with {exit}: {}", agent.log()),
         None => Ok(()),
     }
 }

@@ -61,7 +61,7 @@ struct Pings<'a> {
     lab: &'a Lab,
     load: Load,
     /// Number of addresses allocated so far. Each ping targets a previously unresolved address.
-    hosts: u16,
+    hosts_allocated: u16,
     /// Round-trip times keyed by chart and variant. [`None`] marks a lost ping.
     samples: BTreeMap<(String, &'static str), Vec<Option<Duration>>>,
 }
@@ -77,7 +77,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
         let mut pings = Pings {
             lab,
             load,
-            hosts: 0,
+            hosts_allocated: 0,
             samples: BTreeMap::new(),
         };
         let count = plan.pings.div_ceil(plan.rounds.into());
@@ -227,10 +227,15 @@ impl Pings<'_> {
         } else {
             None
         };
-        let signal = |signal| pid_to_pause.map_or(Ok(()), |pid| kill(pid, signal));
+        let signal = |signal| match pid_to_pause {
+            Some(pid) => kill(pid, signal),
+            None => Ok(()),
+        };
+
         signal(Signal::SIGSTOP)?;
         let ping = || {
             if self.load == Load::Burst {
+                // Derive the burst's addresses from the target, so that each burst is new.
                 let [.., high, low] = host.octets();
                 send_replies(
                     self.lab,
@@ -272,8 +277,10 @@ impl Pings<'_> {
     }
 
     fn next_host(&mut self) -> Ipv4Addr {
-        self.hosts += 1;
-        let [high, low] = (self.hosts / 200 * 256 + self.hosts % 200 + 1).to_be_bytes();
+        self.hosts_allocated += 1;
+        // Use host numbers 1 to 200 in each /24.
+        let [high, low] =
+            (self.hosts_allocated / 200 * 256 + self.hosts_allocated % 200 + 1).to_be_bytes();
         Ipv4Addr::new(172, 18, 20 + high, low)
     }
 

@@ -41,8 +41,11 @@ pub(crate) fn cases(plan: &Plan) -> anyhow::Result<Vec<Case>> {
             _ => format!("{udns} with services"),
         };
         report_activity(format_args!("starting OVN, UDNs: {name}"));
-        let builder = Lab::builder().udns(udns).version(plan.ovn);
-        let lab = builder.release(plan.ovnkube).start()?;
+        let lab = Lab::builder()
+            .udns(udns)
+            .version(plan.ovn)
+            .release(plan.ovnkube)
+            .start()?;
         let addresses: Vec<_> = (1..=services)
             .map(|number| {
                 let [high, low] = number.to_be_bytes();
@@ -81,7 +84,8 @@ pub(crate) fn measure(
         Vec::new(),
         plan.rest_window / 2,
     )?);
-    let steering = start(|lab| node::agent(lab, &[]))?;
+
+    let steering = start(|lab| node::start_agent(lab, &[]))?;
     thread::sleep(WARM_UP);
     figures.extend(measure_window(
         cases,
@@ -108,6 +112,7 @@ fn measure_window(
         ));
     }
     let agents_before: Vec<_> = agents.iter().map(AgentProcess::cpu).collect();
+
     let start = Instant::now();
     while start.elapsed() < length {
         thread::sleep(SAMPLE_INTERVAL);
@@ -115,6 +120,7 @@ fn measure_window(
             main.sample()?;
         }
     }
+
     let cpu_percent = |before: Duration, after: Duration| {
         after.saturating_sub(before).div_duration_f64(length) * 100.0
     };
@@ -130,15 +136,21 @@ fn measure_window(
                 case,
                 "rest-main",
                 "% of a core",
-                cpu_percent(main.first, main.last),
+                cpu_percent(main.initial_cpu, main.latest_cpu),
             ),
-            figure(case, "rest-stall", "ms", main.longest.as_secs_f64() * 1e3),
+            figure(
+                case,
+                "rest-stall",
+                "ms",
+                main.longest_stall.as_secs_f64() * 1e3,
+            ),
         ]);
     }
+
     for ((case, agent), before) in cases.iter().zip(&mut agents).zip(agents_before) {
         ensure!(
             agent.try_wait()?.is_none(),
-            "the agent has ended: {}",
+            "the agent has exited: {}",
             agent.log()
         );
         figures.extend([
@@ -163,33 +175,35 @@ fn measure_window(
 /// wake the thread.
 struct MainThread {
     pid: u32,
-    first: Duration,
-    last: Duration,
+    initial_cpu: Duration,
+    latest_cpu: Duration,
     /// CPU time when the thread was last seen idle, i.e. unchanged since the previous sample.
-    idle: Duration,
+    cpu_when_idle: Duration,
     /// Longest busy stretch between two idle samples, in CPU time.
-    longest: Duration,
+    longest_stall: Duration,
 }
 
 impl MainThread {
     fn new(pid: u32) -> anyhow::Result<Self> {
-        let first = run_time(pid)?;
+        let initial_cpu = run_time(pid)?;
         Ok(Self {
             pid,
-            first,
-            last: first,
-            idle: first,
-            longest: Duration::ZERO,
+            initial_cpu,
+            latest_cpu: initial_cpu,
+            cpu_when_idle: initial_cpu,
+            longest_stall: Duration::ZERO,
         })
     }
 
     fn sample(&mut self) -> anyhow::Result<()> {
         let now = run_time(self.pid)?;
-        if now == self.last {
-            self.idle = now;
+        if now == self.latest_cpu {
+            self.cpu_when_idle = now;
         }
-        self.last = now;
-        self.longest = self.longest.max(now.saturating_sub(self.idle));
+        self.latest_cpu = now;
+        self.longest_stall = self
+            .longest_stall
+            .max(now.saturating_sub(self.cpu_when_idle));
         Ok(())
     }
 }

@@ -25,6 +25,7 @@ use crate::{
 const MIRROR: &str = "mirror";
 /// Send often enough that rows on active UDNs never become idle.
 const SEND_INTERVAL: Duration = Duration::from_secs(2);
+const DISCARD_PORT: u16 = 9;
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let age = AGE_S / plan.speedup;
@@ -70,18 +71,22 @@ fn sample(
     for (name, daemon) in DAEMONS {
         processes.push((name, lab.pid(daemon)?));
     }
+
     // Wait one cooldown period for the refresh rate to reach a steady state.
     thread::sleep(Duration::from_secs(u64::from(AGE_S) / 2) / plan.speedup);
     let cpu_before: Vec<_> = processes.iter().map(|(_, pid)| cpu_time(*pid)).collect();
     let written_before = mirror.written()?;
     thread::sleep(plan.window);
     let written = f64::from(u32::try_from(mirror.written()? - written_before)?);
+
+    // The equivalent time on a real node, where ageing is not accelerated.
     let node_seconds = plan.window.as_secs_f64() * f64::from(plan.speedup);
     let mut values = vec![(
         "writes".to_owned(),
         "rows a minute",
         written / node_seconds * 60.0,
     )];
+
     let mut daemon_share = 0.0;
     for ((name, pid), before) in processes.into_iter().zip(cpu_before) {
         let share = cpu_time(pid)?.saturating_sub(before?).as_secs_f64() / node_seconds;
@@ -127,7 +132,7 @@ fn send_to_all(lab: &Lab, network: Network, neighbours: u8) -> anyhow::Result<()
     lab.pod_netns(network).enter(|| {
         let socket = UdpSocket::bind("0.0.0.0:0")?;
         for number in 1..=neighbours {
-            socket.send_to(&[0], (neighbour(number), 9))?;
+            socket.send_to(&[0], (neighbour(number), DISCARD_PORT))?;
         }
         anyhow::Ok(())
     })?

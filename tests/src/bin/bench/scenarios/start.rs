@@ -129,6 +129,6 @@ fn time_phases(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration;
     let time_to_count = start.elapsed();
     wait_until_steered(lab, &mut agent)?;
     let time_to_steer = start.elapsed();
-    node::settled(lab, |mirror| mirror.rows >= rows)?;
+    node::wait_until_settled(lab, |mirror| mirror.rows >= rows)?;
     Ok([time_to_count, time_to_steer, start.elapsed()])
 }

@@ -22,7 +22,7 @@ const IDLE_WINDOW: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    let agent = node::agent(&lab, &[])?;
+    let agent = node::start_agent(&lab, &[])?;
     // Stop ovn-northd so that it doesn't compete with the agent for CPU.
     lab.stop_daemon(Daemon::Northd)?;
     let large_label = format!("{0} networks on {0} nodes", plan.zone);

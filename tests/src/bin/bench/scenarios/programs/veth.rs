@@ -38,7 +38,7 @@ pub(super) fn measure(
             if let Some(hook) = *hook {
                 attach(&options(&pair, hook, pins))?;
             }
-            samples.push(rate(&socket, frame)?);
+            samples.push(frames_per_second(&socket, frame)?);
             if hook.is_some() {
                 detach(&pair.receiver, pins)?;
             }
@@ -68,12 +68,14 @@ fn options(pair: &Veth, hook: Hook, pins: &Path) -> AttachOptions {
     }
 }
 
-fn rate(socket: &PacketSocket, frame: &[u8]) -> anyhow::Result<f64> {
+fn frames_per_second(socket: &PacketSocket, frame: &[u8]) -> anyhow::Result<f64> {
     let start = thread_cpu_time()?;
     let mut sent = 0_u32;
     loop {
         for _ in 0..100 {
-            sent += u32::from(socket.try_send(frame)?);
+            if socket.try_send(frame)? {
+                sent += 1;
+            }
         }
         // The receive path runs on this thread too, so its cost is included.
         let elapsed = thread_cpu_time()?.saturating_sub(start);
