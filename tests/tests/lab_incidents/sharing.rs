@@ -18,6 +18,7 @@ use neighsteer_tests::{
     rig::now_ms,
     southbound::now,
     stream::with_background_task,
+    tools::stdout,
 };
 use serde_json::{Value, json};
 
@@ -47,6 +48,16 @@ fn add_sharing_hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
                 &["ip", "addr", "add", &address, "dev", interface, "nodad"],
             );
         }
+        // Even with `nodad`, Linux ignores solicitations until a worker has activated the address.
+        eventually("an active IPv6 address", || {
+            let mut ip = namespace.command("ip");
+            let tentative = stdout(ip.args(["-6", "addr", "show", "tentative"]));
+            if tentative.is_empty() {
+                Ok(())
+            } else {
+                Err(tentative)
+            }
+        });
         host
     })
 }
