@@ -98,7 +98,7 @@ pub(crate) const OTHERS: Tree = Tree {
     name: "others",
     description: "tshark, keepalived, busybox, jq and rpm",
     suite: "bookworm",
-    packages: &["busybox", "jq", "keepalived", "prometheus", "rpm", "tshark"],
+    packages: &["busybox", "jq", "keepalived", "rpm", "tshark"],
     programs: &["busybox", "jq", "keepalived", "rpm", "rpmbuild", "tshark"],
 };
 
