@@ -39,7 +39,7 @@ pub enum Error {
     NoManifest,
     #[error("it lacks a part that its manifest lists; copy it again")]
     Incomplete,
-    #[error("it is a link or no regular file; give the file or folder that it stands for")]
+    #[error("it is a link or a special file; pass the actual file or folder instead")]
     Link,
     #[error(
         "it has no {MANIFEST} of a bundle, so `neighsteer bundle` did not write it. {CHECK_HINT}"

@@ -40,8 +40,8 @@ impl Visitor for PlainFileVisitor<'_> {
         }
         match kind {
             Kind::File(_) | Kind::Folder => return Step::Enter,
-            Kind::LinkOut | Kind::BrokenLink => self.failed(place, Error::Link),
-            Kind::LongPath => self.failed(place, Error::LongPath),
+            Kind::LinkOut | Kind::BrokenLink => self.on_error(place, Error::Link),
+            Kind::LongPath => self.on_error(place, Error::LongPath),
             Kind::Other => {}
         }
         Step::Skip
@@ -58,7 +58,7 @@ impl Visitor for PlainFileVisitor<'_> {
         Ok(())
     }
 
-    fn failed(&mut self, place: &str, error: Error) {
+    fn on_error(&mut self, place: &str, error: Error) {
         self.files.failed(&self.input.path(place), error);
     }
 

@@ -123,7 +123,7 @@ impl<'a> Tally<'a> {
 
     /// Adds an entry to the tally, unless the bundle has already been rejected. Sets `refusal` if a
     /// limit is exceeded, a file name is duplicated, or the entry is not a file or directory.
-    fn count(&mut self, place: &str, kind: Kind) {
+    fn count_entry(&mut self, place: &str, kind: Kind) {
         if self.refusal.is_some() {
             return;
         }
@@ -163,7 +163,7 @@ impl Visitor for BundleReader<'_> {
         if !is_below(place, directory) {
             return Step::Skip;
         }
-        self.tally.count(place, kind);
+        self.tally.count_entry(place, kind);
         match kind {
             _ if self.is_done() => Step::Skip,
             Kind::Folder => Step::Enter,
@@ -178,7 +178,7 @@ impl Visitor for BundleReader<'_> {
         Ok(())
     }
 
-    fn failed(&mut self, place: &str, error: Error) {
+    fn on_error(&mut self, place: &str, error: Error) {
         let bundle = self.tally.bundle;
         let concerns_bundle = if is_below(&bundle.place, place) {
             bundle.is_damaged || !error.spares_earlier_entries()
@@ -209,7 +209,7 @@ impl<'a> LimitCheck<'a> {
 impl Visitor for LimitCheck<'_> {
     fn visit(&mut self, place: &str, kind: Kind) -> Step {
         let is_in_valid_bundle = self.enclosing_tally(place).is_some_and(|tally| {
-            tally.count(place, kind);
+            tally.count_entry(place, kind);
             tally.refusal.is_none()
         });
         if (is_in_valid_bundle && kind == Kind::Folder) || has_key_at_or_below(place, &self.0) {
@@ -225,7 +225,7 @@ impl Visitor for LimitCheck<'_> {
 
     /// The search has already reported this error. If a file is missing as a result, the bundle is
     /// rejected as incomplete.
-    fn failed(&mut self, _: &str, _: Error) {}
+    fn on_error(&mut self, _: &str, _: Error) {}
 
     fn is_done(&self) -> bool {
         false
@@ -258,7 +258,7 @@ impl<F: FnMut(&Found, Result<Vec<u8>, Error>)> Visitor for PartReader<'_, F> {
         Ok(())
     }
 
-    fn failed(&mut self, place: &str, error: Error) {
+    fn on_error(&mut self, place: &str, error: Error) {
         if let Some(found) = self.wanted.remove(place) {
             (self.on_part)(found, Err(error));
         }

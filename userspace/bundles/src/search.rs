@@ -289,7 +289,7 @@ impl Visitor for Searcher<'_> {
         Ok(())
     }
 
-    fn failed(&mut self, place: &str, error: Error) {
+    fn on_error(&mut self, place: &str, error: Error) {
         let bundles = self.bundles.iter_mut().rev();
         for found in bundles.take_while(|found| is_below(&found.place, place)) {
             found.is_damaged |= match error {

@@ -83,7 +83,7 @@ impl Budget {
 
     /// Runs `unpack` with extra budget proportional to the compressed `size`, and fails if the
     /// budget is exceeded. Unused extra budget does not carry over to other archives.
-    pub(crate) fn for_file(
+    pub(crate) fn with_file_budget(
         &self,
         size: u64,
         unpack: impl FnOnce() -> Result<(), Error>,

@@ -74,7 +74,7 @@ pub(crate) trait Visitor {
 
     /// Called when the entry at `place` cannot be read completely. The walk continues with the next
     /// entry.
-    fn failed(&mut self, place: &str, error: Error);
+    fn on_error(&mut self, place: &str, error: Error);
 
     /// Whether the walk can end early.
     fn is_done(&self) -> bool;
@@ -94,7 +94,7 @@ pub(crate) fn walk(input: &Input, visitor: &mut dyn Visitor) {
         None if input.root.is_dir() => walk.visit_directory("", &input.root),
         None => walk.visit_disk_archive("", &input.root),
     };
-    walk.report("", result);
+    walk.report_if_failed("", result);
 }
 
 struct Walk<'a> {
@@ -121,9 +121,9 @@ impl NestingLimits {
 }
 
 impl Walk<'_> {
-    fn report(&mut self, place: &str, result: Result<(), Error>) {
+    fn report_if_failed(&mut self, place: &str, result: Result<(), Error>) {
         if let Err(error) = result {
-            self.visitor.failed(place, error);
+            self.visitor.on_error(place, error);
         }
     }
 
@@ -133,7 +133,7 @@ impl Walk<'_> {
             let entry = entry?;
             let place = join(directory, &entry.file_name().to_string_lossy());
             let result = self.visit_disk_entry(&place, &entry);
-            self.report(&place, result);
+            self.report_if_failed(&place, result);
             if self.visitor.is_done() {
                 break;
             }
@@ -188,7 +188,7 @@ impl Walk<'_> {
         };
         let is_zip = read_head(&mut file)?.starts_with(ZIP_MAGIC);
         file.rewind()?;
-        self.budget.for_file(size, || {
+        self.budget.with_file_budget(size, || {
             if is_zip {
                 self.visit_zip(place, file, limits.descend()?)
             } else {
@@ -350,7 +350,11 @@ impl Walk<'_> {
                 let content: Box<dyn Read> = match record.compression_method() {
                     CompressionMethod::STORE => Box::new(packed),
                     CompressionMethod::DEFLATE => Box::new(budget.inflate(packed)?),
-                    _ => return Err(Error::Unsupported("another method of zip than deflate")),
+                    _ => {
+                        return Err(Error::Unsupported(
+                            "another method of zip compression (not deflate)",
+                        ));
+                    }
                 };
                 Ok(entry.verifying_reader(content))
             })?;
@@ -380,7 +384,7 @@ impl Walk<'_> {
             _ => Ok(()),
         };
         self.budget.check()?;
-        self.report(place, result);
+        self.report_if_failed(place, result);
         Ok(())
     }
 }

@@ -35,7 +35,7 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
 
     let mut links = Vec::new();
     let lock = renamed::lock(bpffs);
-    match owners::of_interface(bpffs, interface, |_| true) {
+    match owners::pins_of_interface(bpffs, interface, |_| true) {
         Ok(directories) => {
             for pins in directories {
                 let open = |attach_type| links::open(&pins.link(attach_type)).ok().flatten();

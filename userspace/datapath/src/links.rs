@@ -52,7 +52,7 @@ pub(crate) fn open(pin: &Path) -> Result<Option<OpenLink>, LinkError> {
 }
 
 /// The ingress link, if it is pinned and can be opened.
-pub(crate) fn ingress(pins: &Pins) -> Option<OpenLink> {
+pub(crate) fn open_ingress(pins: &Pins) -> Option<OpenLink> {
     open(&pins.link(TcAttachType::Ingress)).ok()?
 }
 
@@ -114,7 +114,7 @@ fn runs_program(
 ) -> Option<bool> {
     match link_type {
         Some(LinkType::Tcx) => {
-            let Some(interface) = name_of(interface_index) else {
+            let Some(interface) = interface_name(interface_index) else {
                 return Some(false);
             };
             match SchedClassifier::query_tcx(&interface, attach_type) {
@@ -136,7 +136,7 @@ fn runs_program(
 }
 
 /// The name of the interface with `interface_index` in our network namespace.
-pub(crate) fn name_of(interface_index: u32) -> Option<String> {
+pub(crate) fn interface_name(interface_index: u32) -> Option<String> {
     if_indextoname(interface_index).ok()?.into_string().ok()
 }
 

@@ -72,8 +72,8 @@ impl NeighborSocket {
     /// # Errors
     /// If the socket fails.
     pub fn next_until(&self, deadline: Instant) -> io::Result<Option<(usize, Vec<u8>)>> {
-        while let Some((index, is_leaving, frame)) = self.next_either_way(deadline)? {
-            if !is_leaving {
+        while let Some((index, is_outgoing, frame)) = self.next_either_way(deadline)? {
+            if !is_outgoing {
                 return Ok(Some((index, frame)));
             }
         }
@@ -122,8 +122,8 @@ impl NeighborSocket {
             // Put the 802.1Q tag back after the two MACs.
             frame.splice(TAG_OFFSET..TAG_OFFSET, [0x81, 0, high, low]);
         }
-        let is_leaving = |address: LinkAddr| address.pkttype() == libc::PACKET_OUTGOING;
-        Ok(address.map(|address| (address.ifindex(), is_leaving(address), frame)))
+        let is_outgoing = |address: LinkAddr| address.pkttype() == libc::PACKET_OUTGOING;
+        Ok(address.map(|address| (address.ifindex(), is_outgoing(address), frame)))
     }
 }
 

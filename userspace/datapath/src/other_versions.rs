@@ -41,7 +41,7 @@ pub fn other_version(bpffs: &Path, interface: &str) -> io::Result<Option<PathBuf
 
 /// Finds the pins that other ABI versions created for `interface`.
 pub(crate) fn find(bpffs: &Path, interface: &str) -> io::Result<Vec<Pins>> {
-    owners::of_interface(bpffs, interface, |version| version != pins::own_version())
+    owners::pins_of_interface(bpffs, interface, |version| version != pins::own_version())
 }
 
 /// Selects the pinned maps to reuse. Prefers our own, and falls back to another version's map if

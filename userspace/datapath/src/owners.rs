@@ -33,7 +33,7 @@ impl PinDirectory {
 /// Lists the pin directories for one ABI version, sorted by name, with any that were moved aside
 /// last.
 pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<PinDirectory>> {
-    let names = pins::entries(&pins::versions(bpffs).join(version))?;
+    let names = pins::list_entry_names(&pins::versions_directory(bpffs).join(version))?;
     let mut directories: Vec<_> = names
         .iter()
         .filter_map(|directory| {
@@ -49,16 +49,16 @@ pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<Pi
     let mut linked_indexes = BTreeSet::new();
     for (is_aside, name) in directories {
         let pins = if is_aside {
-            Pins::aside(bpffs, version, &name)
+            Pins::moved_aside(bpffs, version, &name)
         } else {
             Pins::of_version(bpffs, version, &name)
         };
         let mut attached_to = None;
         let mut is_unconfirmed = false;
-        if let Some((index, interface, is_confirmed)) = interface_of(&pins) {
-            linked_indexes.insert(index);
-            attached_to = Some(interface);
-            is_unconfirmed = !is_aside && !is_confirmed;
+        if let Some(interface) = linked_interface(&pins) {
+            linked_indexes.insert(interface.index);
+            attached_to = Some(interface.name);
+            is_unconfirmed = !is_aside && !interface.is_confirmed;
         }
         unconfirmed.push(is_unconfirmed);
         found.push(PinDirectory {
@@ -82,16 +82,27 @@ pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<Pi
     Ok(found)
 }
 
-/// Returns `(index, name, is_confirmed)` for the pinned link's interface, where `is_confirmed`
-/// means it is known to run the link's program. Returns `None` if there is no link, or the
-/// interface was deleted or is known to be in another namespace.
-fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
-    let link = links::ingress(pins)?;
+/// The interface that a pinned link is attached to.
+struct LinkedInterface {
+    index: u32,
+    name: String,
+    /// Whether the interface is known to run the link's program.
+    is_confirmed: bool,
+}
+
+/// Returns the pinned link's interface. Returns `None` if there is no link, or the interface was
+/// deleted or is known to be in another namespace.
+fn linked_interface(pins: &Pins) -> Option<LinkedInterface> {
+    let link = links::open_ingress(pins)?;
     let index = link.interface_index?;
-    let name = links::name_of(index)?;
+    let name = links::interface_name(index)?;
     let is_running = link.runs_on(index);
     if is_running != Some(false) {
-        Some((index, name, is_running.is_some()))
+        Some(LinkedInterface {
+            index,
+            name,
+            is_confirmed: is_running.is_some(),
+        })
     } else {
         None
     }
@@ -99,7 +110,7 @@ fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
 
 /// Finds the pins owned by `interface`, regardless of directory name, in the ABI versions selected
 /// by `is_wanted`. If the interface no longer exists, falls back to matching by directory name.
-pub(super) fn of_interface(
+pub(super) fn pins_of_interface(
     bpffs: &Path,
     interface: &str,
     is_wanted: impl Fn(&str) -> bool,

@@ -38,14 +38,16 @@ impl Pins {
     /// The pins of `interface` under the ABI version whose directory is named `version`, such as
     /// `v5`.
     pub(crate) fn of_version(bpffs: &Path, version: &str, interface: &str) -> Self {
-        let directory = versions(bpffs).join(version).join(escape(interface));
+        let directory = versions_directory(bpffs)
+            .join(version)
+            .join(escape(interface));
         Self { directory }
     }
 
     /// Returns the temporary location used to move these pins out of the way during a rename.
-    pub(crate) fn aside(bpffs: &Path, version: &str, interface: &str) -> Self {
+    pub(crate) fn moved_aside(bpffs: &Path, version: &str, interface: &str) -> Self {
         let name = format!("{ASIDE}{}", escape(interface));
-        let directory = versions(bpffs).join(version).join(name);
+        let directory = versions_directory(bpffs).join(version).join(name);
         Self { directory }
     }
 
@@ -119,7 +121,8 @@ impl Pins {
     /// and the first error is returned.
     pub(crate) fn remove_all(&self) -> Result<bool, DatapathError> {
         let directory = &self.directory;
-        let names = entries(directory).map_err(cannot(format!("list {}", directory.display())));
+        let names =
+            list_entry_names(directory).map_err(cannot(format!("list {}", directory.display())));
         let (names, mut result) = match names {
             Ok(names) => (names, Ok(false)),
             Err(error) => (Vec::new(), Err(error)),
@@ -158,14 +161,14 @@ pub(crate) fn remove(pin: &Path) -> io::Result<bool> {
 }
 
 /// The directory that holds one subdirectory for each ABI version.
-pub(crate) fn versions(bpffs: &Path) -> PathBuf {
+pub(crate) fn versions_directory(bpffs: &Path) -> PathBuf {
     bpffs.join("neighsteer")
 }
 
 /// Lists the ABI version directories by name.
 pub(crate) fn version_names(bpffs: &Path) -> io::Result<Vec<String>> {
-    let versions = versions(bpffs);
-    let mut names = entries(&versions)?;
+    let versions = versions_directory(bpffs);
+    let mut names = list_entry_names(&versions)?;
     names.retain(|name| name.starts_with('v') && versions.join(name).is_dir());
     Ok(names)
 }
@@ -176,7 +179,7 @@ pub(crate) fn own_version() -> String {
 }
 
 /// The file names in a directory; empty if the directory is missing.
-pub(crate) fn entries(directory: &Path) -> io::Result<Vec<String>> {
+pub(crate) fn list_entry_names(directory: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -280,7 +283,7 @@ mod tests {
         }
         let all = || interfaces_of_every_version(bpffs.path()).unwrap();
         assert_eq!(all(), BTreeSet::from(["eth0.5".into(), "eth1".into()]));
-        let pins = owners::of_interface(bpffs.path(), "eth0.5", |_| true).unwrap();
+        let pins = owners::pins_of_interface(bpffs.path(), "eth0.5", |_| true).unwrap();
         assert_eq!(pins.len(), 2);
         for pins in &pins {
             assert!(pins.remove_all().unwrap());
@@ -325,12 +328,12 @@ mod tests {
     fn pins_moved_aside_are_found_by_interface_name() {
         let bpffs = tempfile::tempdir().unwrap();
         let ours = own_version();
-        let aside = Pins::aside(bpffs.path(), &ours, "eth0.5");
+        let aside = Pins::moved_aside(bpffs.path(), &ours, "eth0.5");
         fs::create_dir_all(aside.directory()).unwrap();
         assert!(interfaces(bpffs.path()).unwrap().is_empty());
         let all = interfaces_of_every_version(bpffs.path()).unwrap();
         assert_eq!(all, BTreeSet::from(["eth0.5".into()]));
-        let pins = owners::of_interface(bpffs.path(), "eth0.5", |_| true).unwrap();
+        let pins = owners::pins_of_interface(bpffs.path(), "eth0.5", |_| true).unwrap();
         assert_eq!(pins[0].directory(), aside.directory());
     }
 

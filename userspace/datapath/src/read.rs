@@ -94,7 +94,7 @@ fn as_text<S: Serializer>(value: &impl ToString, serializer: S) -> Result<S::Ok,
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
 pub fn counters(interface: &str, bpffs: &Path) -> Result<Vec<Counter>, DatapathError> {
-    let entries = entries(interface, bpffs, abi::COUNTERS)?;
+    let entries = read_map_entries(interface, bpffs, abi::COUNTERS)?;
     let mut counters: Vec<Counter> = entries
         .iter()
         .filter_map(|(key, values)| sum(*key, values))
@@ -135,7 +135,7 @@ fn sum(key: CounterKey, values: &[CounterValue]) -> Option<Counter> {
 pub fn checks(interface: &str, bpffs: &Path) -> Result<Checks, DatapathError> {
     let mut failed = Vec::new();
     let mut dropped = 0;
-    for (key, values) in entries::<CheckKey, CheckCounts>(interface, bpffs, abi::CHECKS)? {
+    for (key, values) in read_map_entries::<CheckKey, CheckCounts>(interface, bpffs, abi::CHECKS)? {
         // Skip unknown directions written by a newer version.
         let Some(direction) = Direction::from_number(key.direction) else {
             continue;
@@ -326,7 +326,7 @@ pub fn answered(
 }
 
 /// Reads all entries from a pinned per-CPU hash map.
-fn entries<K: Pod, V: Pod>(
+fn read_map_entries<K: Pod, V: Pod>(
     interface: &str,
     bpffs: &Path,
     name: &'static str,
@@ -427,7 +427,7 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
 /// does not run there.
 fn running_program(found: &PinDirectory) -> Option<(Mode, u32)> {
     let interface_index = if_nametoindex(&*found.name).ok()?;
-    if let Some(link) = links::ingress(&found.pins)
+    if let Some(link) = links::open_ingress(&found.pins)
         && link.is_on(interface_index)
     {
         let mode = match link.link_type? {

@@ -57,7 +57,7 @@ fn lock_file(bpffs: &Path) -> Option<File> {
     while directory.try_lock().is_err() {
         // With the default mount mode, any user can open a bpffs and hold its lock indefinitely.
         if Instant::now() > deadline {
-            tracing::warn!(bpffs = %bpffs.display(), "another process holds the lock of bpffs; continuing without it");
+            tracing::warn!(bpffs = %bpffs.display(), "another process holds the bpffs lock; continuing without it");
             return None;
         }
         thread::sleep(LOCK_POLL_INTERVAL);
@@ -71,7 +71,10 @@ fn lock_file(bpffs: &Path) -> Option<File> {
 /// # Errors
 /// If listing fails or the pins for `attaching` cannot be moved. Failures on other interfaces are
 /// only logged.
-pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError> {
+pub(super) fn move_pins_to_current_names(
+    bpffs: &Path,
+    attaching: &str,
+) -> Result<(), DatapathError> {
     let _lock = lock(bpffs);
     let version = pins::own_version();
     let found = owners::list_directories(bpffs, &version).map_err(cannot_list(bpffs))?;
@@ -88,7 +91,7 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
         };
         tracing::info!(%interface, former = entry.name, "a program is attached under a former name");
         if has_pins.insert(interface.clone()) {
-            let aside = Pins::aside(bpffs, &version, &entry.name);
+            let aside = Pins::moved_aside(bpffs, &version, &entry.name);
             moves.push(PinMove {
                 from: entry.pins,
                 aside,
@@ -110,7 +113,7 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
         if interface == attaching {
             result = Err(error)
         } else {
-            tracing::warn!(%error, %interface, "pins keep a former name")
+            tracing::warn!(%error, %interface, "pins remain under the interface's former name")
         }
     };
 
@@ -148,7 +151,7 @@ fn move_pins(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
     let from = from.directory();
     let directory = to.directory();
     let destination_is_attached =
-        || links::ingress(to).is_some_and(|link| link.interface_index.is_some());
+        || links::open_ingress(to).is_some_and(|link| link.interface_index.is_some());
     if from.exists() && directory.exists() && !destination_is_attached() {
         to.remove_all()?;
     }
@@ -156,7 +159,7 @@ fn move_pins(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(cannot(format!(
-            "move the pins {} to {}, which their interface is called now (detach both, and attach again)",
+            "move the pins {} to {} to match their interface's new name (detach both, and attach again)",
             from.display(),
             directory.display()
         ))(error)),

@@ -80,9 +80,9 @@ pub(crate) enum Format {
 pub(crate) enum Command {
     /// Show each node's version, networks, state and problems
     Status,
-    /// Show the open incidents; what many nodes report is one incident
+    /// Show the open incidents, merged across nodes
     Incidents {
-        /// Also show the incidents that are over
+        /// Also show resolved incidents
         #[arg(long)]
         all: bool,
     },
@@ -154,7 +154,7 @@ pub(crate) struct Why {
     pub(crate) pod: String,
     /// The address that the pod cannot reach
     pub(crate) address: IpAddr,
-    /// Send no ARP request or NS on any node
+    /// Do not send ARP requests or NS from any node
     #[arg(long)]
     pub(crate) passive: bool,
     /// How many other nodes check the address too
@@ -206,7 +206,7 @@ impl Selection {
     /// `--node-selector` is treated as absent.
     ///
     /// Pausing brings back the fan-out, so it must never be applied to every node by accident.
-    pub(crate) fn check_pause(&self, all_nodes: bool) -> Result<(), &'static str> {
+    pub(crate) fn validate_pause_scope(&self, all_nodes: bool) -> Result<(), &'static str> {
         // An empty selector (from an unset shell variable, say) would match every node.
         let has_selector = self
             .node_selector
@@ -265,7 +265,7 @@ pub(crate) struct Access {
     /// The certificate of the server's authority
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
     pub(crate) certificate_authority: Option<String>,
-    /// Accept any certificate of the server
+    /// Do not verify the server's certificate
     #[arg(long, global = true, hide_short_help = true, value_name = "BOOL", action = clap::ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     pub(crate) insecure_skip_tls_verify: bool,
@@ -331,7 +331,7 @@ pub(crate) fn is_name(text: &str) -> bool {
 
 fn parse_name(text: &str) -> Result<String, &'static str> {
     if !is_name(text) {
-        return Err("a name in Kubernetes has lower-case letters, digits, '-' and '.'");
+        return Err("a Kubernetes name may only contain lower-case letters, digits, '-' and '.'");
     }
     Ok(text.to_owned())
 }

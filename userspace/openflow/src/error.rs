@@ -43,7 +43,7 @@ pub enum SwitchError {
     /// The bridge closed the connection.
     #[error(
         "cannot {operation} on bridge {bridge}: it closed the connection. Was it deleted, or did \
-         ovs-vswitchd end?"
+         ovs-vswitchd exit?"
     )]
     Closed {
         /// The bridge's name.

@@ -103,7 +103,7 @@ pub(crate) fn strip_pcp_match(mut flow: Flow) -> Flow {
 }
 
 /// Merges the two halves of each lasting flow in a dump, summing their counters.
-pub(crate) fn merge(dump: impl Iterator<Item = InstalledFlow>) -> Vec<InstalledFlow> {
+pub(crate) fn merge_halves(dump: impl Iterator<Item = InstalledFlow>) -> Vec<InstalledFlow> {
     let mut merged: Vec<InstalledFlow> = Vec::new();
     let mut positions = HashMap::new();
     for installed in dump {

@@ -136,7 +136,7 @@ impl RewriteTable {
     pub async fn deletion(&mut self) -> Result<(), SwitchError> {
         while !mem::take(&mut self.has_deletion) {
             let message = self.session.next_event().await?.message;
-            self.note_deletions(&message);
+            self.record_deletions(&message);
         }
         Ok(())
     }
@@ -157,12 +157,12 @@ impl RewriteTable {
         self.session.restart_timeout();
         let parts = self.session.list(request).await?;
         for part in &parts {
-            self.note_deletions(part);
+            self.record_deletions(part);
         }
         Ok(parts)
     }
 
-    fn note_deletions(&mut self, message: &Message) {
+    fn record_deletions(&mut self, message: &Message) {
         let is_ours = |event: &FlowEvent| matches!(event, FlowEvent::Deleted(flow) if flow.cookie == self.cookie);
         self.has_deletion |= events(message).iter().any(is_ours);
     }

@@ -72,7 +72,7 @@ impl Switch {
     }
 
     /// Returns the requests needed to add `flow`, as a lasting flow if those are enabled.
-    pub(crate) fn additions<'a>(&self, flow: &'a Flow) -> Vec<Request<'a>> {
+    pub(crate) fn add_requests<'a>(&self, flow: &'a Flow) -> Vec<Request<'a>> {
         let Some(hard_timeout) = self.lasting else {
             return vec![Request::Add(flow)];
         };
@@ -143,7 +143,7 @@ impl Switch {
             Message::Flows(flows) => Some(flows),
             _ => None,
         });
-        Ok(lasting::merge(flows.flatten()))
+        Ok(lasting::merge_halves(flows.flatten()))
     }
 
     /// Sends frames through `NORMAL` (packet-out), as if they had arrived on the port `from`.
@@ -161,7 +161,7 @@ impl Switch {
             session.send(Request::Switch { from, frame })?;
         }
         match session.send_and_wait(Request::Barrier).await? {
-            Some((_, error)) => Err(session.rejected("a frame", &error)),
+            Some((_, error)) => Err(session.rejection_error("a frame", &error)),
             None => Ok(()),
         }
     }
@@ -175,7 +175,7 @@ impl Switch {
         let mut session = self.connect(bridge, "send frames", Version::V1_0).await?;
         session.send(Request::Resubmit { table, frame })?;
         match session.send_and_wait(Request::Barrier).await? {
-            Some((_, error)) => Err(session.rejected("a frame", &error)),
+            Some((_, error)) => Err(session.rejection_error("a frame", &error)),
             None => Ok(()),
         }
     }
@@ -234,13 +234,13 @@ impl Switch {
         let mut sent = BTreeMap::new();
         for flow in &changes.delete {
             for is_lasting in [false, true] {
-                for request in deletions(flow, is_lasting) {
+                for request in delete_requests(flow, is_lasting) {
                     sent.insert(session.send(request)?, flow);
                 }
             }
         }
         for flow in &changes.add {
-            for request in self.additions(flow) {
+            for request in self.add_requests(flow) {
                 sent.insert(session.send(request)?, flow);
             }
         }
@@ -253,7 +253,7 @@ impl Switch {
                     Some(flow) => format!("the flow `{flow}`"),
                     None => "the bundle".to_owned(),
                 };
-                return Err(session.rejected(request, &error));
+                return Err(session.rejection_error(request, &error));
             }
         }
         Ok(())
@@ -319,7 +319,7 @@ impl Switch {
             session.send(Request::DeleteMeter(*meter))?;
         }
         match session.send_and_wait(Request::Barrier).await? {
-            Some((_, error)) => Err(session.rejected("to delete a meter", &error)),
+            Some((_, error)) => Err(session.rejection_error("to delete a meter", &error)),
             None => Ok(()),
         }
     }
@@ -365,7 +365,7 @@ impl Switch {
             session.send(Request::Output { to, frame })?;
         }
         match session.send_and_wait(Request::Barrier).await? {
-            Some((_, error)) => Err(session.rejected("a packet-out", &error)),
+            Some((_, error)) => Err(session.rejection_error("a packet-out", &error)),
             None => Ok(()),
         }
     }
@@ -446,7 +446,7 @@ impl Switch {
                 Some(port) => format!("the change to port {port}"),
                 None => "a barrier".to_owned(),
             };
-            failure.get_or_insert(session.rejected(request, &error));
+            failure.get_or_insert(session.rejection_error(request, &error));
         }
         match failure {
             Some(error) => Err(error),
@@ -457,7 +457,7 @@ impl Switch {
 
 /// Returns the requests needed to delete a flow in either its lasting or its ordinary form. Only
 /// neighsteer's flows have a lasting form.
-pub(crate) fn deletions(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
+pub(crate) fn delete_requests(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
     if !is_lasting {
         return vec![Request::Delete(flow)];
     }

@@ -110,7 +110,7 @@ impl Switch {
         session.send(Request::ChooseEvents(Events::Frames))?;
         session.send(Request::SendEvents)?;
         if let Some((_, error)) = session.send_and_wait(Request::Barrier).await? {
-            return Err(session.rejected("to send frames", &error));
+            return Err(session.rejection_error("to send frames", &error));
         }
         Ok(Watch::new(session, |message| match message {
             Message::Frame(frame) => Some(vec![frame]),
@@ -134,8 +134,8 @@ impl FlowWatch {
         self.session.send(Request::OpenBundle)?;
         for flow in flows {
             // Add before deleting, so that the switch keeps any flows learnt by this one.
-            let other_form = switch::deletions(flow, !switch.has_lasting_flows());
-            for request in switch.additions(flow).into_iter().chain(other_form) {
+            let other_form = switch::delete_requests(flow, !switch.has_lasting_flows());
+            for request in switch.add_requests(flow).into_iter().chain(other_form) {
                 self.session.send(request)?;
             }
         }

@@ -74,7 +74,7 @@ impl Driver {
                     () = shared.remotes_changed(&remotes) => {
                         // Keep these changes. The replica may already have applied the snapshot, in
                         // which case it won't report them again.
-                        shared.changed_unsynced(changes);
+                        shared.on_unsynced_changes(changes);
                         break;
                     }
                     HandlesDropped = reject_transactions(transactions, cause.as_ref()) => return,
@@ -85,8 +85,8 @@ impl Driver {
                     Ok((connection, writer)) => {
                         tracing::info!(%remote, database = %options.database, "database connected");
                         let connected_at = Instant::now();
-                        shared.connected_to(remote.clone());
-                        shared.synced(changes, replica.conditions.generation);
+                        shared.on_connected(remote.clone());
+                        shared.on_synced(changes, replica.conditions.generation);
                         let session = Session::new(
                             connection,
                             writer,
@@ -106,7 +106,7 @@ impl Driver {
                         error
                     }
                     Err(error) => {
-                        shared.changed_unsynced(changes);
+                        shared.on_unsynced_changes(changes);
                         // The list may include socket paths that have never existed. Don't let
                         // their errors mask the error from the remote we were actually using.
                         let is_missing = matches!(
@@ -128,13 +128,13 @@ impl Driver {
                 // Log at debug level only. The consumer receives each failure as an event and
                 // decides how to log it.
                 tracing::debug!(%remote, database = %options.database, error = %error, "database disconnected");
-                shared.disconnected(Arc::clone(&error));
+                shared.on_disconnected(Arc::clone(&error));
                 cause = Some(error);
             }
 
             if remotes.is_empty() {
                 let error = Arc::new(SessionError::Connect(ConnectError::NoRemote));
-                shared.disconnected(Arc::clone(&error));
+                shared.on_disconnected(Arc::clone(&error));
                 cause = Some(error);
             }
 

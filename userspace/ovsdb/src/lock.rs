@@ -8,7 +8,9 @@ use super::{lock_state::LockState, pending::Shared};
 
 /// A lock name that is not an OVSDB identifier.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{name:?} is not a valid lock name: use letters, digits and _, and no digit first")]
+#[error(
+    "{name:?} is not a valid lock name: use letters, digits and _, and do not start with a digit"
+)]
 pub struct LockNameError {
     /// The rejected name.
     pub name: String,

@@ -87,7 +87,7 @@ impl<'a> Session<'a> {
         transactions: &mut mpsc::Receiver<Transaction>,
     ) -> Option<Arc<SessionError>> {
         let serve_result = self.serve(transactions).await;
-        self.replica.newest = self.connection.newest();
+        self.replica.newest = self.connection.newest_log_position();
         let error = Arc::new(serve_result.err()?);
         for (sent, _) in self.in_flight.into_values() {
             // The receiver is gone if the caller gave up waiting.
@@ -112,13 +112,13 @@ impl<'a> Session<'a> {
             let next_deadline = self.first_deadline();
             let has_capacity = self.in_flight.len() < self.options.max_in_flight.max(1);
             tokio::select! {
-                incoming = self.connection.next() => self.receive(incoming?)?,
-                incoming = next(self.writer.as_mut()) => match incoming? {
+                incoming = self.connection.next() => self.handle_incoming(incoming?)?,
+                incoming = next_if_connected(self.writer.as_mut()) => match incoming? {
                     Incoming::Reply { id, result } => self.handle_reply(id, result),
                     other => self.handle_lock_notification(&other),
                 },
                 transaction = transactions.recv(), if has_capacity => match transaction {
-                    Some(transaction) => self.send(transaction),
+                    Some(transaction) => self.send_transaction(transaction),
                     None => return Ok(()),
                 },
                 () = sleep_until_deadline(next_deadline.map(|(deadline, _)| deadline)) => {
@@ -163,7 +163,7 @@ impl<'a> Session<'a> {
             .min()
     }
 
-    fn send(&mut self, mut transaction: Transaction) {
+    fn send_transaction(&mut self, mut transaction: Transaction) {
         if transaction.reply.is_closed() {
             // The caller has stopped waiting, so the transaction is not sent.
             return;
@@ -173,12 +173,12 @@ impl<'a> Session<'a> {
         self.in_flight.insert(id, (transaction, Instant::now()));
     }
 
-    fn receive(&mut self, incoming: Incoming) -> Result<(), SessionError> {
+    fn handle_incoming(&mut self, incoming: Incoming) -> Result<(), SessionError> {
         match incoming {
             Incoming::Notification { method, params } if method == "update3" => {
                 let mut changes = Vec::new();
                 let result = self.replica.update(&params, self.options, &mut changes);
-                self.shared.changed(changes);
+                self.shared.on_changes(changes);
                 result
             }
             Incoming::Notification { method, .. } if method == "monitor_canceled" => {
@@ -307,13 +307,13 @@ impl<'a> Session<'a> {
     }
 
     fn apply_conditions(&mut self, conditions: Conditions) {
-        self.shared.conditions_in_force(conditions.generation);
+        self.shared.on_conditions_applied(conditions.generation);
         self.replica.conditions = conditions;
     }
 }
 
 /// Waits for the next message on `connection`, or forever if it is `None`.
-async fn next(connection: Option<&mut Connection>) -> Result<Incoming, SessionError> {
+async fn next_if_connected(connection: Option<&mut Connection>) -> Result<Incoming, SessionError> {
     match connection {
         Some(connection) => connection.next().await,
         None => std::future::pending().await,

@@ -99,7 +99,7 @@ fn load_and_attach(
     let interface_index = if_nametoindex(interface.as_str()).map_err(no_interface)?;
     load::check_preconditions()?;
     bpffs::ensure(&options.bpffs)?;
-    renamed::follow(&options.bpffs, interface)?;
+    renamed::move_pins_to_current_names(&options.bpffs, interface)?;
 
     let pins = Pins::new(&options.bpffs, interface);
     let other_version_pins =

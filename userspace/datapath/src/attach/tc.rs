@@ -157,7 +157,7 @@ impl Attempt<'_> {
                 // qdisc. It cannot delete a clsact qdisc, so adding one would make it conclude that
                 // conntrack offload is unsupported.
                 let qdisc =
-                    filter::qdisc(self.interface_index).map_err(cannot("list the qdiscs"))?;
+                    filter::qdisc_kind(self.interface_index).map_err(cannot("list the qdiscs"))?;
                 qdisc
                     .ok_or("hw-offload is on, and ovs-vswitchd has not added its ingress qdisc yet")
                     .map_err(cannot(format!("attach to {interface}")))?;

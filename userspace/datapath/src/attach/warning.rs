@@ -32,7 +32,7 @@ pub enum Warning {
         interface: String,
     },
     /// The program could not be attached to tc egress.
-    #[error("frames that leave are not counted: {reason}")]
+    #[error("outgoing frames are not counted: {reason}")]
     LeavingNotCounted {
         /// The error message.
         reason: String,

@@ -37,7 +37,7 @@ const RX_VLAN_OFFLOAD: &str = "rx-vlan-hw-parse";
 /// Returns `true` if the interface strips VLAN tags on receive (rx-vlan-offload in `ethtool -k`).
 pub(crate) fn rx_vlan_offload(interface: &str) -> io::Result<bool> {
     let name = [interface.as_bytes(), &[0]].concat();
-    let request = Request::new(family()?)
+    let request = Request::new(query_family_id()?)
         .header(&[&GET_FEATURES])
         .nested(FEATURES_HEADER, &[(DEVICE_NAME, &name)]);
     let bodies = query(SockProtocol::NetlinkGeneric, &request)?;
@@ -47,7 +47,7 @@ pub(crate) fn rx_vlan_offload(interface: &str) -> io::Result<bool> {
         .ok_or_else(malformed)
 }
 
-fn family() -> io::Result<u16> {
+fn query_family_id() -> io::Result<u16> {
     let request = Request::new(CONTROL)
         .header(&[&GET_FAMILY])
         .attribute(FAMILY_NAME, b"ethtool\0");

@@ -85,7 +85,7 @@ pub(crate) fn program_id(
 }
 
 /// Returns the type of the ingress qdisc (`ingress` or `clsact`), if there is one.
-pub(crate) fn qdisc(interface_index: u32) -> io::Result<Option<String>> {
+pub(crate) fn qdisc_kind(interface_index: u32) -> io::Result<Option<String>> {
     let request = Request::new(GET_QDISC)
         .dump()
         .header(&[&[0; TRAFFIC_HEADER]]);
@@ -106,7 +106,7 @@ pub(crate) fn qdisc(interface_index: u32) -> io::Result<Option<String>> {
 pub fn is_in_clsact(interface: &str) -> bool {
     if_nametoindex(interface).is_ok_and(|index| {
         matches!(program_id(index, TcAttachType::Ingress), Ok(Some(_)))
-            && matches!(qdisc(index), Ok(Some(kind)) if kind == "clsact")
+            && matches!(qdisc_kind(index), Ok(Some(kind)) if kind == "clsact")
     })
 }
 

@@ -28,7 +28,7 @@ pub struct LinkWatch {
 
 /// The background task has exited, so there will be no further updates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the task that follows the interfaces has ended")]
+#[error("the task that watches the interfaces has ended")]
 pub struct LinkWatchEnded;
 
 impl LinkWatch {

@@ -42,7 +42,9 @@ impl Tls {
             .take()
             .map(ServerName::try_from)
             .transpose()
-            .map_err(|_| Error::Setting("tls-server-name is no name or address"))?;
+            .map_err(|_| {
+                Error::Setting("tls-server-name is not a valid host name or IP address")
+            })?;
 
         let should_verify = !config.accept_invalid_certs;
         let roots = config.root_cert.take();

@@ -54,7 +54,7 @@ pub(super) async fn run(
         .with_context(|| format!("cannot create the folder {name}"))?;
     ensure!(
         entries.next().is_none(),
-        "the folder {name} is not empty: name another one"
+        "the folder {name} is not empty: choose another one"
     );
 
     let mut report = BundleReport {

@@ -36,20 +36,20 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)
 /// Checks one node. The commands run sequentially because they share the agent pod's memory limit.
 async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
     let mut check = NodeCheck::default();
-    let (doctor, _): (List<Check>, _) = fleet.json(agent, &["doctor"]).await?;
+    let (doctor, _): (List<Check>, _) = fleet.exec_json(agent, &["doctor"]).await?;
     check.add_doctor(&doctor);
     if agent.is_dpu_host {
         return Ok(check);
     }
     // Errors can be ignored, since `doctor` has already reported an unresponsive agent.
-    let status = fleet.json::<Status>(agent, &["status"]).await.ok();
-    match fleet.json::<List<Audit>>(agent, &["audit"]).await {
+    let status = fleet.exec_json::<Status>(agent, &["status"]).await.ok();
+    match fleet.exec_json::<List<Audit>>(agent, &["audit"]).await {
         Ok((audits, _)) => check.add_audit(&audits, status.as_ref().map(|(status, _)| status)),
-        Err(error) => check.error(format!("audit: {error}")),
+        Err(error) => check.add_error(format!("audit: {error}")),
     }
     match dry_run(fleet, agent).await {
         Ok((run, _)) => check.add_dry_run(&run),
-        Err(error) => check.error(format!("dry run: {error}")),
+        Err(error) => check.add_error(format!("dry run: {error}")),
     }
     Ok(check)
 }
@@ -57,7 +57,9 @@ async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
 async fn dry_run(fleet: &Fleet, agent: &Agent) -> Result<(DryRun, u8), Error> {
     let run = async |flag: &str| {
         let arguments = [["agent", flag], STEERING_FLAGS].concat();
-        fleet.long_json(agent, &arguments, MAX_DRY_RUN_MIB).await
+        fleet
+            .exec_json_streaming(agent, &arguments, MAX_DRY_RUN_MIB)
+            .await
     };
     match run("--dry-run=counts").await {
         // Versions up to 0.1.0 don't accept a value for `--dry-run`.

@@ -40,7 +40,8 @@ impl PlainFiles for PathReader<'_> {
         let name = Text::new(path.file_name().unwrap_or_default().to_string_lossy());
         self.progress.set_message(name.to_string());
         let mut content = self.progress.wrap_read(content);
-        self.collector.read(path, &mut content, path == self.root);
+        self.collector
+            .add_file(path, &mut content, path == self.root);
     }
 
     fn failed(&mut self, path: &Path, error: Error) {
@@ -48,7 +49,8 @@ impl PlainFiles for PathReader<'_> {
         let is_under_root =
             |target: PathBuf| self.roots.iter().any(|root| target.starts_with(root));
         if !(matches!(error, Error::Link) && path.canonicalize().is_ok_and(is_under_root)) {
-            self.collector.failed(path, &error, path == self.root);
+            self.collector
+                .record_failure(path, &error, path == self.root);
         }
     }
 }
@@ -59,10 +61,10 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         "a database has no labels: choose nodes with --node"
     );
     let mut found = collect_files(args)?;
-    warn("warning: not searched", &found.unsearched, args);
+    print_skipped_paths("warning: not searched", &found.unsearched, args);
     if found.nodes.is_empty() {
         let (report, _) = FilesReport::new(found);
-        for line in report.without_verdicts(true) {
+        for line in report.other_logs_and_unread_sections(true) {
             eprintln!("{line}");
         }
         let paths = names(args.from.iter().map(|path| path.display()), false);
@@ -132,7 +134,7 @@ fn retain_selected_nodes(found: &mut Found, args: &Args) -> anyhow::Result<()> {
         .filter(|node| !found.nodes.contains_key(node));
     let missing = names(missing, false);
     if !missing.is_empty() {
-        warn("not read", &found.unread, args);
+        print_skipped_paths("not read", &found.unread, args);
         bail!("the files have no readable database of {missing}");
     }
     found.nodes.retain(|node, _| selected_nodes.contains(node));
@@ -158,7 +160,7 @@ fn retain_selected_nodes(found: &mut Found, args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn warn(label: &str, reasons: &BTreeMap<Text, Text>, args: &Args) {
+fn print_skipped_paths(label: &str, reasons: &BTreeMap<Text, Text>, args: &Args) {
     let limit = if matches!(args.output, Some(Format::Wide)) {
         usize::MAX
     } else {

@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
         [] => {}
         _ if matches!(args.command, Command::Check) => return files::run(args),
         [path] => return recorded::run(args, path),
-        _ => bail!("--from takes one path: put the bundles into one folder, and name that folder"),
+        _ => bail!("--from takes one path: put the bundles into one folder, and pass that folder"),
     }
     let selection = &args.selection;
     let format = args.output;
@@ -53,7 +53,7 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
     } = args.command
     {
         selection
-            .check_pause(all_nodes)
+            .validate_pause_scope(all_nodes)
             .map_err(anyhow::Error::msg)?;
     }
 
@@ -103,8 +103,8 @@ async fn incidents(
         arguments.push("--all");
     }
     let query = async |agent: &Agent| {
-        let via_exec = async { Ok(fleet.json(agent, &arguments).await?.0) };
-        port_forward_or_exec(fleet.get(agent, "/incidents"), via_exec).await
+        let via_exec = async { Ok(fleet.exec_json(agent, &arguments).await?.0) };
+        port_forward_or_exec(fleet.http_get(agent, "/incidents"), via_exec).await
     };
     let mut merger = incidents::Merger::new(include_resolved);
     let merge = |agent: &Agent, answer: Incidents| {
@@ -118,7 +118,7 @@ async fn incidents(
 }
 
 async fn doctor(fleet: &Fleet) -> anyhow::Result<(DoctorReport, Coverage)> {
-    let query = async |agent: &Agent| fleet.json(agent, &["doctor"]).await;
+    let query = async |agent: &Agent| fleet.exec_json(agent, &["doctor"]).await;
     let mut report = DoctorReport::default();
     let merge = |agent: &Agent, (checks, _)| {
         report.nodes.insert(agent.node.clone(), checks);
@@ -128,7 +128,7 @@ async fn doctor(fleet: &Fleet) -> anyhow::Result<(DoctorReport, Coverage)> {
 }
 
 async fn audit(fleet: &Fleet, flags: &args::Bridges) -> anyhow::Result<(AuditReport, Coverage)> {
-    let query = async |agent: &Agent| fleet.json(agent, &flags.arguments("audit")).await;
+    let query = async |agent: &Agent| fleet.exec_json(agent, &flags.arguments("audit")).await;
     let mut report = AuditReport::default();
     let merge = |agent: &Agent, (audits, code): (List<Audit>, u8)| {
         fleet.add_caveats(agent, audits.iter().filter_map(caveats::for_audit));
@@ -145,7 +145,11 @@ async fn bindings(
     flags: &args::Bridges,
 ) -> anyhow::Result<(BindingsReport, Coverage)> {
     let arguments = flags.arguments("bindings");
-    let query = async |agent: &Agent| fleet.long_json(agent, &arguments, MAX_BINDINGS_MIB).await;
+    let query = async |agent: &Agent| {
+        fleet
+            .exec_json_streaming(agent, &arguments, MAX_BINDINGS_MIB)
+            .await
+    };
     let mut report = BindingsReport::default();
     let merge = |agent: &Agent, (bridges, code): (List<Bindings>, u8)| {
         report.add(&agent.node, bridges.0, code);
@@ -159,7 +163,7 @@ async fn bindings(
 /// Runs `verb` (`pause` or `resume`) on the selected nodes. DPU hosts are skipped because they
 /// don't steer.
 async fn pause(fleet: &Fleet, verb: &str) -> anyhow::Result<(PauseReport, Coverage)> {
-    let query = async |agent: &Agent| fleet.json(agent, &[verb]).await;
+    let query = async |agent: &Agent| fleet.exec_json(agent, &[verb]).await;
     let mut report = PauseReport::default();
     let merge = |agent: &Agent, (answer, _)| {
         report.nodes.insert(agent.node.clone(), answer);

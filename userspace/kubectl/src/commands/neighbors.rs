@@ -34,13 +34,14 @@ pub(super) async fn run(
         let text = wanted.to_string();
         let via_port_forward = async {
             let route = format!("/neighbors?only={text}");
-            let mut all: Vec<Neighbor> = fleet.get(agent, &route).await?;
+            let mut all: Vec<Neighbor> = fleet.http_get(agent, &route).await?;
             // Older agents ignore the query string, so filter here too.
             all.retain(|entry| wanted.is(entry));
             Ok(all)
         };
         let via_exec = async {
-            let (list, _): (List<Neighbor>, _) = fleet.json(agent, &["neighbors", &text]).await?;
+            let (list, _): (List<Neighbor>, _) =
+                fleet.exec_json(agent, &["neighbors", &text]).await?;
             Ok(list.0)
         };
         port_forward_or_exec(via_port_forward, via_exec).await

@@ -47,7 +47,7 @@ struct BundleSet {
     bundles: BTreeMap<Text, Found>,
     /// Errors for bundles too damaged to identify their node, keyed by path. Empty if the user
     /// selected specific nodes.
-    lost: BTreeMap<Text, Text>,
+    unidentified_bundles: BTreeMap<Text, Text>,
 }
 
 pub(super) fn run(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
@@ -96,24 +96,24 @@ impl BundleSet {
         let missing = names(missing.filter(|node| !bundles.contains_key(node)), false);
         ensure!(missing.is_empty(), "it has no bundle of {missing}");
 
-        let mut lost = BTreeMap::new();
+        let mut unidentified_bundles = BTreeMap::new();
         if nodes.is_empty() {
             for (path, reason) in search.lost {
-                lost.insert(Text::new(path.to_string_lossy()), Text::new(reason));
+                unidentified_bundles.insert(Text::new(path.to_string_lossy()), Text::new(reason));
             }
         }
         Ok(Self {
             input,
             bundles,
-            lost,
+            unidentified_bundles,
         })
     }
 
     /// Returns the initial coverage, in which each unidentifiable bundle is treated as an
     /// unresponsive node.
-    fn coverage(&self) -> Coverage {
+    fn initial_coverage(&self) -> Coverage {
         Coverage {
-            unanswered: self.lost.clone(),
+            unanswered: self.unidentified_bundles.clone(),
             ..Coverage::default()
         }
     }
@@ -135,7 +135,7 @@ impl BundleSet {
         part: &str,
         mut merge: impl FnMut(&Text, T) -> Vec<Text>,
     ) -> Coverage {
-        let mut coverage = self.coverage();
+        let mut coverage = self.initial_coverage();
         let is_readable = |found: &&Found| found.format <= FORMAT && !found.is_damaged;
         for (node, found) in &self.bundles {
             let reason = if is_readable(&found) {
@@ -241,7 +241,7 @@ impl BundleSet {
         arguments: &[&str],
         mut merge: impl FnMut(&Text, T, u8, &mut Coverage),
     ) -> anyhow::Result<Coverage> {
-        let mut coverage = self.coverage();
+        let mut coverage = self.initial_coverage();
         for (node, found) in &self.bundles {
             let (stdout, exit) = run_neighsteer(arguments, &self.input, found)?;
             coverage.add_caveats(node, exit.caveats());

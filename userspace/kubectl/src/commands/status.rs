@@ -36,7 +36,7 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage
 }
 
 async fn fetch_via_port_forward(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
-    let status: Status = fleet.get(agent, "/status").await?;
+    let status: Status = fleet.http_get(agent, "/status").await?;
     if status.problems.is_some() {
         return Ok(status);
     }
@@ -48,12 +48,12 @@ async fn fetch_via_port_forward(fleet: &Fleet, agent: &Agent) -> Result<Status, 
 /// Versions up to 0.1.0 don't include problems in their JSON. If such an agent exits with a
 /// non-zero code, this reruns `status` and parses the problems from the text output.
 async fn fetch_via_exec(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
-    let (mut status, code): (Status, _) = fleet.json(agent, &["status"]).await?;
+    let (mut status, code): (Status, _) = fleet.exec_json(agent, &["status"]).await?;
     if status.problems.is_none() {
         let mut text = Vec::new();
         let mut code = code;
         if code != 0 {
-            let (stdout, exit) = fleet.output(agent, &["status"]).await?;
+            let (stdout, exit) = fleet.exec(agent, &["status"]).await?;
             text = stdout;
             code = exit.code;
         }

@@ -148,12 +148,12 @@ async fn query_path(fleet: &Fleet, agent: &Agent, from: &str, args: &Why) -> Res
     if args.passive {
         arguments.push("--passive");
     }
-    let via_exec = async { Ok(fleet.json::<contract::Why>(agent, &arguments).await?.0) };
+    let via_exec = async { Ok(fleet.exec_json::<contract::Why>(agent, &arguments).await?.0) };
     let why = if args.passive {
         let query = form_urlencoded::Serializer::new(String::new())
             .extend_pairs([("from", from), ("address", &address)])
             .finish();
-        port_forward_or_exec(fleet.get(agent, &format!("/why?{query}")), via_exec).await?
+        port_forward_or_exec(fleet.http_get(agent, &format!("/why?{query}")), via_exec).await?
     } else {
         via_exec.await?
     };

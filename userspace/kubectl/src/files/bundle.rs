@@ -41,7 +41,7 @@ pub(super) struct Parts {
     meters: Meters,
     status: Status,
     /// Whether each bridge is steered.
-    steered: BTreeMap<String, bool>,
+    steered_by_bridge: BTreeMap<String, bool>,
     is_damaged: bool,
 }
 
@@ -93,7 +93,7 @@ impl Parts {
         }
         if let Some(bridge) = dumped_bridge(&part) {
             if let Ok(Some(is_steered)) = text::is_steered(content) {
-                self.steered.insert(bridge.to_owned(), is_steered);
+                self.steered_by_bridge.insert(bridge.to_owned(), is_steered);
             }
         } else if part == STATUS {
             self.status = serde_json::from_reader(content).unwrap_or_default();
@@ -163,7 +163,7 @@ impl Parts {
             .unwrap_or_default();
         let chassis = ids.remove(SYSTEM_ID_KEY);
         self.meters.are_assumed = !self.part_names.contains(METERS);
-        let (name, routers) = northbound::by_node(&self.rows, &self.meters, names)
+        let (name, routers) = northbound::routers_by_node(&self.rows, &self.meters, names)
             .into_iter()
             .find(|(_, routers)| {
                 chassis
@@ -171,7 +171,7 @@ impl Parts {
                     .is_none_or(|local| *local == routers.chassis)
             })
             .context("this bundle has no gateway router")?;
-        let mut bindings = southbound::by_node(&self.rows, names)
+        let mut bindings = southbound::bindings_by_node(&self.rows, names)
             .remove(&name)
             .unwrap_or_default();
         // A bundle only includes some datapaths, so it can't be used to detect a mismatch between
@@ -189,7 +189,7 @@ impl Parts {
         let mut node = Node {
             routers: Some((source.clone(), routers)),
             bindings: Some((source, bindings)),
-            steered: self.steered,
+            steered_by_bridge: self.steered_by_bridge,
             observed: self
                 .status
                 .need

@@ -80,13 +80,13 @@ pub(crate) struct Collector {
     /// The most recent obfuscated database. Obfuscation also corrupts any archives that contain it.
     last_obfuscated: PathBuf,
     /// Unreadable archives, excluding any passed directly on the command line.
-    archives: BTreeSet<Text>,
+    unread_archives: BTreeSet<Text>,
 }
 
 impl Collector {
     /// Reads a non-archive file. `is_explicit` is set if the file was passed directly on the
     /// command line.
-    pub(crate) fn read(&mut self, path: &Path, content: &mut dyn Read, is_explicit: bool) {
+    pub(crate) fn add_file(&mut self, path: &Path, content: &mut dyn Read, is_explicit: bool) {
         // PowerShell's `>` writes UTF-16.
         let mut content = DecodeReaderBytesBuilder::new()
             .utf8_passthru(true)
@@ -94,7 +94,7 @@ impl Collector {
             .build(content);
         let mut head = Vec::new();
         if let Err(error) = content.by_ref().take(HEAD_BYTES).read_to_end(&mut head) {
-            return self.failed(path, &error.into(), is_explicit);
+            return self.record_failure(path, &error.into(), is_explicit);
         }
 
         let mut content = head.as_slice().chain(content);
@@ -126,14 +126,14 @@ impl Collector {
             let reason = if head.is_empty() {
                 "it is empty; copy it again"
             } else {
-                "it is no archive: a download has failed, or a shell's `>` has changed it; copy \
+                "it is not an archive: a download has failed, or a shell's `>` has changed it; copy \
                  it with `kubectl cp` or scp"
             };
             self.add_unread_archive(path, reason, is_explicit);
         } else {
             let mut hosts = BTreeMap::new();
-            if let Err(error) = text::read_log(content, &mut hosts) {
-                self.failed(path, &error.into(), is_explicit);
+            if let Err(error) = text::tally_log_messages(content, &mut hosts) {
+                self.record_failure(path, &error.into(), is_explicit);
             }
             let logs = hosts.into_iter().map(|(host, summary)| HostLog {
                 host,
@@ -147,7 +147,7 @@ impl Collector {
     }
 
     /// Records a file, directory or archive that could not be read completely.
-    pub(crate) fn failed(&mut self, path: &Path, error: &Error, is_explicit: bool) {
+    pub(crate) fn record_failure(&mut self, path: &Path, error: &Error, is_explicit: bool) {
         // Sosreports contain many symlinks that point into whichever machine they are extracted on.
         let is_sosreport = |dir: &Path| dir.join(SOS_COMMANDS).is_dir();
         if matches!(error, Error::Link) && path.ancestors().skip(1).any(is_sosreport) {
@@ -178,8 +178,9 @@ impl Collector {
 
     fn add_unread_archive(&mut self, path: &Path, reason: impl Display, is_explicit: bool) {
         add_reason(&mut self.found.unread, path, reason);
-        if !is_explicit && self.archives.len() < MAX_ITEMS {
-            self.archives.insert(Text::new(path.to_string_lossy()));
+        if !is_explicit && self.unread_archives.len() < MAX_ITEMS {
+            self.unread_archives
+                .insert(Text::new(path.to_string_lossy()));
         }
     }
 
@@ -194,7 +195,7 @@ impl Collector {
             || !(paths::is_named_like_leftover(path) || paths::is_named_like_other_database(path));
         let start = match obfuscation::read_start(content) {
             Ok(start) => start,
-            Err(error) => return self.failed(path, &error.into(), is_needed),
+            Err(error) => return self.record_failure(path, &error.into(), is_needed),
         };
         let file = DatabaseFile::open(start.as_slice().chain(content));
         let Err(error) = file
@@ -222,7 +223,7 @@ impl Collector {
         let mut nodes = BTreeMap::<String, Node>::new();
         let is_cut_off = if file.name() == Database::Northbound.name() {
             let contents = file.read(&northbound::request())?;
-            for (node, routers) in northbound::by_node(
+            for (node, routers) in northbound::routers_by_node(
                 &contents.snapshot,
                 &Meters::read(&contents.snapshot),
                 &mut self.names,
@@ -232,7 +233,9 @@ impl Collector {
             contents.is_cut_off
         } else if file.name() == Database::Southbound.name() {
             let contents = file.read(&southbound::request())?;
-            for (node, bindings) in southbound::by_node(&contents.snapshot, &mut self.names) {
+            for (node, bindings) in
+                southbound::bindings_by_node(&contents.snapshot, &mut self.names)
+            {
                 nodes.entry(node).or_default().bindings = Some((source(&contents), bindings));
             }
             contents.is_cut_off
@@ -276,7 +279,7 @@ impl Collector {
                 self.finish_bundle(&dir, parts);
             }
         }
-        self.found.ignore_unrelated(&self.archives);
+        self.found.ignore_unrelated(&self.unread_archives);
         if !self.found.nodes.is_empty() {
             for node in self.listed_nodes {
                 self.found.nodes.entry(node).or_default();
@@ -290,8 +293,8 @@ impl Collector {
             is_steered,
         } in self.dumps
         {
-            if let Some(node) = owner(nodes, &path).and_then(|name| nodes.get_mut(&name)) {
-                *node.steered.entry(bridge).or_default() |= is_steered;
+            if let Some(node) = colocated_node(nodes, &path).and_then(|name| nodes.get_mut(&name)) {
+                *node.steered_by_bridge.entry(bridge).or_default() |= is_steered;
             }
         }
 
@@ -306,11 +309,11 @@ impl Collector {
                 .clone()
                 .filter(|host| nodes.contains_key(host))
                 .or_else(|| exactly_one(nodes.keys().filter(is_host)).cloned());
-            let in_sosreport = || sosreport_root(path).and_then(|_| owner(nodes, path));
+            let in_sosreport = || sosreport_root(path).and_then(|_| colocated_node(nodes, path));
             *host = node
                 .or_else(in_sosreport)
                 .or(host.take())
-                .or_else(|| owner(nodes, path))
+                .or_else(|| colocated_node(nodes, path))
                 .or_else(|| nearest_node(nodes, path));
         }
         logs.sort_by(|one, other| one.path.cmp(&other.path));
@@ -363,7 +366,7 @@ fn sosreport_root(path: &Path) -> Option<&Path> {
 
 /// Returns the node whose databases are in the same sosreport as `path` (or, outside a sosreport,
 /// the same directory), provided there is exactly one.
-fn owner(nodes: &BTreeMap<Text, Node>, path: &Path) -> Option<Text> {
+fn colocated_node(nodes: &BTreeMap<Text, Node>, path: &Path) -> Option<Text> {
     let root = sosreport_root(path);
     let is_in_same_place = |source: &Source| match root {
         Some(root) => source.path.starts_with(root),

@@ -34,7 +34,7 @@ pub(crate) struct Node {
     pub(crate) routers: Option<(Source, Routers)>,
     pub(crate) bindings: Option<(Source, Bindings)>,
     /// Whether each bridge is steered. Only covers bridges with a flow dump.
-    pub(crate) steered: BTreeMap<String, bool>,
+    pub(crate) steered_by_bridge: BTreeMap<String, bool>,
     pub(crate) notes: BTreeMap<Text, NoteKind>,
     /// Failures the agent recorded in a bundle, keyed by bridge.
     pub(crate) observed: BTreeMap<String, Observed>,
@@ -79,7 +79,7 @@ impl Node {
                 (_, Some(_)) => {
                     "the meter and the gateway mode are not known: no northbound database was read"
                 }
-                _ => "the must-gather lists this node, but no database of it was read",
+                _ => "the must-gather lists this node, but none of its databases was read",
             };
             return Some(missing.to_owned());
         };
@@ -143,7 +143,7 @@ impl Node {
 
         let newest = |node: &Self| node.sources().map(|source| source.at_ms).max();
         if newest(&other) >= newest(self) {
-            self.steered.extend(other.steered);
+            self.steered_by_bridge.extend(other.steered_by_bridge);
             self.observed.extend(other.observed);
         }
         for (note, kind) in other.notes {

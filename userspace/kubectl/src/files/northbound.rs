@@ -79,7 +79,7 @@ pub(super) fn request() -> MonitorRequest {
 }
 
 /// Groups the gateway routers in `snapshot` by node.
-pub(super) fn by_node(
+pub(super) fn routers_by_node(
     snapshot: &Snapshot,
     meters: &Meters,
     names: &mut Names,

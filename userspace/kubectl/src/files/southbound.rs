@@ -31,9 +31,9 @@ pub(crate) struct Bindings {
     /// first.
     pub(crate) disputes: Vec<(IpAddr, Vec<Binding>)>,
     /// Number of addresses omitted from `disputes`.
-    pub(crate) left_out: usize,
+    pub(crate) omitted_disputes: usize,
     /// Addresses bound to a single MAC, sorted the same way.
-    pub(crate) agreed: Vec<(IpAddr, Mac)>,
+    pub(crate) undisputed_macs: Vec<(IpAddr, Mac)>,
     /// `ovn-bridge-mappings`, by chassis.
     pub(crate) mappings: Arc<BTreeMap<Arc<str>, Arc<str>>>,
     /// Partial router information from this database, used if the northbound database is missing.
@@ -60,7 +60,10 @@ pub(super) fn request() -> MonitorRequest {
 }
 
 /// Groups the MAC bindings in `snapshot` by node.
-pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String, Bindings> {
+pub(super) fn bindings_by_node(
+    snapshot: &Snapshot,
+    names: &mut Names,
+) -> BTreeMap<String, Bindings> {
     let rows = |table| snapshot.rows(table).map(|(_, row)| row);
     let map_value = |row: &Row, column, key| row.string_map(column).ok()?.remove(key);
     let mut nodes = BTreeMap::<String, Bindings>::new();
@@ -112,8 +115,8 @@ pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String
         let agreed = agreed
             .iter()
             .filter_map(|(address, rows)| Some((*address, rows.first()?.mac)));
-        bindings.agreed = agreed.take(MAX_AGREED).collect();
-        bindings.left_out = disputes.len().saturating_sub(MAX_DISPUTES);
+        bindings.undisputed_macs = agreed.take(MAX_AGREED).collect();
+        bindings.omitted_disputes = disputes.len().saturating_sub(MAX_DISPUTES);
         bindings.disputes = disputes.drain(..).take(MAX_DISPUTES).collect();
         bindings.mappings = Arc::clone(&mappings);
     }

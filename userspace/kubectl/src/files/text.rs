@@ -22,9 +22,9 @@ const RESUBMIT_LIMIT_MESSAGE: &str = "over 4096 resubmit actions on bridge";
 #[derive(Default)]
 pub(crate) struct LogSummary {
     /// Number of messages about ARP or NDP frames.
-    pub(crate) neighbour: usize,
+    pub(crate) neighbour_lines: usize,
     /// Number of messages about other frames.
-    pub(crate) other: usize,
+    pub(crate) other_lines: usize,
     /// Timestamp of the last message, exactly as it appears in the log.
     pub(crate) last_timestamp: Text,
 }
@@ -53,7 +53,7 @@ fn each_line_with(file: impl Read, text: &str, mut on_line: impl FnMut(&str)) ->
 }
 
 /// Tallies resubmit limit messages in `hosts`. Only journal lines include a hostname.
-pub(super) fn read_log(
+pub(super) fn tally_log_messages(
     file: impl Read,
     hosts: &mut BTreeMap<Option<Text>, LogSummary>,
 ) -> io::Result<()> {
@@ -75,9 +75,9 @@ pub(super) fn read_log(
             )
         };
         if frame.trim_end().split(',').any(is_neighbour) {
-            summary.neighbour += 1;
+            summary.neighbour_lines += 1;
         } else {
-            summary.other += 1;
+            summary.other_lines += 1;
         }
         summary.last_timestamp = Text::new(time.trim());
     })

@@ -184,7 +184,10 @@ pub(crate) async fn find(
 }
 
 /// Lists the names of nodes matching `selector`.
-pub(super) async fn nodes(api: &Api, selector: Option<&str>) -> Result<BTreeSet<Text>, Error> {
+pub(super) async fn list_node_names(
+    api: &Api,
+    selector: Option<&str>,
+) -> Result<BTreeSet<Text>, Error> {
     let query = Query {
         path: NODES,
         selector,
@@ -202,7 +205,7 @@ pub(super) async fn nodes(api: &Api, selector: Option<&str>) -> Result<BTreeSet<
 /// neither flag is set.
 ///
 /// Fails if any `--node` is missing an agent, or if none of the selected nodes has one.
-pub(super) async fn selected(
+pub(super) async fn select_nodes(
     api: &Api,
     selection: &Selection,
     agents: &[Agent],
@@ -222,7 +225,7 @@ pub(super) async fn selected(
             Some(explicit_nodes)
         });
     };
-    let mut nodes = nodes(api, Some(selector))
+    let mut nodes = list_node_names(api, Some(selector))
         .await
         .context("cannot apply --node-selector")?;
     nodes.retain(|node| explicit_nodes.is_empty() || explicit_nodes.contains(node));

@@ -16,7 +16,7 @@ const JSON_FLAGS: [&str; 2] = ["--output", "json"];
 impl Fleet {
     /// Runs `neighsteer` in the agent's pod and returns stdout regardless of the exit code. Notes
     /// and warnings from stderr are recorded as caveats.
-    pub(crate) async fn output(
+    pub(crate) async fn exec(
         &self,
         agent: &Agent,
         arguments: &[&str],
@@ -32,20 +32,18 @@ impl Fleet {
 
     /// Runs a command with `--output json` in the agent's pod, and returns the parsed JSON and the
     /// exit code.
-    pub(crate) async fn json<T: DeserializeOwned>(
+    pub(crate) async fn exec_json<T: DeserializeOwned>(
         &self,
         agent: &Agent,
         arguments: &[&str],
     ) -> Result<(T, u8), Error> {
-        let (stdout, exit) = self
-            .output(agent, &[arguments, &JSON_FLAGS].concat())
-            .await?;
+        let (stdout, exit) = self.exec(agent, &[arguments, &JSON_FLAGS].concat()).await?;
         exit.answer(serde_json::from_slice(&stdout))
     }
 
-    /// Like [`Fleet::json`], but parses up to `max_mib` MiB as a stream. Intended for large
+    /// Like [`Fleet::exec_json`], but parses up to `max_mib` MiB as a stream. Intended for large
     /// responses that `T` mostly discards.
-    pub(crate) async fn long_json<T: DeserializeOwned + Send + 'static>(
+    pub(crate) async fn exec_json_streaming<T: DeserializeOwned + Send + 'static>(
         &self,
         agent: &Agent,
         arguments: &[&str],
@@ -73,7 +71,7 @@ impl Fleet {
     }
 
     /// Fetches JSON from `route` on the agent's HTTP port using port-forward.
-    pub(crate) async fn get<T: DeserializeOwned>(
+    pub(crate) async fn http_get<T: DeserializeOwned>(
         &self,
         agent: &Agent,
         route: &str,

@@ -28,8 +28,8 @@ pub(crate) struct Fleet {
     /// All agents, sorted by node.
     agents: Vec<Agent>,
     /// The nodes that the user has selected; `None` means all nodes.
-    selected: Option<BTreeSet<Text>>,
-    parallel: usize,
+    selected_nodes: Option<BTreeSet<Text>>,
+    max_concurrency: usize,
     node_timeout: Duration,
     deadline: Instant,
     /// The first port-forward permission error. It would apply to every node, so no further
@@ -47,15 +47,15 @@ impl Fleet {
         selection: &Selection,
         node_timeout: Duration,
     ) -> anyhow::Result<Self> {
-        let selected = agents::selected(&api, selection, &agents).await?;
-        let nodes = selected.as_ref().map_or(agents.len(), BTreeSet::len);
+        let selected_nodes = agents::select_nodes(&api, selection, &agents).await?;
+        let nodes = selected_nodes.as_ref().map_or(agents.len(), BTreeSet::len);
         let rounds = u32::try_from(nodes.div_ceil(selection.parallel.into())).unwrap_or(1);
         let timeout = selection.timeout.unwrap_or(node_timeout * rounds.max(4));
         Ok(Self {
-            selected,
+            selected_nodes,
             api,
             agents,
-            parallel: selection.parallel.into(),
+            max_concurrency: selection.parallel.into(),
             node_timeout,
             deadline: Instant::now() + timeout,
             forward_refusal: OnceCell::new(),
@@ -63,8 +63,8 @@ impl Fleet {
         })
     }
 
-    /// Records caveats for a node. They are returned in the coverage of the next [`Fleet::query_each`]
-    /// call to complete.
+    /// Records caveats for a node. They are returned in the coverage of the next
+    /// [`Fleet::query_each`] call to complete.
     pub(crate) fn add_caveats(&self, agent: &Agent, caveats: impl IntoIterator<Item = Text>) {
         self.pending_caveats
             .borrow_mut()
@@ -74,7 +74,7 @@ impl Fleet {
     /// Returns the agents on the selected nodes.
     pub(crate) fn agents(&self) -> impl Iterator<Item = &Agent> {
         let is_selected = |node| {
-            self.selected
+            self.selected_nodes
                 .as_ref()
                 .is_none_or(|nodes| nodes.contains(node))
         };
@@ -97,9 +97,9 @@ impl Fleet {
     /// Returns the selected nodes that have no agent, or `None` if listing nodes fails (it requires
     /// a separate permission).
     pub(crate) async fn nodes_without_agent(&self) -> Option<Vec<Text>> {
-        let nodes = match &self.selected {
+        let nodes = match &self.selected_nodes {
             Some(nodes) => nodes.clone(),
-            None => agents::nodes(&self.api, None).await.ok()?,
+            None => agents::list_node_names(&self.api, None).await.ok()?,
         };
         Some(
             nodes
@@ -157,7 +157,7 @@ impl Fleet {
         let query = &query;
         let mut responses = stream::iter(agents)
             .map(|agent| async move { (agent, self.query_one(agent, query(agent)).await) })
-            .buffer_unordered(self.parallel);
+            .buffer_unordered(self.max_concurrency);
         let mut coverage = Coverage::default();
         while let Some((agent, response)) = responses.next().await {
             bar.inc(1);

@@ -8,7 +8,7 @@ use neighsteer_contract::{
 };
 use serde::Serialize;
 
-use super::{Coverage, Report, cell, grouped, section, table};
+use super::{Coverage, Report, cell, group_by_message, section, table};
 use crate::text::Text;
 
 #[derive(Debug, Default, Serialize)]
@@ -94,7 +94,7 @@ impl Report for AuditReport {
             }
         }
         let verdicts = verdicts.iter().map(|(node, text)| (*node, text));
-        lines.extend(section("verdicts:", grouped(verdicts, is_wide)));
+        lines.extend(section("verdicts:", group_by_message(verdicts, is_wide)));
 
         for (heading, has_fault, is_steered) in [
             ("findings:", true, None),
@@ -123,7 +123,7 @@ impl Report for AuditReport {
             messages.sort();
             messages.dedup();
             let messages = messages.iter().map(|(node, text)| (*node, text));
-            lines.extend(section(heading, grouped(messages, is_wide)));
+            lines.extend(section(heading, group_by_message(messages, is_wide)));
         }
         lines
     }

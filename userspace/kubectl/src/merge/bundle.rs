@@ -9,7 +9,7 @@ use flate2::read::MultiGzDecoder;
 use neighsteer_bundles::{MAX_ENTRIES, MAX_UNPACKED_BYTES};
 use serde::Serialize;
 
-use super::{Coverage, Report, grouped, section};
+use super::{Coverage, Report, group_by_message, section};
 use crate::text::{Text, count};
 
 /// Maximum size of a GNU long-name entry in bytes, since it is read entirely into memory.
@@ -41,7 +41,7 @@ impl Report for BundleReport {
             .nodes
             .iter()
             .flat_map(|(node, saved)| saved.notes.iter().map(move |note| (node, note)));
-        lines.extend(section("notes:", grouped(notes, is_wide)));
+        lines.extend(section("notes:", group_by_message(notes, is_wide)));
         lines
     }
 

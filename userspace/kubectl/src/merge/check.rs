@@ -13,7 +13,7 @@ use neighsteer_contract::{
 use serde::Serialize;
 
 use super::{
-    Coverage, Report, cell, grouped, short_section, table,
+    Coverage, Report, cell, group_by_message, short_section, table,
     verdicts::{self, COLUMNS},
     without_agent,
 };
@@ -124,13 +124,13 @@ impl Bridge {
 }
 
 impl NodeCheck {
-    pub(crate) fn error(&mut self, text: impl AsRef<str>) {
+    pub(crate) fn add_error(&mut self, text: impl AsRef<str>) {
         if self.errors.len() < MAX_FINDINGS {
             self.errors.push(Text::new(text));
         }
     }
 
-    fn warn(&mut self, text: impl AsRef<str>) {
+    fn add_warning(&mut self, text: impl AsRef<str>) {
         if self.warnings.len() < MAX_FINDINGS {
             self.warnings.push(Text::new(text));
         }
@@ -139,7 +139,7 @@ impl NodeCheck {
     pub(crate) fn add_doctor(&mut self, checks: &[Check]) {
         for check in checks {
             match check.verdict {
-                Verdict::Error => self.error(format!("doctor: {check}")),
+                Verdict::Error => self.add_error(format!("doctor: {check}")),
                 Verdict::Warning => {
                     let text = format!("doctor: {check}");
                     if ["verdict on ", "resubmits on "]
@@ -148,7 +148,7 @@ impl NodeCheck {
                     {
                         self.verdict_warnings.push(Text::new(&text));
                     }
-                    self.warn(text);
+                    self.add_warning(text);
                 }
                 Verdict::Ok => {}
             }
@@ -175,7 +175,7 @@ impl NodeCheck {
             flows: flows.fold(0, usize::saturating_add),
             rows: run.bindings.0.saturating_add(static_rows),
         });
-        let mut warn = |text: &str| self.warn(format!("dry run: {text}"));
+        let mut warn = |text: &str| self.add_warning(format!("dry run: {text}"));
         if run.paused {
             warn("the agent is paused, and steers only after `neighsteer resume`");
         }
@@ -243,9 +243,9 @@ impl NodeCheck {
             node.to_string(),
             cell(bridge.map(|bridge| &bridge.bridge)),
             cell(bridge.and_then(|bridge| bridge.networks)),
-            cell(need.map(verdicts::step).or(fallback_step)),
+            cell(need.map(verdicts::step_cell).or(fallback_step)),
             cell(need.and_then(|need| need.addresses_at_once)),
-            verdicts::resubmits(resubmits, false),
+            verdicts::resubmits_cell(resubmits, false),
             cell(bridge.and_then(Bridge::room)),
             self.errors.len().to_string(),
             self.other_warnings().count().to_string(),
@@ -312,14 +312,18 @@ impl Report for CheckReport {
             .nodes
             .iter()
             .flat_map(|(node, check)| check.errors.iter().map(move |error| (node, error)));
-        lines.extend(short_section("errors:", grouped(errors, is_wide), is_wide));
+        lines.extend(short_section(
+            "errors:",
+            group_by_message(errors, is_wide),
+            is_wide,
+        ));
         let warnings = self
             .nodes
             .iter()
             .flat_map(|(node, check)| check.other_warnings().map(move |warning| (node, warning)));
         lines.extend(short_section(
             "warnings:",
-            grouped(warnings, is_wide),
+            group_by_message(warnings, is_wide),
             is_wide,
         ));
         lines.extend(without_agent(self.without_agent.as_deref(), is_wide));

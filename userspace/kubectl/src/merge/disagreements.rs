@@ -107,13 +107,13 @@ const fn address_role(is_next_hop: bool) -> &'static str {
 
 /// Returns a warning for every address that a node resolves differently from other nodes in its
 /// subnet.
-pub(super) fn between_nodes(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, Text)> {
+pub(super) fn cross_node_warnings(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, Text)> {
     let mut addresses = BTreeMap::<_, BTreeMap<Mac, Vec<&Text>>>::new();
     for (name, node) in nodes {
         let (Some((_, routers)), Some((_, bindings))) = (&node.routers, &node.bindings) else {
             continue;
         };
-        for &(address, mac) in &bindings.agreed {
+        for &(address, mac) in &bindings.undisputed_macs {
             let is_next_hop = routers.next_hops.contains(&address);
             let containing_subnet = routers
                 .subnets

@@ -9,7 +9,7 @@ use neighsteer_contract::{
 };
 use serde::Serialize;
 
-use super::{Coverage, Report, grouped, section, table};
+use super::{Coverage, Report, group_by_message, section, table};
 use crate::text::Text;
 
 #[derive(Debug, Default, Serialize)]
@@ -29,7 +29,7 @@ impl DoctorReport {
                     .map(move |check| (node, Text::new(check.to_string())))
             })
             .collect();
-        grouped(messages.iter().map(|(node, text)| (*node, text)), is_wide).collect()
+        group_by_message(messages.iter().map(|(node, text)| (*node, text)), is_wide).collect()
     }
 }
 

@@ -11,8 +11,8 @@ use serde::Serialize;
 
 use super::{
     Coverage, Report, cell,
-    disagreements::{Disagreement, between_nodes},
-    grouped, short_section, table,
+    disagreements::{Disagreement, cross_node_warnings},
+    group_by_message, short_section, table,
     verdicts::{self, COLUMNS},
 };
 use crate::{
@@ -134,7 +134,7 @@ impl NodeReport {
         // Find each bridge's MAC conflicts and estimate its load.
         for (name, ports) in bridges {
             let bridge = Text::new(name);
-            let is_steered = node.steered.get(name).copied();
+            let is_steered = node.steered_by_bridge.get(name).copied();
             if is_steered.is_none() {
                 report.add_limitation(format!(
                     "whether {bridge} is steered already: there is no dump of its flows"
@@ -181,7 +181,8 @@ impl NodeReport {
                 .disagreements
                 .iter()
                 .any(|found| found.bridge == bridge);
-            load.observed.resubmit_limit |= logs.iter().any(|(_, summary)| summary.neighbour > 0);
+            load.observed.resubmit_limit |=
+                logs.iter().any(|(_, summary)| summary.neighbour_lines > 0);
             report.bridges.push(Bridge::new(bridge, &load));
         }
 
@@ -206,11 +207,11 @@ impl NodeReport {
 
     fn add_caveats_for_missing_data(&mut self, node: &Node) {
         if let Some((_, bindings)) = &node.bindings
-            && bindings.left_out > 0
+            && bindings.omitted_disputes > 0
         {
             self.warnings.push(Text::new(format!(
                 "further addresses with several MACs are not listed: {}",
-                bindings.left_out
+                bindings.omitted_disputes
             )));
         }
         if let Some((_, routers)) = &node.routers
@@ -226,14 +227,14 @@ impl NodeReport {
         }
         if !self.disagreements.is_empty() {
             self.add_limitation(
-                "which MAC is right, because OVN renews wrong rows too: ask the neighbour with \
+                "which MAC is right, because OVN renews wrong rows too: probe the neighbour with \
                  arping or ndisc6",
             );
         }
         if node.routers.is_none() {
             self.add_limitation(
                 "next hops, networks' names and further bridges: no northbound database was \
-                 read, so all routers count for one bridge",
+                 read, so all routers are assumed to share one bridge",
             );
         }
         if self.bridges.iter().any(|bridge| bridge.resubmits.is_some()) {
@@ -297,8 +298,8 @@ fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
         )))
     };
     [
-        sentence(summary.neighbour, "ARP or NDP"),
-        sentence(summary.other, "other frames"),
+        sentence(summary.neighbour_lines, "ARP or NDP"),
+        sentence(summary.other_lines, "other frames"),
     ]
 }
 
@@ -319,7 +320,7 @@ impl FilesReport {
             summary,
         } in &found.logs
         {
-            report.has_logged_loss |= summary.neighbour > 0;
+            report.has_logged_loss |= summary.neighbour_lines > 0;
             if let Some(node) = host.as_ref().filter(|host| found.nodes.contains_key(host)) {
                 logs.entry(node).or_default().push((&**path, summary));
                 continue;
@@ -347,7 +348,7 @@ impl FilesReport {
                 .nodes
                 .insert(name.clone(), NodeReport::new(node, &logs));
         }
-        for (name, warning) in between_nodes(&found.nodes) {
+        for (name, warning) in cross_node_warnings(&found.nodes) {
             if let Some(node) = report.nodes.get_mut(name) {
                 node.warnings.push(warning);
             }
@@ -356,7 +357,7 @@ impl FilesReport {
     }
 
     /// Renders the sections that don't depend on a node's verdict.
-    pub(crate) fn without_verdicts(&self, is_wide: bool) -> Vec<String> {
+    pub(crate) fn other_logs_and_unread_sections(&self, is_wide: bool) -> Vec<String> {
         let unread = self
             .unread
             .iter()
@@ -396,9 +397,9 @@ impl FilesReport {
                     name.to_string(),
                     bridge.bridge.to_string(),
                     bridge.networks.to_string(),
-                    verdicts::step(&bridge.need).to_owned(),
+                    verdicts::step_cell(&bridge.need).to_owned(),
                     cell(bridge.need.addresses_at_once),
-                    verdicts::resubmits(bridge.resubmits, true),
+                    verdicts::resubmits_cell(bridge.resubmits, true),
                     cell(bridge.need.room),
                     node.errors.len().to_string(),
                     node.warnings.len().to_string(),
@@ -426,7 +427,7 @@ impl FilesReport {
         let messages = nodes
             .iter()
             .flat_map(|(name, messages)| messages.iter().map(|text| (*name, text)));
-        short_section(heading, grouped(messages, is_wide), is_wide)
+        short_section(heading, group_by_message(messages, is_wide), is_wide)
     }
 }
 
@@ -479,7 +480,7 @@ impl Report for FilesReport {
             sentences.chain(others).collect()
         }));
         lines.extend(self.section("warnings:", is_wide, |node| node.warnings.clone()));
-        lines.extend(self.without_verdicts(is_wide));
+        lines.extend(self.other_logs_and_unread_sections(is_wide));
         if is_wide {
             lines.extend(self.section("these files cannot show:", is_wide, |node| {
                 node.cannot_show.clone()

@@ -107,7 +107,7 @@ impl MergedIncident {
 }
 
 /// Returns a key that is the same on every node reporting this fault.
-fn key(incident: &Incident) -> Key {
+fn merge_key(incident: &Incident) -> Key {
     let network = incident
         .figures
         .as_ref()
@@ -156,7 +156,7 @@ impl Merger {
 impl Incidents {
     fn add(&mut self, node: &Text, incidents: Vec<Incident>, is_resolved: bool) {
         for incident in incidents {
-            let key = key(&incident);
+            let key = merge_key(&incident);
             let merged = MergedIncident {
                 cause: incident.cause,
                 bridge: incident.bridge,

@@ -78,10 +78,13 @@ impl Coverage {
             .caveats
             .iter()
             .flat_map(|(node, messages)| messages.iter().map(move |text| (node, text)));
-        let mut lines = short_section("caveats:", grouped(caveats, is_wide), is_wide);
+        let mut lines = short_section("caveats:", group_by_message(caveats, is_wide), is_wide);
         let all = count(self.answered + self.unanswered.len(), "node");
         let heading = format!("{} of {all} did not answer:", self.unanswered.len());
-        lines.extend(section(&heading, grouped(self.unanswered.iter(), true)));
+        lines.extend(section(
+            &heading,
+            group_by_message(self.unanswered.iter(), true),
+        ));
         lines
     }
 
@@ -90,7 +93,7 @@ impl Coverage {
         if self.answered > 0 {
             return None;
         }
-        match grouped(self.unanswered.iter(), false).next() {
+        match group_by_message(self.unanswered.iter(), false).next() {
             Some(reason) => Some(format!("no node answered; {reason}")),
             None => Some("the selected nodes are hosts of DPUs: select their DPUs".to_owned()),
         }
@@ -98,7 +101,7 @@ impl Coverage {
 }
 
 /// Groups `(node, message)` pairs into one line per distinct message, most widespread first.
-fn grouped<'a>(
+fn group_by_message<'a>(
     messages: impl Iterator<Item = (&'a Text, &'a Text)>,
     is_wide: bool,
 ) -> impl Iterator<Item = String> {

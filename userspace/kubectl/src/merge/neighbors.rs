@@ -14,7 +14,7 @@ use neighsteer_contract::{
 use serde::Serialize;
 
 use super::{
-    Coverage, Report, grouped,
+    Coverage, Report, group_by_message,
     owners::{Owner, Owners},
 };
 use crate::text::{Text, age, count, names};
@@ -263,7 +263,7 @@ impl MergedNeighbor {
             .differing
             .iter()
             .map(|(node, difference)| (node, &difference.what));
-        for line in grouped(differences, is_wide) {
+        for line in group_by_message(differences, is_wide) {
             add("other MAC:", line);
         }
         lines

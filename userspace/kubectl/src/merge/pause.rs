@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use neighsteer_contract::pause::Pause;
 use serde::Serialize;
 
-use super::{Coverage, Report, grouped};
+use super::{Coverage, Report, group_by_message};
 use crate::text::{Text, count};
 
 #[derive(Debug, Default, Serialize)]
@@ -30,7 +30,7 @@ fn describe(response: &Pause) -> String {
     let bindings = count(response.static_bindings_left, "static binding");
     let limits = count(response.scan_limits_left, "scan limit");
     let cause = match &response.northbound_error {
-        Some(error) => format!("; the northbound database fails: {error}"),
+        Some(error) => format!("; northbound database error: {error}"),
         None => String::new(),
     };
     format!("{state}, but {bindings} and {limits} are not deleted yet{cause}")
@@ -39,7 +39,7 @@ fn describe(response: &Pause) -> String {
 impl Report for PauseReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
         let messages: Vec<_> = self.nodes.values().map(describe).map(Text::new).collect();
-        grouped(self.nodes.keys().zip(&messages), is_wide).collect()
+        group_by_message(self.nodes.keys().zip(&messages), is_wide).collect()
     }
 
     fn has_findings(&self) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use neighsteer_contract::status::Status;
 use serde::Serialize;
 
-use super::{Coverage, Report, cell, grouped, section, table, without_agent};
+use super::{Coverage, Report, cell, group_by_message, section, table, without_agent};
 use crate::text::{Text, names};
 
 /// Number of columns shown without `-o wide`.
@@ -137,7 +137,7 @@ impl Report for StatusReport {
             .nodes
             .iter()
             .flat_map(|(node, status)| status.problems.iter().map(move |problem| (node, problem)));
-        lines.extend(section("problems:", grouped(problems, is_wide)));
+        lines.extend(section("problems:", group_by_message(problems, is_wide)));
         if self.nodes.values().any(|status| status.incidents > 0) {
             lines.push("\n`kubectl neighsteer incidents` lists the incidents".to_owned());
         }

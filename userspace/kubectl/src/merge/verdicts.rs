@@ -24,7 +24,7 @@ pub(super) const COLUMNS: [&str; 9] = [
 ];
 
 /// Formats the `STEP` column.
-pub(super) fn step<T>(need: &Need<T>) -> &'static str {
+pub(super) fn step_cell<T>(need: &Need<T>) -> &'static str {
     match need.answer {
         Answer::Yes => "steer",
         Answer::Soon => "steer-soon",
@@ -37,7 +37,7 @@ pub(super) fn step<T>(need: &Need<T>) -> &'static str {
 }
 
 /// Formats the `RESUBMITS` column.
-pub(super) fn resubmits(used: Option<usize>, is_estimate: bool) -> String {
+pub(super) fn resubmits_cell(used: Option<usize>, is_estimate: bool) -> String {
     match used {
         Some(used) if used >= RESUBMIT_LIMIT.into() => format!(">{RESUBMIT_LIMIT}"),
         Some(used) if is_estimate => format!("~{used}"),

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use neighsteer_contract::why::{self as contract, Outcome, Why};
 use serde::Serialize;
 
-use super::{Coverage, Report, grouped, section};
+use super::{Coverage, Report, group_by_message, section};
 use crate::{
     older_agents::is_passed_without_probe,
     text::{Text, count},
@@ -87,7 +87,7 @@ impl Path {
 
     /// Returns whether the `wire` steps (ARP or NS probes) all passed, or `None` if that is
     /// unknown.
-    fn is_answered(&self) -> Option<bool> {
+    fn probes_passed(&self) -> Option<bool> {
         let wires = self.steps.iter().filter(|step| *step.part == *"wire");
         match wires.map(|step| step.outcome).max()? {
             Outcome::Ok => Some(true),
@@ -143,7 +143,7 @@ fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option
     let mut failed = 0;
     for other in others.values() {
         let is_passed = match part {
-            "wire" => other.is_answered(),
+            "wire" => other.probes_passed(),
             // The remaining checks are specific to one network's router.
             _ if other.network.is_none() || other.network != path.network => None,
             _ if other.failed_part() == Some(part) => Some(false),
@@ -232,7 +232,7 @@ impl Report for WhyReport {
                 (node, Text::new(text))
             })
             .collect();
-        let others = grouped(others.iter().map(|(node, text)| (*node, text)), is_wide);
+        let others = group_by_message(others.iter().map(|(node, text)| (*node, text)), is_wide);
         lines.extend(section("other nodes:", others));
         lines.extend(self.conclusion.clone());
         lines

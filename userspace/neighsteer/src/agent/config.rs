@@ -79,7 +79,7 @@ pub(crate) struct Config {
 
 impl Config {
     /// Returns the reason if the configuration disables the shared lookup.
-    pub(crate) const fn lookup_is_off(&self) -> Option<&'static str> {
+    pub(crate) const fn lookup_disabled_reason(&self) -> Option<&'static str> {
         match self.mirror_to {
             MirrorTo::All => Some("--mirror all is set"),
             MirrorTo::Asked => Some("--mirror asked is set"),

@@ -80,7 +80,7 @@ impl FdbEntry {
 
 /// A state file that cannot be read or written.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {action} {path}: {source}; is the state directory there and writable?", path = .path.display())]
+#[error("cannot {action} {path}: {source}; check that the state directory exists and is writable", path = .path.display())]
 pub struct StateError {
     action: &'static str,
     path: PathBuf,

@@ -198,7 +198,7 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
         },
     };
     if let Some(settings) =
-        args::running_agent::given(&parsed.command, &parsed.matches, &parsed.file)
+        args::running_agent::supplied_settings(&parsed.command, &parsed.matches, &parsed.file)
     {
         crate::agent::messages::SETTINGS.get_or_init(|| settings);
     }
@@ -219,7 +219,7 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
         Ok(Finding::Clean) => ExitCode::SUCCESS,
         Ok(Finding::Found) => ExitCode::from(1),
         // The reader has closed standard output, as `head` does.
-        Err(_) if stdout.reader_left() => ExitCode::SUCCESS,
+        Err(_) if stdout.is_pipe_broken() => ExitCode::SUCCESS,
         Err(error) => report_error(&error),
     }
 }

@@ -104,9 +104,12 @@ pub(crate) mod agent {
         shutdown: impl Future<Output = ()>,
     ) -> anyhow::Result<()> {
         let config = config.to_config();
-        crate::agent::run_with(config, crate::cli::commands::why::passive, shutdown, || {
-            true
-        })
+        crate::agent::run_with(
+            config,
+            crate::cli::commands::why::run_passive,
+            shutdown,
+            || true,
+        )
         .await
     }
 

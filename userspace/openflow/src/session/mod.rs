@@ -168,7 +168,7 @@ impl Session {
         let in_time = Instant::now() < self.deadline;
         match timeout_at(self.deadline, self.next()).await {
             Ok(next) if in_time => next,
-            _ => Err(self.timed_out()),
+            _ => Err(self.timeout_error()),
         }
     }
 
@@ -189,7 +189,7 @@ impl Session {
                 .is_some_and(|sent| sent >= self.last_received)
             {
                 if has_polled_again {
-                    return Err(self.timed_out());
+                    return Err(self.timeout_error());
                 }
                 // If we haven't been polled for a while, the reply may already be waiting in the
                 // socket. Try once more.
@@ -215,7 +215,7 @@ impl Session {
             let next = self.next_before_deadline().await?;
             entries += match &next.message {
                 // The connection serves a single operation, so any error is fatal to it.
-                Message::Error(error) => return Err(self.rejected("the request", error)),
+                Message::Error(error) => return Err(self.rejection_error("the request", error)),
                 // An empty part takes memory too, so it counts as one entry.
                 Message::Flows(flows) => flows.len().max(1),
                 Message::Ports(ports) => ports.len().max(1),
@@ -302,7 +302,7 @@ impl Session {
         })
     }
 
-    fn timed_out(&self) -> SwitchError {
+    fn timeout_error(&self) -> SwitchError {
         SwitchError::Timeout {
             bridge: self.bridge.clone(),
             operation: self.operation,
@@ -310,7 +310,7 @@ impl Session {
         }
     }
 
-    pub(crate) fn rejected(&self, request: impl Into<String>, error: &str) -> SwitchError {
+    pub(crate) fn rejection_error(&self, request: impl Into<String>, error: &str) -> SwitchError {
         SwitchError::Rejected {
             bridge: self.bridge.clone(),
             request: request.into(),

@@ -188,7 +188,7 @@ impl UnixCtl {
     /// Fails if the socket is missing, or if the connection is refused or times out.
     pub async fn connect(&self) -> Result<UnixCtlSession, UnixCtlError> {
         let connected = timeout(self.timeout, crate::socket::connect(&self.socket)).await;
-        let stream = match connected.map_err(|_| self.timed_out("connect"))? {
+        let stream = match connected.map_err(|_| self.timeout_error("connect"))? {
             Err(source) if source.kind() == io::ErrorKind::NotFound => {
                 let socket = self.socket.clone();
                 return Err(UnixCtlError::SocketMissing { socket });
@@ -225,7 +225,7 @@ impl UnixCtl {
         }
     }
 
-    fn timed_out(&self, command: &str) -> UnixCtlError {
+    fn timeout_error(&self, command: &str) -> UnixCtlError {
         UnixCtlError::Timeout {
             socket: self.socket.clone(),
             command: command.to_owned(),
@@ -246,7 +246,7 @@ impl UnixCtlSession {
         arguments: &[&str],
     ) -> Result<String, UnixCtlError> {
         let reply = timeout(self.control.timeout, self.exchange(command, arguments)).await;
-        reply.map_err(|_| self.control.timed_out(command))?
+        reply.map_err(|_| self.control.timeout_error(command))?
     }
 
     async fn exchange(

@@ -215,7 +215,7 @@ pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireEr
         match kind {
             APPLY_ACTIONS => {
                 body.skip(4)?;
-                actions.extend(body.all(read_next_action)?.into_iter().flatten());
+                actions.extend(body.read_all(read_next_action)?.into_iter().flatten());
             }
             GOTO_TABLE => {
                 let table = format!("goto_table:{}", body.u8()?);
@@ -324,5 +324,5 @@ pub(super) fn read_tlv<'a>(
     if length == 0 || !length.is_multiple_of(8) {
         return Err(WireError { what });
     }
-    Ok((kind, reader.inner(what, length, 4)?))
+    Ok((kind, reader.sub_reader(what, length, 4)?))
 }

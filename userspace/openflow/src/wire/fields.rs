@@ -40,20 +40,20 @@ const RESERVED_PORTS: [&str; 8] = [
 pub(super) const HAS_MASK: u32 = 1 << 8;
 /// `NXM_OF_VLAN_TCI_W`, a Nicira extension.
 const VLAN_TCI_MASKED: u32 = 4 << 9 | HAS_MASK | 4;
-const ETH_DST_MASKED: u32 = basic(3, 12) | HAS_MASK;
-const IN_PORT: u32 = basic(0, 4);
+const ETH_DST_MASKED: u32 = basic_oxm_header(3, 12) | HAS_MASK;
+const IN_PORT: u32 = basic_oxm_header(0, 4);
 /// `NXM_NX_PKT_MARK`, a Nicira extension.
 const PKT_MARK: u32 = CLASS_NXM_1 << 16 | 33 << 9 | 4;
-pub(super) const ETH_DST: u32 = basic(3, 6);
-const ETH_SRC: u32 = basic(4, 6);
-pub(super) const ETH_TYPE: u32 = basic(5, 2);
-pub(super) const VLAN_VID: u32 = basic(6, 2);
-const IP_PROTO: u32 = basic(10, 1);
-const ARP_OP: u32 = basic(21, 2);
-const ARP_SPA: u32 = basic(22, 4);
-const ARP_TPA: u32 = basic(23, 4);
-const ICMPV6_TYPE: u32 = basic(29, 1);
-const ND_TARGET: u32 = basic(31, 16);
+pub(super) const ETH_DST: u32 = basic_oxm_header(3, 6);
+const ETH_SRC: u32 = basic_oxm_header(4, 6);
+pub(super) const ETH_TYPE: u32 = basic_oxm_header(5, 2);
+pub(super) const VLAN_VID: u32 = basic_oxm_header(6, 2);
+const IP_PROTO: u32 = basic_oxm_header(10, 1);
+const ARP_OP: u32 = basic_oxm_header(21, 2);
+const ARP_SPA: u32 = basic_oxm_header(22, 4);
+const ARP_TPA: u32 = basic_oxm_header(23, 4);
+const ICMPV6_TYPE: u32 = basic_oxm_header(29, 1);
+const ND_TARGET: u32 = basic_oxm_header(31, 16);
 
 // OXM field classes.
 const CLASS_BASIC: u32 = 0x8000;
@@ -73,7 +73,7 @@ const IPV4: u64 = 0x0800;
 const IPV6: u64 = 0x86dd;
 
 /// Builds the header for an unmasked basic-class field that is `length` bytes long.
-pub(super) const fn basic(field: u32, length: u32) -> u32 {
+pub(super) const fn basic_oxm_header(field: u32, length: u32) -> u32 {
     CLASS_BASIC << 16 | field << 9 | length
 }
 
@@ -179,12 +179,12 @@ pub(super) fn read_match(reader: &mut Reader<'_>) -> Result<Match, WireError> {
 pub(super) fn read_fields<'a>(reader: &mut Reader<'a>) -> Result<Vec<Field<'a>>, WireError> {
     let kind = reader.u16()?;
     let length = reader.u16()?;
-    let body = reader.inner("a match", length, 4)?;
+    let body = reader.sub_reader("a match", length, 4)?;
     if kind != MATCH_OXM {
         return Err(body.error());
     }
     reader.skip(padding(length.into()))?;
-    body.all(Field::read)
+    body.read_all(Field::read)
 }
 
 fn match_from_fields(fields: &[Field<'_>]) -> Match {

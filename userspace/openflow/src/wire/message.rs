@@ -166,7 +166,7 @@ fn read_versions(highest: u8, mut body: Reader<'_>) -> u32 {
     const BITMAP: u16 = 1;
     while let (Ok(kind), Ok(length)) = (body.u16(), body.u16()) {
         // OpenFlow 1.0 allows arbitrary bytes here, so tolerate malformed elements.
-        let Ok(mut element) = body.inner("an element of a HELLO", length, 4) else {
+        let Ok(mut element) = body.sub_reader("an element of a HELLO", length, 4) else {
             break;
         };
         if let (BITMAP, Ok(bitmap)) = (kind, element.u32()) {
@@ -189,7 +189,7 @@ fn read_multipart(
     if version == Version::V1_0 {
         return Ok(match multipart_type {
             PORTS => {
-                let ports = body.all(read_port)?;
+                let ports = body.read_all(read_port)?;
                 Message::Ports(ports.into_iter().flatten().collect())
             }
             _ => Message::Other,
@@ -197,11 +197,11 @@ fn read_multipart(
     }
     body.skip(4)?;
     Ok(match multipart_type {
-        FLOWS => Message::Flows(body.all(read_flow_stats)?),
-        METERS => Message::Meters(body.all(read_meter)?),
-        METER_CONFIGS => Message::MeterConfigs(body.all(read_config)?),
+        FLOWS => Message::Flows(body.read_all(read_flow_stats)?),
+        METERS => Message::Meters(body.read_all(read_meter)?),
+        METER_CONFIGS => Message::MeterConfigs(body.read_all(read_config)?),
         MULTIPART_EXPERIMENTER if (body.u32()?, body.u32()?) == (ONF, FLOW_MONITOR) => {
-            let events = body.all(read_flow_event)?;
+            let events = body.read_all(read_flow_event)?;
             Message::FlowEvents(events.into_iter().flatten().collect())
         }
         _ => Message::Other,
@@ -212,11 +212,11 @@ fn read_multipart(
 fn read_meter(reader: &mut Reader<'_>) -> Result<Meter, WireError> {
     let number = reader.u32()?;
     let length = reader.u16()?;
-    let mut reader = reader.inner("a meter entry", length, 6)?;
+    let mut reader = reader.sub_reader("a meter entry", length, 6)?;
     // Skip the padding, the flow, packet and byte counts, and the age.
     reader.skip(6 + 4 + 8 + 8 + 8)?;
     // Each band has a packet count and a byte count.
-    let bands = reader.all(|band| Ok((band.u64()?, band.u64()?)))?;
+    let bands = reader.read_all(|band| Ok((band.u64()?, band.u64()?)))?;
     Ok(Meter {
         number,
         dropped: bands.iter().map(|(packets, _)| packets).sum(),
@@ -230,7 +230,7 @@ fn read_pipeline_part(
 ) -> Result<Vec<PipelineEvent>, WireError> {
     body.skip(4)?;
     if multipart_type == FLOWS {
-        return body.all(|reader| {
+        return body.read_all(|reader| {
             let (head, mut rest) = read_stats_head(reader)?;
             // Skip the packet and byte counts.
             rest.skip(8 + 8)?;
@@ -239,7 +239,7 @@ fn read_pipeline_part(
     }
     // Skip the experimenter ID and type.
     body.skip(4 + 4)?;
-    body.all(read_update_head)?
+    body.read_all(read_update_head)?
         .into_iter()
         .flatten()
         .map(|(event, head, rest)| match event {
@@ -275,7 +275,7 @@ fn read_flow_stats(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> 
 /// Decodes a flow stats entry, stopping before the counters.
 fn read_stats_head<'a>(reader: &mut Reader<'a>) -> Result<(Head, Reader<'a>), WireError> {
     let length = reader.u16()?;
-    let mut reader = reader.inner("a flow stats entry", length, 2)?;
+    let mut reader = reader.sub_reader("a flow stats entry", length, 2)?;
     let table = reader.u8()?;
     // Skip the padding and age.
     reader.skip(1 + 8)?;
@@ -301,7 +301,7 @@ fn read_update_head<'a>(
     reader: &mut Reader<'a>,
 ) -> Result<Option<(u16, Head, Reader<'a>)>, WireError> {
     let length = reader.u16()?;
-    let mut reader = reader.inner("a flow update", length, 2)?;
+    let mut reader = reader.sub_reader("a flow update", length, 2)?;
     let event = match reader.u16()? {
         event @ (ADDED | DELETED | MODIFIED) => event,
         // An abbreviated update, for a change that this connection made.

@@ -87,7 +87,7 @@ pub struct MeterConfig {
 /// Decodes the next entry of a meter config reply.
 pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<MeterConfig, WireError> {
     let length = reader.u16()?;
-    let config = reader.inner("a meter entry", length, 2)?;
+    let config = reader.sub_reader("a meter entry", length, 2)?;
     let mut fields = config.clone();
     let flags = fields.u16()?;
     let number = fields.u32()?;

@@ -7,7 +7,10 @@ use super::{
         APPLY_ACTIONS, SET_FIELD, put_extra, put_metered_controller, put_resubmit, put_set_field,
         read_action, read_actions, read_tlv,
     },
-    fields::{self, ETH_DST, ETH_TYPE, basic, put_match_with, read_fields, read_match, unsigned},
+    fields::{
+        self, ETH_DST, ETH_TYPE, basic_oxm_header, put_match_with, read_fields, read_match,
+        unsigned,
+    },
     reader::{Reader, WireError},
     writer::{Unwritable, with_length},
 };
@@ -16,7 +19,7 @@ use crate::{
     pipeline_flow::{CONTROLLER_ID, Field, Fields, PipelineAction, PipelineFlow},
 };
 
-const METADATA: u32 = basic(2, 8);
+const METADATA: u32 = basic_oxm_header(2, 8);
 /// The NXM header for `reg0`. For other registers, the index is stored in the `REG_NUMBER` bits.
 const REG0: u32 = 1 << 16 | 4;
 const REG_NUMBER: u32 = 0xf << 9;
@@ -125,12 +128,12 @@ pub(super) fn read_pipeline_flow(
 ) -> Result<PipelineFlow, WireError> {
     let fields = read_fields(&mut reader)?.iter().map(decode).collect();
     let mut actions = Vec::new();
-    for (kind, mut body) in reader.all(|reader| read_tlv("an instruction", reader))? {
+    for (kind, mut body) in reader.read_all(|reader| read_tlv("an instruction", reader))? {
         if kind != APPLY_ACTIONS {
             continue;
         }
         body.skip(4)?;
-        for (kind, mut body) in body.all(|reader| read_tlv("an action", reader))? {
+        for (kind, mut body) in body.read_all(|reader| read_tlv("an action", reader))? {
             if kind == SET_FIELD {
                 let (field, value) = decode(&fields::Field::read(&mut body)?);
                 actions.push(PipelineAction::Set(field, value));

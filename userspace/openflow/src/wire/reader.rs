@@ -40,7 +40,7 @@ impl<'a> Reader<'a> {
 
     /// Splits off a reader for the rest of a nested structure. `length` is the structure's total
     /// size, including the `consumed` bytes that have already been read.
-    pub(super) fn inner(
+    pub(super) fn sub_reader(
         &mut self,
         what: &'static str,
         length: u16,
@@ -77,7 +77,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Calls `read_item` until no bytes are left, and collects the results.
-    pub(super) fn all<T>(
+    pub(super) fn read_all<T>(
         mut self,
         read_item: impl Fn(&mut Self) -> Result<T, WireError>,
     ) -> Result<Vec<T>, WireError> {

@@ -6,7 +6,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     actions::{APPLY_ACTIONS, put_resubmit, put_set_field},
-    fields::{ETH_DST, HAS_MASK, VLAN_VID, basic, put_match_with},
+    fields::{ETH_DST, HAS_MASK, VLAN_VID, basic_oxm_header, put_match_with},
     writer::{Unwritable, with_length},
 };
 use crate::{Rewrite, RewriteFlow, lasting::Tci};
@@ -15,8 +15,8 @@ use crate::{Rewrite, RewriteFlow, lasting::Tci};
 /// The register is free to use: OVN-Kubernetes only uses `reg0`, and patch ports clear all
 /// registers.
 const REG15: u32 = 0x0001 << 16 | 15 << 9 | 4;
-const IPV4_DST_MASKED: u32 = basic(12, 8) | HAS_MASK;
-const IPV6_DST_MASKED: u32 = basic(27, 32) | HAS_MASK;
+const IPV4_DST_MASKED: u32 = basic_oxm_header(12, 8) | HAS_MASK;
+const IPV6_DST_MASKED: u32 = basic_oxm_header(27, 32) | HAS_MASK;
 
 pub(super) fn put_rewrite_match(
     flow: &RewriteFlow,

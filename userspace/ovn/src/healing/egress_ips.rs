@@ -18,7 +18,7 @@ use super::{
     Node, Outcome, Output, Path, Repair, SilentEgressIp, Traffic,
     history::REACHABLE_TIME_MS,
     inputs::end_of_delay,
-    neighbours::Neighbours,
+    neighbours::{Neighbours, Urgency},
     prober::{Class, Probe, Prober, Target, Turn},
 };
 use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
@@ -55,6 +55,7 @@ struct Entry {
     state: State,
     /// The path of the last reported packet.
     next_hop: Path,
+    /// When the eBPF program last reported an unanswered packet.
     reported_at: Millis,
     silent_since: Millis,
     /// Attempts made since return traffic stopped.
@@ -62,7 +63,8 @@ struct Entry {
     /// Whether the last attempt was aborted because another host recently claimed the address, even
     /// though it did not reply to our requests.
     is_postponed: bool,
-    not_before: Millis,
+    backoff_until: Millis,
+    /// When to next try starting the requests, or check for recovery.
     poll_at: Option<Millis>,
     /// The host that replied for this address during the last attempt.
     other_mac: Option<Mac>,
@@ -77,7 +79,7 @@ pub(super) struct EgressIps {
     table: BTreeMap<IpAddr, Entry>,
 }
 
-fn traffic(ip: IpAddr, node: &impl Node) -> Traffic {
+fn egress_traffic(ip: IpAddr, node: &impl Node) -> Traffic {
     node.traffic((ip, node.group().bridge_mac))
 }
 
@@ -97,7 +99,7 @@ fn is_claimed(ip: IpAddr, node: &impl Node, now: Millis) -> bool {
 impl EgressIps {
     /// Handles a report that `ip` receives no return traffic. If `may_send` is false, the address
     /// is listed as silent but no frames are sent.
-    pub(super) fn suspect(
+    pub(super) fn mark_suspect(
         &mut self,
         ip: IpAddr,
         next_hop: Path,
@@ -105,7 +107,7 @@ impl EgressIps {
         node: &impl Node,
         now: Millis,
     ) {
-        let Some(silent_since) = traffic(ip, node).silent_since else {
+        let Some(silent_since) = egress_traffic(ip, node).silent_since else {
             return;
         };
         let has_room = self.table.len() < MAX_ENTRIES || self.table.contains_key(&ip);
@@ -113,14 +115,14 @@ impl EgressIps {
             return;
         }
 
-        let new_entry = |not_before| Entry {
+        let new_entry = |backoff_until| Entry {
             state: State::Stale,
             next_hop,
             reported_at: now,
             silent_since,
             attempts: 0,
             is_postponed: false,
-            not_before,
+            backoff_until,
             poll_at: None,
             other_mac: None,
             announced_at: None,
@@ -130,12 +132,12 @@ impl EgressIps {
         if entry.silent_since != silent_since && entry.state == State::Stale {
             // Traffic recovered in the meantime, so reset the backoff to its minimum.
             let excess = backoff_ms(entry.attempts) - REACHABLE_TIME_MS;
-            *entry = new_entry(Millis(entry.not_before.0.saturating_sub(excess)));
+            *entry = new_entry(Millis(entry.backoff_until.0.saturating_sub(excess)));
         }
 
         entry.next_hop = next_hop;
         entry.reported_at = now;
-        if may_send && entry.state == State::Stale && now >= entry.not_before {
+        if may_send && entry.state == State::Stale && now >= entry.backoff_until {
             entry.state = State::Delay;
             entry.poll_at = Some(end_of_delay(silent_since, now));
         }
@@ -167,7 +169,12 @@ impl EgressIps {
 
     /// Returns whether the next frame for this target should still be sent. Announcements use the
     /// bridge MAC as their target.
-    pub(super) fn needs_frame(&mut self, (ip, mac): Target, node: &impl Node, now: Millis) -> bool {
+    pub(super) fn prepare_frame(
+        &mut self,
+        (ip, mac): Target,
+        node: &impl Node,
+        now: Millis,
+    ) -> bool {
         let Some(entry) = self
             .table
             .get_mut(&ip)
@@ -183,7 +190,7 @@ impl EgressIps {
             if is_claimed(ip, node, now) {
                 // The other host never replied, so its claim may be what misled the next hop.
                 entry.state = State::Stale;
-                entry.not_before = now;
+                entry.backoff_until = now;
                 entry.is_postponed = true;
                 return false;
             }
@@ -195,14 +202,14 @@ impl EgressIps {
     }
 
     /// Applies another host's reply or announcement for `ip`.
-    pub(super) fn reply(&mut self, (ip, mac): Target) {
+    pub(super) fn on_reply(&mut self, (ip, mac): Target) {
         if let Some(entry) = self.table.get_mut(&ip) {
             entry.state = State::Stale;
             entry.other_mac = Some(mac);
         }
     }
 
-    pub(super) fn timeout(&mut self, (ip, mac): Target, prober: &mut Prober, node: &impl Node) {
+    pub(super) fn on_timeout(&mut self, (ip, mac): Target, prober: &mut Prober, node: &impl Node) {
         let Some(entry) = self
             .table
             .get_mut(&ip)
@@ -234,7 +241,7 @@ impl EgressIps {
     }
 
     /// The addresses for which requests have been sent.
-    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(super) fn probed_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.table
             .iter()
             .filter(|(_, entry)| entry.attempts > 0)
@@ -242,7 +249,7 @@ impl EgressIps {
     }
 
     /// The addresses that are about to be announced. A reply can still prevent that.
-    pub(super) fn announcing(&self) -> impl Iterator<Item = IpAddr> {
+    pub(super) fn pending_announcements(&self) -> impl Iterator<Item = IpAddr> {
         self.table
             .iter()
             .filter(|(_, entry)| entry.state == State::Announce)
@@ -251,7 +258,7 @@ impl EgressIps {
 
     /// Returns the next hop for each address whose first attempt is in progress or sent an
     /// announcement after `since`.
-    pub(super) fn healing(&self, since: Millis) -> impl Iterator<Item = Path> {
+    pub(super) fn paths_under_repair(&self, since: Millis) -> impl Iterator<Item = Path> {
         self.table
             .values()
             .filter(move |entry| {
@@ -262,20 +269,20 @@ impl EgressIps {
             .map(|entry| entry.next_hop)
     }
 
-    pub(super) fn silent(
+    pub(super) fn silent_addresses(
         &self,
         node: &impl Node,
         now: Millis,
     ) -> impl Iterator<Item = SilentEgressIp> {
         let silent = self.table.iter().filter(move |(ip, entry)| {
             now.since(entry.reported_at) < LISTED_MS
-                && traffic(**ip, node).silent_since == Some(entry.silent_since)
+                && egress_traffic(**ip, node).silent_since == Some(entry.silent_since)
                 && node.is_egress_ip(**ip)
         });
         silent.map(move |(ip, entry)| SilentEgressIp {
             address: *ip,
             silent_ms: now.since(entry.silent_since),
-            was_answered: traffic(*ip, node).answers > 0,
+            was_answered: egress_traffic(*ip, node).answers > 0,
             other_mac: entry.other_mac,
             is_announced: entry.announced_at.is_some(),
         })
@@ -302,7 +309,7 @@ impl Entry {
     }
 
     fn is_suspect(&self, ip: IpAddr, node: &impl Node, now: Millis) -> bool {
-        traffic(ip, node).is_still_silent(self.silent_since, now) && node.is_egress_ip(ip)
+        egress_traffic(ip, node).is_still_silent(self.silent_since, now) && node.is_egress_ip(ip)
     }
 
     fn start_requests(
@@ -323,14 +330,19 @@ impl Entry {
         }
 
         let is_interrupted =
-            (self.attempts == 0 || self.is_postponed) && traffic(ip, node).answers > 0;
+            (self.attempts == 0 || self.is_postponed) && egress_traffic(ip, node).answers > 0;
         let (_, mac) = self.next_hop;
-        let answered = node.traffic(self.next_hop).answered;
+        let answered = node.traffic(self.next_hop).answered_at;
         if answered.is_none_or(|at| now.since(at) > UPLINK_ANSWER_MS) {
-            let hops = neighbours.on_path(self.next_hop, node, now);
+            let hops = neighbours.resolve_path(self.next_hop, node, now);
             if !hops.iter().any(|hop| neighbours.is_reachable((*hop, mac))) {
                 if let Some(hop) = hops.first().filter(|hop| hop.is_ipv4() == ip.is_ipv4()) {
-                    neighbours.suspect(*hop, self.next_hop, is_interrupted, node, now);
+                    let urgency = if is_interrupted {
+                        Urgency::Forced
+                    } else {
+                        Urgency::Normal
+                    };
+                    neighbours.mark_suspect(*hop, self.next_hop, urgency, node, now);
                 }
                 return;
             }
@@ -341,7 +353,7 @@ impl Entry {
         self.announced_at = None;
         self.is_postponed = false;
         self.attempts += 1;
-        self.not_before = now.after(backoff_ms(self.attempts));
+        self.backoff_until = now.after(backoff_ms(self.attempts));
         let requests = Probe {
             class: if is_interrupted {
                 Class::Interrupted
@@ -357,9 +369,9 @@ impl Entry {
     }
 
     fn check_recovery(&mut self, ip: IpAddr, node: &impl Node, output: &mut Output, now: Millis) {
-        let traffic = traffic(ip, node);
-        if self.announced_at.is_none_or(|at| traffic.sent > at) {
-            self.next_packet_at.get_or_insert(traffic.sent);
+        let traffic = egress_traffic(ip, node);
+        if self.announced_at.is_none_or(|at| traffic.sent_at > at) {
+            self.next_packet_at.get_or_insert(traffic.sent_at);
         }
         if self.announced_at.is_none()
             || self
@@ -369,7 +381,7 @@ impl Entry {
             return;
         }
 
-        let Some(answered) = traffic.answered.filter(|at| *at > self.silent_since) else {
+        let Some(answered) = traffic.answered_at.filter(|at| *at > self.silent_since) else {
             if traffic.is_still_silent(self.silent_since, now) {
                 self.poll_at = Some(now.after(POLL_MS));
             }

@@ -8,9 +8,9 @@ use std::{
 };
 
 use super::{
-    Frame, Node, Outcome, Output, Path, Requester, SilentEgressIp,
+    Frame, Node, Outcome, Output, Path, ReplyKind, Requester, SendResult, SilentEgressIp,
     egress_ips::EgressIps,
-    neighbours::Neighbours,
+    neighbours::{Neighbours, Urgency},
     prober::{Class, FRAME_GAP_MS, MAX_UNICAST_SOLICIT, Probe, Prober, Turn},
 };
 use crate::{base::time::Millis, ids::Mac, model::constants::METER_RATE};
@@ -30,22 +30,25 @@ const MOVED_MS: u64 = 20_000;
 pub struct Healer {
     ipv4: Family,
     ipv6: Family,
-    is_healing: bool,
+    is_enabled: bool,
     /// Set until ovs-vswitchd confirms the last frames. Timers are paused in the meantime.
     is_sending: bool,
+    /// Collects frames and outcomes until the next poll.
     output: Output,
 }
 
+/// The healing state of one IP family.
 #[derive(Debug, Default)]
 struct Family {
     prober: Prober,
     neighbours: Neighbours,
     egress_ips: EgressIps,
     /// When a [`Requester`] last found the former MAC of each address unreachable.
-    moved: BTreeMap<IpAddr, Millis>,
+    moved_at: BTreeMap<IpAddr, Millis>,
 }
 
 impl Healer {
+    /// Borrows the state for the family of `ip` together with the pending output.
     const fn family(&mut self, ip: IpAddr) -> (&mut Family, &mut Output) {
         let family = if ip.is_ipv4() {
             &mut self.ipv4
@@ -56,8 +59,8 @@ impl Healer {
     }
 
     /// Enables or disables healing. Probes for a [`Requester`] are sent either way.
-    pub fn set_healing(&mut self, is_on: bool) {
-        let was_on = mem::replace(&mut self.is_healing, is_on);
+    pub fn set_enabled(&mut self, is_on: bool) {
+        let was_on = mem::replace(&mut self.is_enabled, is_on);
         if was_on && !is_on {
             for family in [&mut self.ipv4, &mut self.ipv6] {
                 family.neighbours.stop();
@@ -67,28 +70,38 @@ impl Healer {
     }
 
     /// Handles a report that `path` has no return traffic.
-    pub fn unanswered(&mut self, path: Path, node: &impl Node, now: Millis) {
-        if !self.is_healing {
+    pub fn on_unanswered_path(&mut self, path: Path, node: &impl Node, now: Millis) {
+        if !self.is_enabled {
             return;
         }
         let (destination, _) = path;
         let (family, _) = self.family(destination);
-        for ip in family.neighbours.on_path(path, node, now) {
+        for ip in family.neighbours.resolve_path(path, node, now) {
             let (family, _) = self.family(ip);
-            family.neighbours.suspect(ip, path, false, node, now);
+            family
+                .neighbours
+                .mark_suspect(ip, path, Urgency::Normal, node, now);
         }
     }
 
     /// Handles a report that `source` receives no return traffic. `path` is the path its last
     /// packet took.
-    pub fn unanswered_source(&mut self, source: IpAddr, path: Path, node: &impl Node, now: Millis) {
-        let may_send = self.is_healing;
+    pub fn on_unanswered_source(
+        &mut self,
+        source: IpAddr,
+        path: Path,
+        node: &impl Node,
+        now: Millis,
+    ) {
+        let may_send = self.is_enabled;
         let (family, _) = self.family(source);
-        family.egress_ips.suspect(source, path, may_send, node, now);
+        family
+            .egress_ips
+            .mark_suspect(source, path, may_send, node, now);
     }
 
     /// Finds out whether `mac` still answers for `ip`. A repeated call joins the running probe.
-    pub fn probe(&mut self, ip: IpAddr, mac: Mac, requester: Requester, now: Millis) {
+    pub fn start_probe(&mut self, ip: IpAddr, mac: Mac, requester: Requester, now: Millis) {
         let (family, output) = self.family(ip);
         if family.neighbours.answer_from_broadcast((ip, mac), output) {
             return;
@@ -106,7 +119,7 @@ impl Healer {
     }
 
     /// Handles a reply or announcement from another host that maps `ip` to `mac`.
-    pub fn reply(&mut self, ip: IpAddr, mac: Mac, is_announcement: bool, now: Millis) {
+    pub fn on_reply(&mut self, ip: IpAddr, mac: Mac, kind: ReplyKind, now: Millis) {
         if mac == Mac::BROADCAST || mac.is_zero() {
             return;
         }
@@ -118,12 +131,12 @@ impl Healer {
         }
         family
             .neighbours
-            .reply((ip, mac), is_announcement, &mut family.prober, now);
-        family.egress_ips.reply((ip, mac));
+            .on_reply((ip, mac), kind, &mut family.prober, now);
+        family.egress_ips.on_reply((ip, mac));
     }
 
     /// Runs the timers. If the output has frames, send them and then call
-    /// [`confirm`](Self::confirm).
+    /// [`Self::on_send_result`].
     pub fn poll(&mut self, node: &impl Node, now: Millis) -> Output {
         if !self.is_sending {
             self.ipv4.poll(node, &mut self.output, now);
@@ -134,10 +147,10 @@ impl Healer {
     }
 
     /// Records whether ovs-vswitchd managed to send the last frames.
-    pub fn confirm(&mut self, is_sent: bool, now: Millis) {
+    pub fn on_send_result(&mut self, result: SendResult, now: Millis) {
         self.is_sending = false;
-        self.ipv4.prober.confirm(is_sent, now);
-        self.ipv6.prober.confirm(is_sent, now);
+        self.ipv4.prober.on_send_result(result, now);
+        self.ipv6.prober.on_send_result(result, now);
     }
 
     /// Returns when to call [`poll`](Self::poll) next, or `None` if idle.
@@ -159,17 +172,17 @@ impl Healer {
             .min()
     }
 
-    /// Returns the addresses whose replies must be passed to [`reply`](Self::reply), along with the
+    /// Returns the addresses whose replies must be passed to [`Self::on_reply`], along with the
     /// MAC of most interest for each.
     #[must_use]
-    pub fn probed(&self) -> BTreeMap<IpAddr, Mac> {
+    pub fn awaited_replies(&self) -> BTreeMap<IpAddr, Mac> {
         let mut probed = BTreeMap::new();
         for family in [&self.ipv4, &self.ipv6] {
-            for ip in family.egress_ips.announcing() {
+            for ip in family.egress_ips.pending_announcements() {
                 probed.insert(ip, Mac::BROADCAST);
             }
             probed.extend(family.prober.running());
-            probed.extend(family.neighbours.probed());
+            probed.extend(family.neighbours.awaited_replies());
         }
         probed
     }
@@ -178,27 +191,27 @@ impl Healer {
     ///
     /// This covers neighbours that are being healed or were just healed, as well as EgressIPs and
     /// neighbours that changed MAC, where probes are expected to go unanswered.
-    pub fn healing(&mut self, node: &impl Node, now: Millis) -> BTreeSet<IpAddr> {
+    pub fn refresh_expected_silence(&mut self, node: &impl Node, now: Millis) -> BTreeSet<IpAddr> {
         let since = Millis(now.0.saturating_sub(SETTLE_MS));
-        let mut healing = BTreeSet::new();
+        let mut addresses = BTreeSet::new();
         for family in [&mut self.ipv4, &mut self.ipv6] {
-            healing.extend(family.neighbours.healing(since));
-            family.moved.retain(|_, at| now.since(*at) < MOVED_MS);
-            healing.extend(family.moved.keys());
-            healing.extend(family.egress_ips.addresses());
-            for path in family.egress_ips.healing(since) {
-                healing.extend(family.neighbours.on_path(path, node, now));
+            addresses.extend(family.neighbours.addresses_under_repair(since));
+            family.moved_at.retain(|_, at| now.since(*at) < MOVED_MS);
+            addresses.extend(family.moved_at.keys());
+            addresses.extend(family.egress_ips.probed_addresses());
+            for path in family.egress_ips.paths_under_repair(since) {
+                addresses.extend(family.neighbours.resolve_path(path, node, now));
             }
         }
-        healing
+        addresses
     }
 
     /// Returns the EgressIPs that receive no return traffic.
     pub fn silent_egress_ips(&self, node: &impl Node, now: Millis) -> Vec<SilentEgressIp> {
         self.ipv4
             .egress_ips
-            .silent(node, now)
-            .chain(self.ipv6.egress_ips.silent(node, now))
+            .silent_addresses(node, now)
+            .chain(self.ipv6.egress_ips.silent_addresses(node, now))
             .collect()
     }
 }
@@ -209,25 +222,29 @@ impl Family {
             prober,
             neighbours,
             egress_ips,
-            moved,
+            moved_at,
         } = self;
-        moved.retain(|_, at| now.since(*at) < MOVED_MS);
+        moved_at.retain(|_, at| now.since(*at) < MOVED_MS);
         for (ip, mac) in prober.take_timeouts(now) {
-            egress_ips.timeout((ip, mac), prober, node);
-            if !neighbours.timeout((ip, mac), prober, node, output, now) && node.awaits(ip, mac) {
+            egress_ips.on_timeout((ip, mac), prober, node);
+            if !neighbours.on_timeout((ip, mac), prober, node, output, now)
+                && node.awaits_probe(ip, mac)
+            {
                 output.outcomes.push(Outcome::Unreachable(ip, mac));
-                moved.insert(ip, now);
+                moved_at.insert(ip, now);
             }
         }
         egress_ips.poll(neighbours, prober, node, output, now);
         neighbours.poll(prober, node, output, now);
 
+        // `take_frame` returns the last target that it passed to `is_needed`, so this flag ends up
+        // describing that target.
         let mut is_for_egress_ip = false;
         let is_needed = |(ip, mac)| {
-            is_for_egress_ip = egress_ips.needs_frame((ip, mac), node, now);
+            is_for_egress_ip = egress_ips.prepare_frame((ip, mac), node, now);
             is_for_egress_ip
-                || neighbours.needs_frame((ip, mac), node, output, now)
-                || node.awaits(ip, mac)
+                || neighbours.prepare_frame((ip, mac), node, output, now)
+                || node.awaits_probe(ip, mac)
         };
         if let Some((ip, mac)) = prober.take_frame(routine_gap_ms(node), is_needed, now) {
             let frame = match (is_for_egress_ip, mac == Mac::BROADCAST) {
@@ -244,7 +261,7 @@ impl Family {
 /// Returns the interval between routine probes. It grows with the number of routers that receive
 /// each reply, to avoid exhausting OVN's meter or overloading ovs-vswitchd.
 fn routine_gap_ms(node: &impl Node) -> u64 {
-    let copies = if node.fans_out() {
+    let copies = if node.fans_out_replies() {
         node.group().followers.len() + 1
     } else {
         1

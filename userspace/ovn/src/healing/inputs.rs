@@ -33,8 +33,10 @@ pub type Path = (IpAddr, Mac);
 /// IP traffic that the eBPF program observed on a [`Path`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    pub(super) sent: Millis,
-    pub(super) answered: Option<Millis>,
+    /// When the last outgoing packet was seen.
+    pub(super) sent_at: Millis,
+    /// When the last incoming packet was seen.
+    pub(super) answered_at: Option<Millis>,
     /// The number of incoming packets. A burst counts as one.
     pub(super) answers: u32,
     /// When the first unanswered packet was sent. Cleared by any return traffic.
@@ -45,8 +47,8 @@ impl From<PathSlot> for Traffic {
     fn from(slot: PathSlot) -> Self {
         let to_millis = |tick: u32| Millis((u64::from(tick) << TICK_SHIFT) / 1_000_000);
         Self {
-            sent: to_millis(slot.sent),
-            answered: (slot.answered > 0).then(|| to_millis(slot.answered)),
+            sent_at: to_millis(slot.sent),
+            answered_at: (slot.answered > 0).then(|| to_millis(slot.answered)),
             answers: slot.answers,
             silent_since: (slot.silent_since > slot.answered).then(|| to_millis(slot.silent_since)),
         }
@@ -56,12 +58,12 @@ impl From<PathSlot> for Traffic {
 impl Traffic {
     /// Returns whether any return traffic arrived after `time`.
     pub(super) fn is_answered_after(&self, time: Millis) -> bool {
-        self.answered.is_some_and(|at| at > time)
+        self.answered_at.is_some_and(|at| at > time)
     }
 
     /// Returns whether the path is still in use and has had no return traffic after `since`.
     pub(super) fn is_still_silent(&self, since: Millis, now: Millis) -> bool {
-        self.silent_since == Some(since) && now.since(self.sent) < IDLE_MS
+        self.silent_since == Some(since) && now.since(self.sent_at) < IDLE_MS
     }
 }
 
@@ -87,6 +89,24 @@ pub struct OtherClaim {
     pub is_local: bool,
 }
 
+/// The kind of frame in which another host advertised its MAC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplyKind {
+    /// An ARP reply or NA sent in response to a request.
+    Solicited,
+    /// A gratuitous ARP or unsolicited NA.
+    Announcement,
+}
+
+/// Whether a batch of frames was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SendResult {
+    /// ovs-vswitchd processed the packet-outs.
+    Sent,
+    /// The frames may not have been sent, so their probes start again.
+    Failed,
+}
+
 /// A component that can request a reachability probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {
@@ -103,7 +123,7 @@ pub trait Node {
     /// Whether this agent's mirror corrects the routers' rows.
     fn is_mirrored(&self) -> bool;
     /// Whether each reply is copied to all routers.
-    fn fans_out(&self) -> bool;
+    fn fans_out_replies(&self) -> bool;
     /// Returns the traffic seen on `path`, or the default value if the path is unknown.
     fn traffic(&self, path: Path) -> Traffic;
     /// Returns the next hops used by any route or policy on the routers.
@@ -111,11 +131,11 @@ pub trait Node {
     /// Returns every MAC that a router may currently be using for `ip`.
     fn macs_in_use(&self, ip: IpAddr) -> BTreeSet<Mac>;
     /// Returns the MAC in each router's `MAC_Binding` row for `ip`, keyed by bridge port.
-    fn rows(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac>;
+    fn row_macs(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac>;
     /// Whether this node answers ARP requests or NS for an address other than its node address.
     fn is_egress_ip(&self, ip: IpAddr) -> bool;
     /// Returns the most recent claim to `ip` by a MAC other than `mac`.
     fn other_claim(&self, ip: IpAddr, mac: Mac) -> Option<OtherClaim>;
     /// Returns whether a [`Requester`] is still waiting for this probe's result.
-    fn awaits(&self, ip: IpAddr, mac: Mac) -> bool;
+    fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool;
 }

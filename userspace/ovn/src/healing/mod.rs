@@ -22,6 +22,6 @@ mod tests;
 
 pub use self::{
     healer::Healer,
-    inputs::{Node, OtherClaim, Path, Requester, Traffic},
+    inputs::{Node, OtherClaim, Path, ReplyKind, Requester, SendResult, Traffic},
     outputs::{Frame, Outcome, Output, Repair, SilentEgressIp, Via},
 };

@@ -2,6 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
+use super::SendResult;
 use crate::{base::time::Millis, ids::Mac};
 
 /// Minimum interval between frames. Switches with ARP inspection disable a port at 15 frames per
@@ -59,6 +60,7 @@ pub(super) enum Turn {
 pub(super) struct Probe {
     pub(super) class: Class,
     pub(super) turn: Turn,
+    /// How many frames to send before giving up.
     pub(super) frames: u8,
     /// How long to wait for a reply to each frame (RetransTimer in RFC 4861).
     pub(super) retrans_ms: u64,
@@ -67,9 +69,9 @@ pub(super) struct Probe {
 #[derive(Debug)]
 struct Entry {
     probe: Probe,
-    sent: u8,
+    frames_sent: u8,
     /// When the last frame times out.
-    due: Millis,
+    timeout_at: Millis,
 }
 
 #[derive(Debug, Default)]
@@ -77,9 +79,9 @@ pub(super) struct Prober {
     table: BTreeMap<Target, Entry>,
     /// The frame that ovs-vswitchd has not confirmed yet.
     unconfirmed: Option<Target>,
-    next_frame: Millis,
+    next_frame_at: Millis,
     /// Earliest time at which the next [`Class::Routine`] probe may start.
-    next_routine: Millis,
+    next_routine_at: Millis,
     /// Routine probes alternate between newest and oldest, so that an ongoing scan cannot starve
     /// older probes.
     oldest_first: bool,
@@ -97,13 +99,12 @@ impl Prober {
                 retrans_ms: entry.probe.retrans_ms.min(probe.retrans_ms),
             };
         } else if probe.class != Class::StrayFrame || self.table.len() < MAX_PROBES {
-            let due = Millis::default();
             self.table.insert(
                 target,
                 Entry {
                     probe,
-                    sent: 0,
-                    due,
+                    frames_sent: 0,
+                    timeout_at: Millis::default(),
                 },
             );
         }
@@ -114,14 +115,16 @@ impl Prober {
     }
 
     pub(super) fn has_sent(&self, target: Target) -> bool {
-        self.table.get(&target).is_some_and(|entry| entry.sent > 0)
+        self.table
+            .get(&target)
+            .is_some_and(|entry| entry.frames_sent > 0)
     }
 
     /// Returns the probes that are waiting for a reply.
     pub(super) fn running(&self) -> impl Iterator<Item = Target> {
         self.table
             .iter()
-            .filter(|(_, entry)| entry.sent > 0)
+            .filter(|(_, entry)| entry.frames_sent > 0)
             .map(|(target, _)| *target)
     }
 
@@ -129,7 +132,7 @@ impl Prober {
     pub(super) fn take_timeouts(&mut self, now: Millis) -> Vec<Target> {
         self.table
             .extract_if(.., |_, entry| {
-                entry.sent >= entry.probe.frames && entry.due <= now
+                entry.frames_sent >= entry.probe.frames && entry.timeout_at <= now
             })
             .map(|(target, _)| target)
             .collect()
@@ -149,11 +152,11 @@ impl Prober {
                 continue;
             }
             let entry = self.table.get_mut(&target)?;
-            entry.sent += 1;
+            entry.frames_sent += 1;
             if !matches!(entry.probe.turn, Turn::Started(_)) {
                 entry.probe.turn = Turn::Started(now);
                 if entry.probe.class == Class::Routine {
-                    self.next_routine = now.after(routine_gap_ms);
+                    self.next_routine_at = now.after(routine_gap_ms);
                     self.oldest_first = !self.oldest_first;
                 }
             }
@@ -205,19 +208,19 @@ impl Prober {
 
     /// Starts the timers for the last frame once ovs-vswitchd reports success or failure. Waiting
     /// until then prevents an ovs-vswitchd stall from causing timeouts or a burst of frames.
-    pub(super) fn confirm(&mut self, is_sent: bool, now: Millis) {
+    pub(super) fn on_send_result(&mut self, result: SendResult, now: Millis) {
         let Some(target) = self.unconfirmed.take() else {
             return;
         };
-        self.next_frame = now.after(if is_sent {
+        self.next_frame_at = now.after(if result == SendResult::Sent {
             FRAME_GAP_MS
         } else {
             FAILURE_PAUSE_MS
         });
         if let Some(entry) = self.table.get_mut(&target) {
-            entry.due = now.after(entry.probe.retrans_ms);
-            if !is_sent {
-                entry.sent = 0;
+            entry.timeout_at = now.after(entry.probe.retrans_ms);
+            if result == SendResult::Failed {
+                entry.frames_sent = 0;
             }
         }
     }
@@ -225,10 +228,10 @@ impl Prober {
     /// When a probe can send its next frame, or times out.
     fn deadline(&self, entry: &Entry) -> Millis {
         match (entry.probe.class, entry.probe.turn) {
-            _ if entry.sent >= entry.probe.frames => entry.due,
-            (_, Turn::Started(_)) => self.next_frame.max(entry.due),
-            (Class::Routine, _) => self.next_frame.max(self.next_routine),
-            _ => self.next_frame,
+            _ if entry.frames_sent >= entry.probe.frames => entry.timeout_at,
+            (_, Turn::Started(_)) => self.next_frame_at.max(entry.timeout_at),
+            (Class::Routine, _) => self.next_frame_at.max(self.next_routine_at),
+            _ => self.next_frame_at,
         }
     }
 

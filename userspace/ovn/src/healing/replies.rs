@@ -75,7 +75,7 @@ impl Replies {
     }
 
     /// Whether the host needs the owner's reply again, because several MACs have replied.
-    pub(super) const fn take_conflict(&mut self) -> bool {
+    pub(super) const fn take_host_correction(&mut self) -> bool {
         let has_conflict = self.host_corrections > 0;
         self.host_corrections = self.host_corrections.saturating_sub(1);
         has_conflict

@@ -75,7 +75,7 @@ impl fmt::Display for Prefix {
 
 /// Error returned when a string isn't a valid [`Prefix`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no address with a prefix length, such as 172.18.0.3/16")]
+#[error("{0:?} is not an address with a prefix length, such as 172.18.0.3/16")]
 pub struct ParsePrefixError(pub String);
 
 impl FromStr for Prefix {

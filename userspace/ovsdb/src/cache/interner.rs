@@ -19,24 +19,24 @@ pub(crate) struct Interner {
 
 impl Interner {
     /// Replaces each string in `value` with its shared copy.
-    pub(super) fn share(&mut self, value: &mut Datum) {
+    pub(super) fn intern(&mut self, value: &mut Datum) {
         match value {
-            Datum::Scalar(atom) => self.share_atom(atom),
+            Datum::Scalar(atom) => self.intern_atom(atom),
             Datum::Set(atoms) => {
                 for atom in atoms {
-                    self.share_atom(atom);
+                    self.intern_atom(atom);
                 }
             }
             Datum::Map(pairs) => {
                 for (key, value) in pairs {
-                    self.share_atom(key);
-                    self.share_atom(value);
+                    self.intern_atom(key);
+                    self.intern_atom(value);
                 }
             }
         }
     }
 
-    fn share_atom(&mut self, atom: &mut Atom) {
+    fn intern_atom(&mut self, atom: &mut Atom) {
         let Atom::String(text) = atom else {
             return;
         };
@@ -61,7 +61,7 @@ mod tests {
 
     fn interned(interner: &mut Interner, text: &str) -> Arc<str> {
         let mut value = Datum::from(text);
-        interner.share(&mut value);
+        interner.intern(&mut value);
         match value {
             Datum::Scalar(Atom::String(text)) => text,
             other => panic!("{other:?}"),
@@ -74,7 +74,7 @@ mod tests {
         let first = interned(&mut interner, "a");
         assert!(Arc::ptr_eq(&first, &interned(&mut interner, "a")));
         let mut map = Datum::map([("a", "b")]);
-        interner.share(&mut map);
+        interner.intern(&mut map);
         assert!(matches!(map, Datum::Map(pairs)
             if matches!(&pairs[..], [(Atom::String(key), _)] if Arc::ptr_eq(key, &first))));
     }

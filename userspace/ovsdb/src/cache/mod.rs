@@ -191,7 +191,7 @@ impl Cache {
                     _ => {
                         let table = &layout.table;
                         return Err(Error::custom(format_args!(
-                            "table {table}: a change of row {uuid}, which is not known"
+                            "table {table}: received a change to row {uuid}, which is not known"
                         )));
                     }
                 };
@@ -254,7 +254,7 @@ pub(crate) fn build_row(
                 }
             }
         };
-        interner.share(&mut value);
+        interner.intern(&mut value);
         values.push(value);
     }
     Ok(Row::from_shared(Arc::clone(&layout.columns), values.into()))

@@ -175,10 +175,10 @@ impl Connection {
     }
 
     /// Returns the highest cluster log index seen so far.
-    pub(crate) fn newest(&self) -> LogPosition {
+    pub(crate) fn newest_log_position(&self) -> LogPosition {
         self.health
             .as_ref()
-            .map(ServerHealth::newest)
+            .map(ServerHealth::newest_log_position)
             .unwrap_or_default()
     }
 
@@ -272,7 +272,7 @@ impl Connection {
                     probe.deadline = Instant::now() + probe.interval;
                 }
             }
-            () = sleep_until_deadline(deadline), if deadline.is_some() => self.probe_due()?,
+            () = sleep_until_deadline(deadline), if deadline.is_some() => self.on_probe_deadline()?,
         }
         Ok(())
     }
@@ -293,7 +293,7 @@ impl Connection {
         SessionError::Io(error)
     }
 
-    fn probe_due(&mut self) -> Result<(), SessionError> {
+    fn on_probe_deadline(&mut self) -> Result<(), SessionError> {
         let Some(probe) = &mut self.probe else {
             return Ok(());
         };

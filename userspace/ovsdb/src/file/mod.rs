@@ -192,7 +192,8 @@ impl<R: Read> DatabaseFile<R> {
                     continue;
                 };
                 let Some(values) = values else {
-                    rows.remove(&uuid).ok_or_else(|| self.records.damaged())?;
+                    rows.remove(&uuid)
+                        .ok_or_else(|| self.records.damage_error())?;
                     continue;
                 };
                 let stored = match rows.remove(&uuid) {
@@ -206,7 +207,7 @@ impl<R: Read> DatabaseFile<R> {
                             transaction.is_diff,
                             &mut interner,
                         );
-                        StoredRow::Modified(row.ok_or_else(|| self.records.damaged())?.into())
+                        StoredRow::Modified(row.ok_or_else(|| self.records.damage_error())?.into())
                     }
                 };
                 rows.insert(uuid, stored);

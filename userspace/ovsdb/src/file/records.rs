@@ -51,13 +51,13 @@ impl<R: Read> Records<R> {
     }
 
     /// Returns an error reporting the current record as damaged.
-    pub(super) const fn damaged(&self) -> FileError {
+    pub(super) const fn damage_error(&self) -> FileError {
         FileError::Damaged(self.number)
     }
 
     /// Classifies an incomplete record. If it is followed by nothing but a short message, the file
     /// was truncated; otherwise it is damaged.
-    fn cut_off_or_damaged(&mut self) -> FileError {
+    fn truncation_or_damage_error(&mut self) -> FileError {
         let mut rest = Vec::new();
         let mut reader = self.reader.by_ref().take(MAX_MESSAGE_BYTES as u64);
         let is_short = reader.read_to_end(&mut rest).is_ok() && reader.limit() > 0;
@@ -65,7 +65,7 @@ impl<R: Read> Records<R> {
         if is_short && !String::from_utf8_lossy(&rest).lines().any(is_record) {
             FileError::CutOff
         } else {
-            self.damaged()
+            self.damage_error()
         }
     }
 
@@ -103,7 +103,7 @@ impl<R: Read> Records<R> {
             0 => {}
             // Shells strip the trailing newline from command output.
             1 if has_value => body.hash.update(b"\n"),
-            _ if has_value => return Err(self.damaged()),
+            _ if has_value => return Err(self.damage_error()),
             // The record is truncated, possibly with the copying tool's error message appended.
             _ => return Err(FileError::CutOff),
         }
@@ -114,11 +114,11 @@ impl<R: Read> Records<R> {
         let hash = body.hash.finalize();
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         if may_be_truncated && hash != checksum {
-            return Err(self.cut_off_or_damaged());
+            return Err(self.truncation_or_damage_error());
         }
         match parsed {
             Ok(value) if hash == checksum => Ok(Some(value)),
-            _ => Err(self.damaged()),
+            _ => Err(self.damage_error()),
         }
     }
 
@@ -153,13 +153,15 @@ impl<R: Read> Records<R> {
             if let Some(fields) = line.strip_prefix(STANDALONE) {
                 // Messages are allowed before the first record, but not between records.
                 if !is_first && skipped > 0 {
-                    return Err(self.cut_off_or_damaged());
+                    return Err(self.truncation_or_damage_error());
                 }
                 let header = fields
                     .trim()
                     .split_once(' ')
                     .and_then(|(length, sum)| Some((length.parse().ok()?, sum.to_owned())));
-                return header.map(Some).ok_or_else(|| self.cut_off_or_damaged());
+                return header
+                    .map(Some)
+                    .ok_or_else(|| self.truncation_or_damage_error());
             }
 
             skipped += line.trim_start().len();
@@ -167,7 +169,7 @@ impl<R: Read> Records<R> {
                 return Err(if is_first {
                     FileError::NoSchema
                 } else {
-                    self.damaged()
+                    self.damage_error()
                 });
             }
         }

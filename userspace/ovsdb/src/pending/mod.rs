@@ -183,7 +183,7 @@ impl Shared {
 
     /// Queues `Synced` once a new connection has received all its rows. `conditions` is the
     /// generation that was used to select them.
-    pub(crate) fn synced(&self, changes: Vec<Change>, conditions: u64) {
+    pub(crate) fn on_synced(&self, changes: Vec<Change>, conditions: u64) {
         let mut state = self.lock();
         if !state.monitor_dropped {
             state.queue.add(changes);
@@ -197,7 +197,7 @@ impl Shared {
     }
 
     /// Queues the changes of a monitor update.
-    pub(crate) fn changed(&self, changes: Vec<Change>) {
+    pub(crate) fn on_changes(&self, changes: Vec<Change>) {
         if changes.is_empty() {
             return;
         }
@@ -210,7 +210,7 @@ impl Shared {
     }
 
     /// Queues changes from a partially applied snapshot, to be delivered with the next `Synced`.
-    pub(crate) fn changed_unsynced(&self, changes: Vec<Change>) {
+    pub(crate) fn on_unsynced_changes(&self, changes: Vec<Change>) {
         let mut state = self.lock();
         if !state.monitor_dropped && !changes.is_empty() {
             state.queue.add(changes);
@@ -220,7 +220,7 @@ impl Shared {
 
     /// Records that this generation of conditions has taken effect, and queues a batch to report
     /// it. Any newly matching rows must already be queued.
-    pub(crate) fn conditions_in_force(&self, conditions: u64) {
+    pub(crate) fn on_conditions_applied(&self, conditions: u64) {
         let mut state = self.lock();
         state.queue.conditions = conditions;
         state.queue.conditions_changed = true;
@@ -229,7 +229,7 @@ impl Shared {
     }
 
     /// Queues `Disconnected`, and resets all locks to `Unknown`.
-    pub(crate) fn disconnected(&self, error: Arc<SessionError>) {
+    pub(crate) fn on_disconnected(&self, error: Arc<SessionError>) {
         let mut state = self.lock();
         if !state.queue.has_synced_once {
             // If the first `Synced` is still unread, retract it. Its changes will be delivered
@@ -242,7 +242,7 @@ impl Shared {
         self.consumer.notify_one();
     }
 
-    pub(crate) fn connected_to(&self, remote: Remote) {
+    pub(crate) fn on_connected(&self, remote: Remote) {
         self.lock().last_remote = Some(remote);
     }
 

@@ -26,7 +26,7 @@ fn next(shared: &Shared) -> Option<Event> {
 
 fn synced() -> Shared {
     let shared = Shared::new(Vec::new());
-    shared.synced(Vec::new(), 0);
+    shared.on_synced(Vec::new(), 0);
     assert!(matches!(next(&shared), Some(Event::Synced(_))));
     shared
 }
@@ -42,9 +42,9 @@ fn changes(event: Option<Event>) -> Vec<Change> {
 #[test]
 fn changes_to_same_row_are_coalesced() {
     let shared = synced();
-    shared.changed(vec![change(1, None, Some(1)), change(2, Some(1), Some(2))]);
-    shared.changed(vec![change(1, Some(1), Some(2))]);
-    shared.changed(vec![change(2, Some(2), None)]);
+    shared.on_changes(vec![change(1, None, Some(1)), change(2, Some(1), Some(2))]);
+    shared.on_changes(vec![change(1, Some(1), Some(2))]);
+    shared.on_changes(vec![change(2, Some(2), None)]);
     assert_eq!(
         changes(next(&shared)),
         [change(1, None, Some(2)), change(2, Some(1), None)]
@@ -55,19 +55,19 @@ fn changes_to_same_row_are_coalesced() {
 #[test]
 fn reverted_change_is_not_reported() {
     let shared = synced();
-    shared.changed(vec![change(1, None, Some(1))]);
-    shared.changed(vec![change(1, Some(1), None)]);
+    shared.on_changes(vec![change(1, None, Some(1))]);
+    shared.on_changes(vec![change(1, Some(1), None)]);
     assert!(next(&shared).is_none());
 }
 
 #[test]
 fn changes_are_withheld_until_first_sync() {
     let shared = Shared::new(Vec::new());
-    shared.changed_unsynced(vec![change(1, None, Some(1))]);
+    shared.on_unsynced_changes(vec![change(1, None, Some(1))]);
     assert!(next(&shared).is_none());
-    shared.disconnected(connection_error());
+    shared.on_disconnected(connection_error());
     assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
-    shared.synced(vec![change(2, None, Some(2))], 3);
+    shared.on_synced(vec![change(2, None, Some(2))], 3);
     let Some(Event::Synced(batch)) = next(&shared) else {
         panic!("unexpected event");
     };
@@ -81,11 +81,11 @@ fn changes_are_withheld_until_first_sync() {
 #[test]
 fn unread_first_snapshot_is_merged_into_next() {
     let shared = Shared::new(Vec::new());
-    shared.synced(vec![change(1, None, Some(1))], 0);
-    shared.disconnected(connection_error());
+    shared.on_synced(vec![change(1, None, Some(1))], 0);
+    shared.on_disconnected(connection_error());
     assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
     assert!(next(&shared).is_none());
-    shared.synced(vec![change(1, Some(1), Some(2))], 0);
+    shared.on_synced(vec![change(1, Some(1), Some(2))], 0);
     let Some(Event::Synced(batch)) = next(&shared) else {
         panic!("unexpected event");
     };
@@ -95,8 +95,8 @@ fn unread_first_snapshot_is_merged_into_next() {
 #[test]
 fn queued_changes_are_delivered_before_disconnect() {
     let shared = synced();
-    shared.changed(vec![change(1, None, Some(1))]);
-    shared.disconnected(connection_error());
+    shared.on_changes(vec![change(1, None, Some(1))]);
+    shared.on_disconnected(connection_error());
     assert_eq!(changes(next(&shared)).len(), 1);
     assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
 }
@@ -104,8 +104,8 @@ fn queued_changes_are_delivered_before_disconnect() {
 #[test]
 fn unread_disconnect_is_dropped_on_reconnect() {
     let shared = synced();
-    shared.disconnected(connection_error());
-    shared.synced(Vec::new(), 0);
+    shared.on_disconnected(connection_error());
+    shared.on_synced(Vec::new(), 0);
     assert!(matches!(next(&shared), Some(Event::Synced(_))));
     assert!(next(&shared).is_none());
 }
@@ -113,11 +113,11 @@ fn unread_disconnect_is_dropped_on_reconnect() {
 #[test]
 fn partial_snapshot_is_withheld_until_sync() {
     let shared = synced();
-    shared.disconnected(connection_error());
-    shared.changed_unsynced(vec![change(1, None, Some(1))]);
+    shared.on_disconnected(connection_error());
+    shared.on_unsynced_changes(vec![change(1, None, Some(1))]);
     assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
     assert!(next(&shared).is_none());
-    shared.synced(Vec::new(), 0);
+    shared.on_synced(Vec::new(), 0);
     let Some(Event::Synced(batch)) = next(&shared) else {
         panic!("unexpected event");
     };
@@ -127,7 +127,7 @@ fn partial_snapshot_is_withheld_until_sync() {
 #[test]
 fn condition_change_emits_batch_even_if_empty() {
     let shared = synced();
-    shared.conditions_in_force(4);
+    shared.on_conditions_applied(4);
     let Some(Event::Changes(batch)) = next(&shared) else {
         panic!("unexpected event");
     };
@@ -140,7 +140,7 @@ fn nothing_is_queued_after_the_monitor_is_dropped() {
     let shared = synced();
     shared.detach_monitor();
     for number in 0..1000 {
-        shared.changed(vec![change(number, None, Some(1))]);
+        shared.on_changes(vec![change(number, None, Some(1))]);
     }
     assert!(shared.lock().queue.changes.is_empty());
 }

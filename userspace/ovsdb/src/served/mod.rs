@@ -102,7 +102,7 @@ impl ServerHealth {
     }
 
     /// Returns the highest log index seen so far.
-    pub(crate) const fn newest(&self) -> LogPosition {
+    pub(crate) const fn newest_log_position(&self) -> LogPosition {
         self.newest
     }
 

@@ -106,7 +106,7 @@ fn lagging_member_is_rejected_until_caught_up() {
     first
         .apply_update(update(r#"{"index":9}"#).as_bytes())
         .unwrap();
-    let newest = first.newest();
+    let newest = first.newest_log_position();
     let reason = unfit(health(false, newest).apply_reply(reply_at_index(CLUSTER, 8).as_bytes()));
     assert!(
         matches!(

@@ -56,9 +56,9 @@ pub(crate) async fn connect(
 /// Builds the client TLS configuration. This is cheaper than the handshake itself, so it isn't
 /// cached.
 fn config(paths: &TlsFiles) -> Result<ClientConfig, TlsError> {
-    let chain = files::certificates(&paths.certificate)?;
-    let key = files::private_key(&paths.private_key)?;
-    let roots = files::authorities(&paths.ca_cert)?;
+    let chain = files::read_certificates(&paths.certificate)?;
+    let key = files::read_private_key(&paths.private_key)?;
+    let roots = files::read_ca_certificates(&paths.ca_cert)?;
     let provider = Arc::new(ring::default_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()

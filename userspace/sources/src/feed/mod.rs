@@ -161,13 +161,13 @@ pub(super) struct Publisher {
     draft: Mutex<Draft>,
 }
 
-type Known<T> = Option<BTreeMap<Arc<str>, T>>;
+type ObjectsByName<T> = Option<BTreeMap<Arc<str>, T>>;
 
 /// The objects known so far. A kind is `None` until it has been listed completely.
 #[derive(Debug, Default)]
 pub(super) struct Draft {
-    nodes: Known<Node>,
-    uplinks: Known<UplinkState>,
+    nodes: ObjectsByName<Node>,
+    uplinks: ObjectsByName<UplinkState>,
 }
 
 /// A Node or an `UplinkState`.
@@ -178,7 +178,7 @@ pub(super) trait Object: PartialEq + Send + Sized {
     fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError>;
 
     /// Returns the draft's objects of this kind.
-    fn known(draft: &mut Draft) -> &mut Known<Self>;
+    fn objects_mut(draft: &mut Draft) -> &mut ObjectsByName<Self>;
 }
 
 impl Object for Node {
@@ -188,7 +188,7 @@ impl Object for Node {
         Self::read(object)
     }
 
-    fn known(draft: &mut Draft) -> &mut Known<Self> {
+    fn objects_mut(draft: &mut Draft) -> &mut ObjectsByName<Self> {
         &mut draft.nodes
     }
 }
@@ -200,7 +200,7 @@ impl Object for UplinkState {
         Self::read(object)
     }
 
-    fn known(draft: &mut Draft) -> &mut Known<Self> {
+    fn objects_mut(draft: &mut Draft) -> &mut ObjectsByName<Self> {
         &mut draft.uplinks
     }
 }
@@ -209,12 +209,12 @@ impl Publisher {
     /// Replaces all objects of a kind. Publishes the inventory if they differ, and both kinds have
     /// been listed.
     pub(super) fn replace<T: Object>(&self, all: BTreeMap<Arc<str>, T>) -> Result<(), NoNodes> {
-        self.edit(|draft| draft.replace(all))
+        self.edit_and_publish(|draft| draft.replace(all))
     }
 
     /// Publishes all objects of both kinds.
     pub(super) fn replace_both(&self, all: Inventory) -> Result<(), NoNodes> {
-        self.edit(|draft| {
+        self.edit_and_publish(|draft| {
             let nodes_changed = draft.replace(all.nodes)?;
             let uplinks_changed = draft.replace(all.uplinks)?;
             Ok(nodes_changed || uplinks_changed)
@@ -223,9 +223,13 @@ impl Publisher {
 
     /// Publishes an added or modified object, or a deletion if `object` is `None`. Does nothing
     /// until the kind has been listed.
-    pub(super) fn set<T: Object>(&self, name: &Arc<str>, object: Option<T>) -> Result<(), NoNodes> {
-        self.edit(|draft| {
-            let Some(known) = T::known(draft) else {
+    pub(super) fn set_object<T: Object>(
+        &self,
+        name: &Arc<str>,
+        object: Option<T>,
+    ) -> Result<(), NoNodes> {
+        self.edit_and_publish(|draft| {
+            let Some(known) = T::objects_mut(draft) else {
                 return Ok(false);
             };
             if known.get(name) == object.as_ref() {
@@ -242,7 +246,7 @@ impl Publisher {
 
     /// Returns how many objects of a kind are known.
     pub(super) fn object_count<T: Object>(&self) -> usize {
-        T::known(&mut self.draft())
+        T::objects_mut(&mut self.lock_draft())
             .as_ref()
             .map_or(0, BTreeMap::len)
     }
@@ -254,7 +258,8 @@ impl Publisher {
 
     /// Updates the status of one kind.
     pub(super) fn update_status(&self, kind: Kind, change: impl FnOnce(&mut KindStatus)) {
-        self.status.send_modify(|status| change(status.kind(kind)));
+        self.status
+            .send_modify(|status| change(status.kind_status_mut(kind)));
     }
 
     /// Like [`Publisher::mark_stale`], but also logs a warning if the failure is new.
@@ -272,7 +277,7 @@ impl Publisher {
         let mut is_new = false;
         self.status.send_modify(|status| {
             for kind in kinds {
-                let kind = status.kind(*kind);
+                let kind = status.kind_status_mut(*kind);
                 is_new |= kind.current;
                 kind.current = false;
                 kind.failures += 1;
@@ -284,8 +289,8 @@ impl Publisher {
     }
 
     /// Replaces the feed's warnings and logs any new entries in `skipped`. Entries in `refused`
-    /// have already been logged by [`Publisher::reject`].
-    pub(super) fn warn(&self, skipped: Vec<String>, refused: Vec<String>) {
+    /// have already been logged by [`Publisher::report_bad_object`].
+    pub(super) fn set_warnings(&self, skipped: Vec<String>, refused: Vec<String>) {
         for warning in skipped.iter().take(MAX_WARNINGS) {
             if !self.warnings.borrow().contains(warning) {
                 tracing::warn!(warning, "manifests are skipped");
@@ -301,7 +306,7 @@ impl Publisher {
     }
 
     /// Records and logs an invalid or duplicate object that was skipped.
-    pub(super) fn reject(&self, kind: Kind, error: String) {
+    pub(super) fn report_bad_object(&self, kind: Kind, error: String) {
         self.update_status(kind, |status| status.bad_objects += 1);
         if self.status.borrow().last_error.as_ref() == Some(&error) {
             tracing::debug!(%kind, error, "object left out");
@@ -316,7 +321,7 @@ impl Publisher {
     pub(super) fn mark_current(&self, kind: Kind, absent: Option<String>) {
         let mut known = 0;
         let is_new = self.status.send_if_modified(|status| {
-            let kind = status.kind(kind);
+            let kind = status.kind_status_mut(kind);
             let differs = !kind.current || kind.absent != absent;
             known = kind.known;
             kind.current = true;
@@ -332,18 +337,18 @@ impl Publisher {
         }
     }
 
-    fn draft(&self) -> MutexGuard<'_, Draft> {
+    fn lock_draft(&self) -> MutexGuard<'_, Draft> {
         // No change leaves the draft half-updated, so poisoning can be ignored.
         self.draft.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies `change` to the draft. Publishes the inventory if `change` returns `true` and both
     /// kinds are listed.
-    fn edit(
+    fn edit_and_publish(
         &self,
         change: impl FnOnce(&mut Draft) -> Result<bool, NoNodes>,
     ) -> Result<(), NoNodes> {
-        let mut draft = self.draft();
+        let mut draft = self.lock_draft();
         if !change(&mut draft)? {
             return Ok(());
         }
@@ -363,7 +368,7 @@ impl Publisher {
 }
 
 impl SourceStatus {
-    const fn kind(&mut self, kind: Kind) -> &mut KindStatus {
+    const fn kind_status_mut(&mut self, kind: Kind) -> &mut KindStatus {
         match kind {
             Kind::Node => &mut self.nodes,
             Kind::UplinkState => &mut self.uplink_states,
@@ -377,7 +382,7 @@ impl Draft {
         if T::KIND == Kind::Node && all.is_empty() {
             return Err(NoNodes);
         }
-        let known = T::known(self);
+        let known = T::objects_mut(self);
         let differs = known.as_ref() != Some(&all);
         *known = Some(all);
         Ok(differs)

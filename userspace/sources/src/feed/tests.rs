@@ -52,7 +52,7 @@ fn test_feed() -> (NodeFeed, Arc<Publisher>) {
 async fn nothing_is_published_until_both_kinds_are_listed() {
     let (mut feed, publisher) = test_feed();
     publisher
-        .set(&"early".into(), Some(node("10.0.0.9")))
+        .set_object(&"early".into(), Some(node("10.0.0.9")))
         .unwrap();
     publisher.replace(nodes(&["a"])).unwrap();
     assert_eq!(feed.inventory(), None);
@@ -73,9 +73,12 @@ async fn inventory_without_nodes_is_never_published() {
     assert_eq!(feed.inventory(), None);
     publisher.replace(nodes(&["a", "b"])).unwrap();
     assert_eq!(publisher.replace::<Node>(BTreeMap::new()), Err(NoNodes));
-    assert_eq!(publisher.set::<Node>(&"a".into(), None), Ok(()));
-    assert_eq!(publisher.set::<Node>(&"c".into(), None), Ok(()));
-    assert_eq!(publisher.set::<Node>(&"b".into(), None), Err(NoNodes));
+    assert_eq!(publisher.set_object::<Node>(&"a".into(), None), Ok(()));
+    assert_eq!(publisher.set_object::<Node>(&"c".into(), None), Ok(()));
+    assert_eq!(
+        publisher.set_object::<Node>(&"b".into(), None),
+        Err(NoNodes)
+    );
     let inventory = feed.inventory().unwrap();
     assert_eq!(inventory.nodes, nodes(&["b"]));
     assert_eq!(inventory.uplinks, uplinks());
@@ -92,10 +95,16 @@ async fn no_op_update_does_not_wake_reader() {
     assert_eq!(*feed.changed().await.unwrap(), both);
     publisher.replace_both(both.clone()).unwrap();
     publisher.replace(both.nodes.clone()).unwrap();
-    publisher.set(&"a".into(), Some(node("10.0.0.1"))).unwrap();
-    publisher.set::<UplinkState>(&"none".into(), None).unwrap();
+    publisher
+        .set_object(&"a".into(), Some(node("10.0.0.1")))
+        .unwrap();
+    publisher
+        .set_object::<UplinkState>(&"none".into(), None)
+        .unwrap();
     assert!(!feed.inventory.has_changed().unwrap());
-    publisher.set::<UplinkState>(&"u".into(), None).unwrap();
+    publisher
+        .set_object::<UplinkState>(&"u".into(), None)
+        .unwrap();
     assert_eq!(feed.changed().await.unwrap().uplinks, BTreeMap::new());
 }
 

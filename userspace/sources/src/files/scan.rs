@@ -126,7 +126,7 @@ impl Scanner {
                 Entry::Occupied(first) => {
                     let first = first.get();
                     let error =
-                        format!("{path}: {kind} {name} is left out: {first} has it already");
+                        format!("{path}: {kind} {name} is left out: {first} already defines it");
                     refused.push((kind, error));
                     false
                 }
@@ -164,9 +164,9 @@ impl Scanner {
             .map(|warning| format!(" ({warning})"))
             .unwrap_or_default();
         for (kind, error) in &refused {
-            publisher.reject(*kind, error.clone());
+            publisher.report_bad_object(*kind, error.clone());
         }
-        publisher.warn(
+        publisher.set_warnings(
             skipped,
             refused.into_iter().map(|(_, error)| error).collect(),
         );

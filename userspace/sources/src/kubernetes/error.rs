@@ -35,12 +35,12 @@ impl Failure {
         Self::Lost(format!("{what}: {cause}"))
     }
 
-    pub(super) fn silent(after: Duration) -> Self {
+    pub(super) fn idle_timeout(after: Duration) -> Self {
         let seconds = after.as_secs_f32();
         Self::Lost(format!("the API server has sent nothing for {seconds} s"))
     }
 
-    pub(super) fn slow(what: &str, after: Duration) -> Self {
+    pub(super) fn timed_out(what: &str, after: Duration) -> Self {
         let seconds = after.as_secs_f32();
         Self::Lost(format!("{what} has not ended within {seconds} s"))
     }

@@ -32,7 +32,7 @@ const SHORTEST_WATCH: Duration = Duration::from_secs(1);
 const RELIST_AFTER_FAILURES: u32 = 5;
 /// How many consecutive lists must be empty or return 403 or 404 before we drop the known
 /// `UplinkState` objects.
-const CONFIRMATIONS: u32 = 3;
+const ABSENCE_THRESHOLD: u32 = 3;
 /// The upper limit for a server's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
@@ -43,13 +43,13 @@ pub(super) struct Watcher<'a, T> {
     publisher: &'a Publisher,
     server: Option<Server>,
     /// The `resourceVersion` that the next watch starts from; `None` if a list is needed.
-    version: Option<String>,
+    resource_version: Option<String>,
     /// Whether a list has succeeded. Later lists bypass the server's cache, which may be stale.
     was_listed: bool,
     /// Consecutive responses that had no objects of this kind, or denied access to it.
-    denials: u32,
+    consecutive_absences: u32,
     /// Consecutive failed requests.
-    failures: u32,
+    consecutive_failures: u32,
     /// The ongoing outage, tracked so that we only warn about it once.
     outage: Option<Outage>,
     kind: PhantomData<T>,
@@ -92,7 +92,7 @@ struct Event {
 }
 
 /// Returns the API collection path for `kind`.
-const fn path(kind: Kind) -> &'static str {
+const fn collection_path(kind: Kind) -> &'static str {
     match kind {
         Kind::Node => "/api/v1/nodes",
         Kind::UplinkState => "/apis/k8s.ovn.org/v1alpha1/uplinkstates",
@@ -110,16 +110,16 @@ impl<'a, T: Object> Watcher<'a, T> {
             timeouts,
             publisher,
             server: None,
-            version: None,
+            resource_version: None,
             was_listed: false,
-            denials: 0,
-            failures: 0,
+            consecutive_absences: 0,
+            consecutive_failures: 0,
             outage: None,
             kind: PhantomData,
         };
         loop {
             let started_at = Instant::now();
-            if let Err(failure) = watcher.advance().await {
+            if let Err(failure) = watcher.list_or_watch().await {
                 sleep(watcher.recover(&failure, started_at)).await;
             }
         }
@@ -129,14 +129,14 @@ impl<'a, T: Object> Watcher<'a, T> {
     /// `Failure::Lost` or a 401, the API client is dropped so that its credentials are reloaded.
     fn recover(&mut self, failure: &Failure, started_at: Instant) -> Duration {
         if started_at.elapsed() >= self.timeouts.backoff.longest {
-            self.failures = 0;
+            self.consecutive_failures = 0;
         }
         if matches!(failure, Failure::Lost(_)) || failure.status() == Some(401) {
             self.server = None;
         }
         // The server returns 403 for an unknown kind too.
         let is_absence = matches!(failure.status(), Some(403 | 404));
-        if Self::IS_OPTIONAL && self.version.is_none() && is_absence {
+        if Self::IS_OPTIONAL && self.resource_version.is_none() && is_absence {
             self.handle_absence(failure)
         } else {
             self.handle_failure(failure)
@@ -144,7 +144,7 @@ impl<'a, T: Object> Watcher<'a, T> {
     }
 
     /// Runs a single list or watch to completion.
-    async fn advance(&mut self) -> Result<(), Failure> {
+    async fn list_or_watch(&mut self) -> Result<(), Failure> {
         let server = match &self.server {
             Some(server) => server.clone(),
             None => {
@@ -152,11 +152,11 @@ impl<'a, T: Object> Watcher<'a, T> {
                 self.server.insert(server).clone()
             }
         };
-        match self.version.clone() {
+        match self.resource_version.clone() {
             None => {
                 let list_timeout = self.timeouts.whole;
                 let result = timeout(list_timeout, self.list(&server)).await;
-                result.map_err(|_| Failure::slow("the API server's list", list_timeout))?
+                result.map_err(|_| Failure::timed_out("the API server's list", list_timeout))?
             }
             Some(version) => self.watch(&server, version).await,
         }
@@ -174,7 +174,7 @@ impl<'a, T: Object> Watcher<'a, T> {
         let version = loop {
             self.publisher
                 .update_status(T::KIND, |status| status.lists += 1);
-            let bytes = server.list(path(T::KIND), &params).await?;
+            let bytes = server.list(collection_path(T::KIND), &params).await?;
             // A single page can hold 5,000 nodes and take seconds to parse, so avoid blocking other
             // tasks.
             let page = spawn_blocking(move || List::split(&bytes)).await;
@@ -185,7 +185,7 @@ impl<'a, T: Object> Watcher<'a, T> {
                 .ok_or_else(|| Failure::unusable("a list without resourceVersion"))?;
             for item in items {
                 let object = serde_json::from_slice(&item).unwrap_or_default();
-                all.extend(self.read(&object));
+                all.extend(self.parse_or_report(&object));
                 yield_now().await;
             }
             params.continue_token = metadata.continue_.filter(|token| !token.is_empty());
@@ -197,17 +197,17 @@ impl<'a, T: Object> Watcher<'a, T> {
 
         let known = self.publisher.object_count::<T>();
         if Self::IS_OPTIONAL && all.is_empty() && known > 0 {
-            self.denials += 1;
-            if self.denials < CONFIRMATIONS {
+            self.consecutive_absences += 1;
+            if self.consecutive_absences < ABSENCE_THRESHOLD {
                 return Err(Failure::Unusable(format!(
-                    "the API server gives no object, but {known} were known: the list is repeated"
+                    "the API server returned no objects, but {known} were known: listing again"
                 )));
             }
         }
         self.publisher.replace::<T>(all)?;
-        self.denials = 0;
+        self.consecutive_absences = 0;
         self.was_listed = true;
-        self.version = Some(version);
+        self.resource_version = Some(version);
         self.publisher.mark_current(T::KIND, None);
         Ok(())
     }
@@ -221,7 +221,9 @@ impl<'a, T: Object> Watcher<'a, T> {
         let seconds = longest - fastrand::u64(0..=longest / 5);
         let seconds = u32::try_from(seconds).unwrap_or(290);
         let started_at = Instant::now();
-        let mut response = server.watch(path(T::KIND), &version, seconds).await?;
+        let mut response = server
+            .watch(collection_path(T::KIND), &version, seconds)
+            .await?;
         self.publisher.mark_current(T::KIND, None);
         if let Some(outage) = &mut self.outage {
             outage.recovered_at = Some(started_at);
@@ -232,9 +234,9 @@ impl<'a, T: Object> Watcher<'a, T> {
         }
         // The server may close a watch at any time, but back off if it does so immediately.
         if started_at.elapsed() < SHORTEST_WATCH {
-            return Err(Failure::unusable("each watch ends at once"));
+            return Err(Failure::unusable("each watch is closed immediately"));
         }
-        self.failures = 0;
+        self.consecutive_failures = 0;
         Ok(())
     }
 
@@ -255,41 +257,41 @@ impl<'a, T: Object> Watcher<'a, T> {
         match &*r#type {
             "BOOKMARK" => {}
             "ADDED" | "MODIFIED" => {
-                if let Some((name, object)) = self.read(&object) {
-                    self.publisher.set::<T>(&name, Some(object))?;
+                if let Some((name, object)) = self.parse_or_report(&object) {
+                    self.publisher.set_object::<T>(&name, Some(object))?;
                 }
             }
             "DELETED" => {
                 let name = Arc::from(text("/metadata/name").unwrap_or_default());
-                if let Err(error) = self.publisher.set::<T>(&name, None) {
+                if let Err(error) = self.publisher.set_object::<T>(&name, None) {
                     // The last node appears to have been deleted. Relist rather than trust the
                     // watch.
-                    self.version = None;
+                    self.resource_version = None;
                     return Err(error.into());
                 }
             }
-            _ => return Err(Failure::unusable("an event of no known type")),
+            _ => return Err(Failure::unusable("an event of unknown type")),
         }
-        self.version = Some(version.to_owned());
+        self.resource_version = Some(version.to_owned());
         Ok(())
     }
 
-    fn read(&self, object: &Value) -> Option<(Arc<str>, T)> {
-        let refuse = |error| {
+    fn parse_or_report(&self, object: &Value) -> Option<(Arc<str>, T)> {
+        let report = |error| {
             let kind = T::KIND;
             let error = format!("a {kind} of the API server is left out: {error}");
-            self.publisher.reject(kind, error);
+            self.publisher.report_bad_object(kind, error);
         };
-        T::read(object).map_err(refuse).ok()
+        T::read(object).map_err(report).ok()
     }
 
     /// Handles a 403 or 404 when listing an optional kind, and returns the retry delay. The kind is
-    /// published as empty if no objects are known, or after [`CONFIRMATIONS`] such responses.
+    /// published as empty if no objects are known, or after [`ABSENCE_THRESHOLD`] such responses.
     fn handle_absence(&mut self, failure: &Failure) -> Duration {
-        self.denials = self.denials.saturating_add(1);
-        self.failures = 0;
+        self.consecutive_absences = self.consecutive_absences.saturating_add(1);
+        self.consecutive_failures = 0;
         let known = self.publisher.object_count::<T>();
-        if known == 0 || self.denials >= CONFIRMATIONS {
+        if known == 0 || self.consecutive_absences >= ABSENCE_THRESHOLD {
             // This can only fail for Nodes, which are never optional.
             let _replaced = self.publisher.replace::<T>(BTreeMap::new());
             self.publisher
@@ -305,23 +307,26 @@ impl<'a, T: Object> Watcher<'a, T> {
     /// Records a failure and returns the retry delay. Forces a relist after a 410 or
     /// `RELIST_AFTER_FAILURES` consecutive failures.
     fn handle_failure(&mut self, failure: &Failure) -> Duration {
-        self.failures = self.failures.saturating_add(1);
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
         // 410 Gone means that our resource version is too old to resume from.
         let is_expired = failure.status() == Some(410);
-        if is_expired || self.failures >= RELIST_AFTER_FAILURES {
-            self.version = None;
+        if is_expired || self.consecutive_failures >= RELIST_AFTER_FAILURES {
+            self.resource_version = None;
         }
         if is_expired {
             self.publisher
                 .update_status(T::KIND, |status| status.expired += 1);
             // An occasional 410 is normal, so list again at once.
-            if self.failures == 1 {
+            if self.consecutive_failures == 1 {
                 return Duration::ZERO;
             }
         }
 
         self.log_failure(failure);
-        let wait = self.timeouts.backoff.wait(self.failures, fastrand::f64());
+        let wait = self
+            .timeouts
+            .backoff
+            .wait(self.consecutive_failures, fastrand::f64());
         match failure {
             Failure::Refused {
                 retry_after: Some(requested_delay),

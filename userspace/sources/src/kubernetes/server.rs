@@ -26,7 +26,7 @@ const MAX_STATUS_LEN: usize = 64 << 10;
 /// thread.
 static CLIENT_THREADS: Semaphore = Semaphore::const_new(32);
 
-const TRUNCATED_RESPONSE: &str = "the answer of the API server broke off";
+const TRUNCATED_RESPONSE: &str = "the response from the API server was truncated";
 
 /// An API client and its timeouts.
 #[derive(Clone)]
@@ -61,7 +61,7 @@ impl Server {
         };
         let client = timeout(timeouts.whole, create_client)
             .await
-            .map_err(|_| Failure::slow("the kubeconfig's credential plugin", timeouts.whole))?
+            .map_err(|_| Failure::timed_out("the kubeconfig's credential plugin", timeouts.whole))?
             .map_err(|error| lost(&error))?
             .map_err(|error| lost(&error))?;
         Ok(Self { client, timeouts })
@@ -101,7 +101,7 @@ impl Server {
         let response_timeout = self.timeouts.answer;
         let response = timeout(response_timeout, self.client.send(request.map(Body::from)))
             .await
-            .map_err(|_| Failure::silent(response_timeout))?
+            .map_err(|_| Failure::idle_timeout(response_timeout))?
             .map_err(|error| Failure::lost("the API server does not answer", &error))?;
 
         let status = response.status();
@@ -165,7 +165,7 @@ impl ResponseBody {
     async fn read_chunk(&mut self, max: usize) -> Result<bool, Failure> {
         let frame = timeout(self.read_timeout, self.body.frame())
             .await
-            .map_err(|_| Failure::silent(self.read_timeout))?;
+            .map_err(|_| Failure::idle_timeout(self.read_timeout))?;
         let Some(frame) = frame else {
             return Ok(false);
         };

@@ -71,7 +71,7 @@ async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
                 server = None;
                 if !warned {
                     warned = true;
-                    tracing::warn!(%error, "events about this node are not written: may the agent `create` events in the namespace default?");
+                    tracing::warn!(%error, "events about this node are not written: is the agent allowed to `create` events in the default namespace?");
                 }
             }
         }

@@ -298,7 +298,7 @@ impl Mirrors {
             Ok(results) => {
                 let missed = batch.missed(&results);
                 mirror.committed(batch.id, &missed, now);
-                self.health.committed();
+                self.health.on_commit();
                 tracing::debug!(%bridge, rows, missed = missed.len(), "a transaction of MAC bindings was committed");
             }
             Err(error) => {
@@ -314,7 +314,7 @@ impl Mirrors {
                     failure.kind,
                     FailureKind::Refused | FailureKind::Unavailable
                 ) {
-                    self.health.refused(chain(&error));
+                    self.health.on_refusal(chain(&error));
                 }
                 mirror.failed(batch.id, &failure, now);
             }

@@ -48,8 +48,8 @@ const MAX_LOGGED_WARNINGS: usize = 10;
 #[derive(Debug)]
 pub struct NodeBindings {
     config: NodeConfig,
-    /// [`Model::node_name`] as of the last `update_name`.
-    name: Option<String>,
+    /// [`Model::node_name`] as of the last `update_node_name`.
+    node_name: Option<String>,
     /// `None` if no node source is configured, in which case rows from previous runs are withdrawn.
     feed: Option<NodeFeed>,
     /// The northbound `Static_MAC_Binding` rows.
@@ -70,7 +70,7 @@ pub struct NodeBindings {
     /// Whether to skip IPv6 bindings, for example on a DPU.
     ipv4_only: bool,
     /// Whether any of our rows were found at startup or by a later survey.
-    has_inherited: bool,
+    has_inherited_rows: bool,
     /// At most one task, which rescans for rows written by an earlier release.
     survey: JoinSet<Option<Inherited>>,
 }
@@ -134,11 +134,11 @@ impl NodeBindings {
         let settings = nodes.settings.clone();
         let state = state.clone();
         Ok(Self {
-            has_inherited: !inherited.ports.is_empty(),
+            has_inherited_rows: !inherited.ports.is_empty(),
             probes: Probes::new(config, clock.clone()),
             rows: StaticRows::for_agent(client, clock, settings, lock, state, inherited),
             survey: JoinSet::new(),
-            name: nodes.name.clone(),
+            node_name: nodes.name.clone(),
             config: nodes,
             feed,
             confirmations: Confirmations::default(),
@@ -156,7 +156,7 @@ impl NodeBindings {
     ///
     /// Does nothing if `recorded` is empty, a scan is already running, or a previous scan was
     /// conclusive.
-    pub(crate) fn survey_again(
+    pub(crate) fn retry_inherited_row_survey(
         &mut self,
         connection: &Connection,
         model: &Model,
@@ -191,12 +191,12 @@ impl NodeBindings {
     }
 
     /// Updates this node's name from the Open_vSwitch row. Returns whether it has changed.
-    pub(crate) fn update_name(&mut self, model: &Model) -> bool {
+    pub(crate) fn update_node_name(&mut self, model: &Model) -> bool {
         let name = model
             .node_name(self.config.name.as_deref())
             .map(str::to_owned);
-        let has_changed = self.name != name;
-        self.name = name;
+        let has_changed = self.node_name != name;
+        self.node_name = name;
         has_changed
     }
 
@@ -204,7 +204,7 @@ impl NodeBindings {
     #[must_use]
     pub fn dpu_host_address(&self, topology: &Topology) -> Option<Ipv4Addr> {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
-        let name = own_node(&inventory, topology, self.name.as_deref())?;
+        let name = own_node(&inventory, topology, self.node_name.as_deref())?;
         match inventory.nodes.get(name)?.dpu_host?.address {
             IpAddr::V4(address) => Some(address),
             IpAddr::V6(_) => None,
@@ -229,7 +229,7 @@ impl NodeBindings {
                 let Ok(Some(found)) = result.map_err(pass_on_panic) else {
                     return Ok(false);
                 };
-                self.has_inherited |= !found.ports.is_empty();
+                self.has_inherited_rows |= !found.ports.is_empty();
                 self.rows.inherit(found);
                 Ok(true)
             }
@@ -243,7 +243,7 @@ impl NodeBindings {
     /// The rest of our rows are deleted if `steering` is off, there is no node source, or the
     /// strategy is `Strategy::Asked`.
     pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
-        self.update_name(model);
+        self.update_node_name(model);
         let rows = model.rows();
         let topology = model.topology();
         let remembered = self.rows.remembered();
@@ -257,7 +257,7 @@ impl NodeBindings {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory);
 
         let own = OwnNode {
-            name: self.name.as_deref(),
+            name: self.node_name.as_deref(),
             masquerade: &self.config.settings.masquerade,
         };
         let wanted = wanted(inventory.as_deref(), model.local_routers(), topology, own);
@@ -302,7 +302,7 @@ impl NodeBindings {
 
     /// Passes the MACs resolved by the host and the source to [`Confirmations::observe`]. Call
     /// [`follow_rows`](Self::follow_rows) afterwards to find out whether to replan.
-    pub(crate) fn observe(
+    pub(crate) fn observe_macs(
         &mut self,
         group: &BridgeGroup,
         resolved: impl Fn(IpAddr) -> [Option<Mac>; 2],
@@ -378,13 +378,13 @@ impl NodeBindings {
     #[must_use]
     pub fn own_name(&self, topology: &Topology) -> Option<Arc<str>> {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
-        own_node(&inventory, topology, self.name.as_deref()).cloned()
+        own_node(&inventory, topology, self.node_name.as_deref()).cloned()
     }
 
     /// Adopts addresses and MACs from a previous run's static bindings.
     ///
-    /// Returns `true` if rows and mirrors need replanning, either because this call or `observe`
-    /// changed something or because the northbound connection went up or down.
+    /// Returns `true` if rows and mirrors need replanning, either because this call or
+    /// `observe_macs` changed something or because the northbound connection went up or down.
     pub fn follow_rows(&mut self) -> bool {
         let can_write = self.rows.can_write();
         let has_other_macs = self
@@ -438,7 +438,7 @@ impl NodeBindings {
             strategy: self.strategy.as_ref().map(|(strategy, _)| *strategy),
             why,
             keep_rows: self.config.keep_rows,
-            withdraws: self.feed.is_none() && self.has_inherited,
+            withdraws: self.feed.is_none() && self.has_inherited_rows,
             warnings: warnings
                 .map(ToString::to_string)
                 .chain(in_the_way)

@@ -18,7 +18,7 @@ pub(crate) struct Probes {
     clock: Clock,
     /// Probing requires the eBPF program. Packet-ins are metered, so a spoofer could drown out the
     /// node's reply with a flood.
-    has_program: bool,
+    has_ebpf_program: bool,
     running: Vec<ActiveProbe>,
 }
 
@@ -46,7 +46,7 @@ impl Probes {
         Self {
             failovers: Failovers::default(),
             clock,
-            has_program: config.hook.is_some(),
+            has_ebpf_program: config.hook.is_some(),
             running: Vec::new(),
         }
     }
@@ -60,7 +60,7 @@ impl Probes {
         wanted: &WantedBindings,
         has_rows: impl Fn(&str) -> bool,
     ) -> WantedBindings {
-        let is_watched = |bridge: &str| self.has_program && has_rows(bridge);
+        let is_watched = |bridge: &str| self.has_ebpf_program && has_rows(bridge);
         let wanted = self.failovers.plan(wanted, is_watched, self.clock.now().at);
         self.running.retain(|ActiveProbe { probe, .. }| {
             let is_wanted = self.failovers.mac(&probe.bridge, probe.ip).is_some();
@@ -73,7 +73,7 @@ impl Probes {
     }
 
     /// Records that a frame has just claimed `ip` for `mac`.
-    pub(crate) fn claim(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac) {
+    pub(crate) fn record_claim(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac) {
         self.failovers.claim(bridge, ip, mac, self.clock.now().at);
     }
 
@@ -107,7 +107,7 @@ impl Probes {
 
     /// Makes [`take_requests`](Self::take_requests) reissue all in-flight probes, in case a prober
     /// lost them.
-    pub(crate) fn request_again(&mut self) {
+    pub(crate) fn reissue_requests(&mut self) {
         for running in &mut self.running {
             running.is_requested = false;
         }
@@ -121,7 +121,7 @@ impl Probes {
     }
 
     /// Applies a probe result. Returns `true` if the rows for `ip` need a different MAC.
-    pub(crate) fn settle(
+    pub(crate) fn apply_result(
         &mut self,
         bridge: &str,
         ip: IpAddr,
@@ -146,7 +146,7 @@ impl Probes {
             false
         });
         if is_changed && is_reachable {
-            tracing::info!(%bridge, %ip, %mac, "static bindings follow the MAC that answers for a node");
+            tracing::info!(%bridge, %ip, %mac, "updating a node's static bindings to the MAC that replied to the probe");
         }
         is_changed
     }

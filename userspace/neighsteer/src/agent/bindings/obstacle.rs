@@ -62,8 +62,8 @@ pub(crate) struct WriteHealth {
     tick: u32,
     /// The condition blocking transactions and the tick at which it began.
     blocked: Option<(Obstacle, u32)>,
-    last_response: u32,
-    heartbeat_sent: u32,
+    last_response_tick: u32,
+    last_heartbeat_tick: u32,
     refusals: Option<Refusals>,
 }
 
@@ -90,24 +90,24 @@ impl WriteHealth {
     /// Returns `true` if a heartbeat should be sent now, at most once per tick.
     pub(crate) const fn take_heartbeat(&mut self) -> bool {
         let is_due = self.blocked.is_none()
-            && self.tick - self.last_response >= HEARTBEAT_TICKS
-            && self.heartbeat_sent < self.tick;
+            && self.tick - self.last_response_tick >= HEARTBEAT_TICKS
+            && self.last_heartbeat_tick < self.tick;
         if is_due {
-            self.heartbeat_sent = self.tick;
+            self.last_heartbeat_tick = self.tick;
         }
         is_due
     }
 
-    pub(crate) const fn heartbeat_answered(&mut self) {
-        self.last_response = self.tick;
+    pub(crate) const fn on_heartbeat_response(&mut self) {
+        self.last_response_tick = self.tick;
     }
 
-    pub(crate) fn committed(&mut self) {
-        self.last_response = self.tick;
+    pub(crate) fn on_commit(&mut self) {
+        self.last_response_tick = self.tick;
         self.refusals = None;
     }
 
-    pub(crate) fn refused(&mut self, error: String) {
+    pub(crate) fn on_refusal(&mut self, error: String) {
         self.refusals = Some(Refusals {
             error,
             first_tick: self
@@ -125,7 +125,7 @@ impl WriteHealth {
 
     /// Returns the obstacle, if any, that has blocked writes for more than `grace` ticks.
     pub(crate) fn obstacle(&self, grace: u32) -> Option<Obstacle> {
-        let is_silent = self.tick - self.last_response >= grace + BUSY_TICKS;
+        let is_silent = self.tick - self.last_response_tick >= grace + BUSY_TICKS;
         match &self.blocked {
             Some((obstacle, blocked_at)) if is_silent || self.tick - blocked_at > grace => {
                 Some(obstacle.clone())
@@ -160,7 +160,7 @@ mod tests {
 
     fn answer_heartbeat(health: &mut WriteHealth) {
         if health.take_heartbeat() {
-            health.heartbeat_answered();
+            health.on_heartbeat_response();
         }
     }
 
@@ -195,7 +195,7 @@ mod tests {
             first_obstacle(|health, tick| {
                 answer_heartbeat(health);
                 if ticks.contains(&tick) {
-                    health.refused("disk full".to_owned());
+                    health.on_refusal("disk full".to_owned());
                 }
             })
         };

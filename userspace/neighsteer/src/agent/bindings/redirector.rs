@@ -86,7 +86,7 @@ impl Redirector {
     }
 
     /// Enables redirects on the steered bridges in `groups` and withdraws them everywhere else.
-    pub(crate) fn serve(&mut self, groups: &[BridgeGroup], is_steered: impl Fn(&str) -> bool) {
+    pub(crate) fn set_groups(&mut self, groups: &[BridgeGroup], is_steered: impl Fn(&str) -> bool) {
         let has_group = |name: &str| groups.iter().any(|group| &*group.bridge == name);
         for (name, bridge) in &mut self.bridges {
             if !has_group(name) || !is_steered(name) {
@@ -141,7 +141,7 @@ impl Redirector {
     /// Waits until [`update`](Self::update) should run, either because a deadline passed or because
     /// a writer report was applied. A failed write withdraws all redirects on that bridge.
     /// Cancel-safe.
-    pub(crate) async fn due(&mut self) {
+    pub(crate) async fn wait_until_due(&mut self) {
         let deadline = self
             .bridges
             .values()

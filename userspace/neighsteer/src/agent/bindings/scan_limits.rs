@@ -31,7 +31,7 @@ use crate::{
     topology::Topology,
 };
 
-/// Maximum number of read-modify-write rounds before [`write()`] gives up.
+/// Maximum number of read-modify-write rounds before [`write_limits`] gives up.
 const MAX_ATTEMPTS: usize = 4;
 const RETRY: Backoff = Backoff {
     first: Duration::from_millis(500),
@@ -45,7 +45,9 @@ pub(crate) struct Scans {
     pub(crate) scanners: Scanners,
     ticker: Interval,
     last_tick: Instant,
+    /// The routers that should have a limit.
     wanted: watch::Sender<Routers>,
+    /// The routers that had a limit after the last successful write.
     written: watch::Receiver<Routers>,
     /// Set while the database may contain limits that `written` doesn't reflect yet.
     is_writing: Arc<AtomicBool>,
@@ -93,7 +95,7 @@ impl Scans {
     ///
     /// # Errors
     /// Fails if the writer task has exited.
-    pub(crate) async fn due(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn wait_for_tick(&mut self) -> anyhow::Result<()> {
         tokio::select! {
             _ = self.ticker.tick() => Ok(()),
             ended = self.task.join_next() => anyhow::bail!("the task that limits scans has ended: {ended:?}"),
@@ -160,7 +162,8 @@ async fn maintain_limits(
     loop {
         let routers = wanted.borrow_and_update().clone();
         is_writing.fetch_or(routers != *written.borrow(), Ordering::SeqCst);
-        let limited = match write(&config.connection, &chassis, &routers, false).await {
+        let dry_run = false;
+        let limited = match write_limits(&config.connection, &chassis, &routers, dry_run).await {
             Ok((limited, _)) => limited,
             Err(error) => {
                 if failures == 0 {
@@ -203,7 +206,7 @@ pub(crate) async fn converge(
     routers: &Routers,
     dry_run: bool,
 ) -> anyhow::Result<usize> {
-    let (_, removed) = write(connection, chassis, routers, dry_run).await?;
+    let (_, removed) = write_limits(connection, chassis, routers, dry_run).await?;
     Ok(removed)
 }
 
@@ -211,7 +214,7 @@ pub(crate) async fn converge(
 /// and the number of limits removed.
 ///
 /// With `dry_run`, returns the current set and the number that would be removed.
-async fn write(
+async fn write_limits(
     connection: &Connection,
     chassis: &str,
     routers: &Routers,

@@ -42,6 +42,21 @@ struct ChassisIds {
     ovn_remote: Option<Arc<str>>,
 }
 
+/// This node's chassis name and the southbound database it uses.
+struct Chassis {
+    name: String,
+    southbound_remotes: Vec<Remote>,
+}
+
+/// Who is connecting to the databases.
+#[derive(Clone, Copy)]
+enum Role {
+    /// Waits for servers that start late, and writes to the southbound database.
+    Agent { writes_static_rows: bool },
+    /// A read-only command, which fails if a server is missing.
+    Reader,
+}
+
 /// A monitored database connection.
 #[derive(Debug)]
 pub struct Followed {
@@ -97,12 +112,12 @@ impl Followed {
     }
 
     /// Switches to `remotes` and logs the change. Does nothing if they are already in use.
-    fn move_to(&mut self, remotes: Vec<Remote>) {
+    fn set_remotes(&mut self, remotes: Vec<Remote>) {
         if remotes != self.remotes {
             let database = self.database.name();
-            let from = self.remotes();
+            let from = self.format_remotes();
             self.remotes.clone_from(&remotes);
-            tracing::warn!(database, %from, to = %self.remotes(), "a database's remote has changed");
+            tracing::warn!(database, %from, to = %self.format_remotes(), "a database's remote has changed");
             self.client.set_remotes(remotes);
         }
     }
@@ -128,7 +143,7 @@ impl Followed {
         wait_for_server: bool,
     ) -> anyhow::Result<Batch> {
         let database = self.database.name();
-        let remotes = self.remotes();
+        let remotes = self.format_remotes();
         let mut last_error = None;
         // Each round tries the n remotes in random order, so 2n - 1 attempts in a row include all
         // of them.
@@ -172,7 +187,7 @@ impl Followed {
         Err(error).context(format!("cannot read database {database} at {remotes}"))
     }
 
-    fn remotes(&self) -> String {
+    fn format_remotes(&self) -> String {
         let remotes: Vec<_> = self.remotes.iter().map(ToString::to_string).collect();
         remotes.join(",")
     }
@@ -196,7 +211,7 @@ fn chassis_ids(changes: &[Change]) -> Option<ChassisIds> {
 }
 
 /// Returns the chassis name and the southbound remotes.
-fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String, Vec<Remote>)> {
+fn resolve_chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<Chassis> {
     let missing = |key| {
         format!(
             "external_ids:{key} of the Open_vSwitch row is not set: is this node an OVN chassis?"
@@ -209,12 +224,18 @@ fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String,
         .context(missing(SYSTEM_ID_KEY))?
         .to_owned();
     if let Some(remotes) = &connection.southbound {
-        return Ok((name, remotes.clone()));
+        return Ok(Chassis {
+            name,
+            southbound_remotes: remotes.clone(),
+        });
     }
     let remotes = Remote::parse_list(remote.context(missing("ovn-remote"))?)
         .context("external_ids:ovn-remote of the Open_vSwitch row; use --ovn-sb instead")?;
     let directory = &connection.ovs_run_directory;
-    Ok((name, in_both_folders(remotes, directory)))
+    Ok(Chassis {
+        name,
+        southbound_remotes: in_both_folders(remotes, directory),
+    })
 }
 
 /// Sleeps for `SLOW_START`, then waits until `system-id` or `ovn-remote` differs from `ids`. On a
@@ -277,15 +298,23 @@ impl Databases {
         let max_wait = connection.startup_timeout;
         loop {
             let mut ovs = Followed::open_vswitch(connection);
-            let batch = ovs.first_snapshot(max_wait, true).await?;
+            let wait_for_server = true;
+            let batch = ovs.first_snapshot(max_wait, wait_for_server).await?;
             let ids = chassis_ids(&batch.changes).unwrap_or_default();
             let started = async {
-                let chassis = chassis(connection, &ids);
+                let chassis = resolve_chassis(connection, &ids);
                 if let Err(error) = &chassis {
                     tracing::warn!(error = %chain(&**error), "waiting up to {max_wait:?} for a chassis");
                     sleep(max_wait).await;
                 }
-                Self::start(connection, (ovs, batch), chassis?, writes_static_rows, true).await
+                Self::start(
+                    connection,
+                    ovs,
+                    batch,
+                    chassis?,
+                    Role::Agent { writes_static_rows },
+                )
+                .await
             };
             tokio::select! {
                 started = started => return started,
@@ -302,18 +331,25 @@ impl Databases {
     pub async fn connect_to_read(connection: &Connection) -> anyhow::Result<(Self, [Batch; 3])> {
         let mut ovs = Followed::open_vswitch(connection);
         let max_wait = connection.startup_timeout;
-        let batch = ovs.first_snapshot(max_wait, false).await?;
-        let chassis = chassis(connection, &chassis_ids(&batch.changes).unwrap_or_default())?;
-        Self::start(connection, (ovs, batch), chassis, false, false).await
+        let wait_for_server = false;
+        let batch = ovs.first_snapshot(max_wait, wait_for_server).await?;
+        let chassis =
+            resolve_chassis(connection, &chassis_ids(&batch.changes).unwrap_or_default())?;
+        Self::start(connection, ovs, batch, chassis, Role::Reader).await
     }
 
     async fn start(
         connection: &Connection,
-        (ovs, ovs_batch): (Followed, Batch),
-        (chassis, remotes): (String, Vec<Remote>),
-        writes_static_rows: bool,
-        mirrors: bool,
+        ovs: Followed,
+        ovs_batch: Batch,
+        chassis: Chassis,
+        role: Role,
     ) -> anyhow::Result<(Self, [Batch; 3])> {
+        let is_agent = matches!(role, Role::Agent { .. });
+        let writes_static_rows = match role {
+            Role::Agent { writes_static_rows } => writes_static_rows,
+            Role::Reader => false,
+        };
         let max_wait = connection.startup_timeout;
         let tls = connection.tls.as_ref();
         let no_rows = |table: TableRequest| table.filter(MonitorCondition::AnyOf(Vec::new()));
@@ -321,7 +357,7 @@ impl Databases {
         let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS);
         let database = Database::Northbound;
         let northbound_remotes = connection.northbound.clone();
-        let tables = Routing::monitored(request(database, &chassis)).table(no_rows(statics));
+        let tables = Routing::monitored(request(database, &chassis.name)).table(no_rows(statics));
         let mut northbound = Followed::start(
             database,
             northbound_remotes,
@@ -333,17 +369,23 @@ impl Databases {
         let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS);
         let table = rows::Table::DatapathBinding;
         let datapaths = TableRequest::new(table.name(), table.columns().iter().copied());
-        let tables = Routing::monitored_in_southbound(request(Database::Southbound, &chassis));
+        let tables = Routing::monitored_in_southbound(request(Database::Southbound, &chassis.name));
         let tables = tables.table(no_rows(bindings)).table(no_rows(datapaths));
-        let mut southbound = Followed::start(Database::Southbound, remotes, tables, tls, mirrors);
+        let mut southbound = Followed::start(
+            Database::Southbound,
+            chassis.southbound_remotes,
+            tables,
+            tls,
+            is_agent,
+        );
 
-        let northbound_batch = northbound.first_snapshot(max_wait, mirrors).await?;
-        let southbound_batch = southbound.first_snapshot(max_wait, mirrors).await?;
+        let northbound_batch = northbound.first_snapshot(max_wait, is_agent).await?;
+        let southbound_batch = southbound.first_snapshot(max_wait, is_agent).await?;
         let databases = Self {
             ovs,
             northbound,
             southbound,
-            chassis,
+            chassis: chassis.name,
             follow_ovn_remote: connection.southbound.is_none(),
             ovs_run_directory: connection.ovs_run_directory.clone(),
         };
@@ -363,7 +405,7 @@ impl Databases {
         match Remote::parse_list(text) {
             Ok(remotes) => {
                 let remotes = in_both_folders(remotes, &self.ovs_run_directory);
-                self.southbound.move_to(remotes);
+                self.southbound.set_remotes(remotes);
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot parse ovn-remote; keeping the previous remote");
@@ -449,14 +491,14 @@ mod tests {
     async fn southbound_follows_ovn_remote_unless_overridden() {
         let mut explicit = databases(false);
         explicit.follow_ovn_remote(&[ovs_row(Some("unix:/a"))]);
-        assert_eq!(explicit.southbound.remotes(), "unix:/nowhere");
+        assert_eq!(explicit.southbound.format_remotes(), "unix:/nowhere");
         let mut followed = databases(true);
         // A recreated row arrives as a delete and an insert.
         followed.follow_ovn_remote(&[ovs_row(None), ovs_row(Some("unix:/a,tcp:b:1"))]);
-        assert_eq!(followed.southbound.remotes(), "unix:/a,tcp:b:1");
+        assert_eq!(followed.southbound.format_remotes(), "unix:/a,tcp:b:1");
         for ignored in [ovs_row(Some("garbage")), ovs_row(Some("")), ovs_row(None)] {
             followed.follow_ovn_remote(&[ignored]);
-            assert_eq!(followed.southbound.remotes(), "unix:/a,tcp:b:1");
+            assert_eq!(followed.southbound.format_remotes(), "unix:/a,tcp:b:1");
         }
     }
 }

@@ -115,7 +115,7 @@ pub(crate) async fn run(
         tokio::select! {
             biased;
             () = &mut shutdown => {
-                tracing::info!("stopping; pins stay for the next start");
+                tracing::info!("stopping; keeping eBPF pins for the next start");
                 return Ok(());
             }
             changed = watch.changed() => {

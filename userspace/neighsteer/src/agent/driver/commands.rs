@@ -89,7 +89,7 @@ impl Driver {
         }
         if changed {
             log_pause(paused);
-            self.find_obstacles(&self.duties());
+            self.recompute_suspended_bridges(&self.current_duties());
             self.reconcile();
         }
         PauseAnswer {
@@ -100,14 +100,14 @@ impl Driver {
     }
 
     fn status(&self) -> AgentStatus {
-        let steering = self.steering.borrow();
+        let steering = self.steering_statuses.borrow();
         let is_lasting = self.config.switch().has_lasting_flows();
         let status = AgentStatus::from_parts(Parts {
             config: &self.config,
             model: &self.model,
             northd_version: northd_version(self.model.rows()).map(|version| &**version),
             paused: self.state.paused(),
-            databases: &self.statuses,
+            databases: &self.database_statuses,
             desired: &self.desired.borrow(),
             steering: &steering,
             datapath: self.attachments.status(&[]),
@@ -118,7 +118,7 @@ impl Driver {
             incidents: &self.neighbours.incidents,
         });
         let lookups = self.lookup_status();
-        let active = &self.lookup.report.borrow().active;
+        let active = &self.lookup.report.borrow().active_bridges;
         AgentStatus {
             // `pause` must also wait for the shared lookup flows to be removed.
             settled: status.settled
@@ -127,7 +127,10 @@ impl Driver {
             resolver: Some(self.resolvers.status()),
             resubmits: Some(self.neighbours.node_checks.resubmits.clone()),
             need: Some(self.neighbours.node_checks.needs.verdicts()),
-            lasting_flows: Some(self.losses.verdicts(&steering, is_lasting, Instant::now())),
+            lasting_flows: Some(
+                self.flow_losses
+                    .verdicts(&steering, is_lasting, Instant::now()),
+            ),
             shared_lookup: Some(lookups),
             healing: self.healing_status(),
             suspended: self
@@ -150,6 +153,6 @@ pub(super) fn log_pause(paused: bool) {
              resume`"
         );
     } else {
-        tracing::info!("resumed: the agent steers and heals again, as far as its settings say so");
+        tracing::info!("resumed: the agent steers and heals again, if configured to");
     }
 }

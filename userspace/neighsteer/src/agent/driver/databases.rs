@@ -11,9 +11,9 @@ use crate::{
 };
 
 impl Driver {
-    pub(super) fn database_event(&mut self, database: Database, event: Event) {
+    pub(super) fn on_database_event(&mut self, database: Database, event: Event) {
         let _activity = Activity::begin("applying a database update");
-        let status = self.statuses.entry(database.name()).or_default();
+        let status = self.database_statuses.entry(database.name()).or_default();
         match event {
             Event::Synced(batch) => {
                 if !status.connected {
@@ -25,14 +25,14 @@ impl Driver {
                 }
                 status.connected = true;
                 status.synced = true;
-                self.rows_changed(database, &batch);
+                self.on_rows_changed(database, &batch);
                 match (database, &mut self.mirrors, &mut self.nodes) {
                     (Database::Southbound, Some(mirrors), _) => mirrors.synced(),
                     (Database::Northbound, _, Some(nodes)) => nodes.rows.synced(),
                     _ => {}
                 }
             }
-            Event::Changes(batch) => self.rows_changed(database, &batch),
+            Event::Changes(batch) => self.on_rows_changed(database, &batch),
             Event::Disconnected { error } => {
                 let message = chain(&*error);
                 if status.connected {
@@ -57,7 +57,7 @@ impl Driver {
         }
     }
 
-    fn rows_changed(&mut self, database: Database, batch: &Batch) {
+    fn on_rows_changed(&mut self, database: Database, batch: &Batch) {
         self.routing.apply(&batch.changes);
         match (database, &mut self.mirrors, &mut self.nodes) {
             (Database::Southbound, Some(mirrors), _) => {
@@ -74,25 +74,25 @@ impl Driver {
             return;
         }
         if database == Database::Southbound {
-            self.cover_datapaths();
+            self.update_datapath_conditions();
         }
         let is_renamed = self
             .nodes
             .as_mut()
-            .is_some_and(|nodes| nodes.update_name(&self.model));
-        if representors::rebuild(&mut self.model, self.host.as_mut()) {
-            self.groups_changed();
+            .is_some_and(|nodes| nodes.update_node_name(&self.model));
+        if representors::rebuild(&mut self.model, self.dpu_host.as_mut()) {
+            self.on_groups_changed();
         } else if self.nodes.is_some() || self.mirrors.is_some() {
             // Router ports and northd's version affect the rows even if the groups are unchanged.
             self.reconcile();
         }
         if is_renamed {
-            self.nodes_changed();
+            self.on_nodes_changed();
         }
     }
 
     /// Updates the southbound monitor to include every datapath referenced by a known port binding.
-    pub(super) fn cover_datapaths(&mut self) {
+    pub(super) fn update_datapath_conditions(&mut self) {
         let datapaths: BTreeSet<Uuid> = self
             .model
             .rows()
@@ -100,12 +100,12 @@ impl Driver {
             .values()
             .map(|binding| binding.datapath)
             .collect();
-        if datapaths != self.datapaths {
+        if datapaths != self.monitored_datapaths {
             let clauses = datapaths.iter().map(|uuid| Clause::equal("_uuid", *uuid));
             let condition = MonitorCondition::AnyOf(clauses.collect());
             let client = &self.databases.southbound.client;
             match client.set_condition(Table::DatapathBinding.name(), condition) {
-                Ok(_) => self.datapaths = datapaths,
+                Ok(_) => self.monitored_datapaths = datapaths,
                 Err(error) => tracing::error!(%error, "cannot monitor Datapath_Binding"),
             }
         }

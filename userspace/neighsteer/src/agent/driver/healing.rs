@@ -50,13 +50,13 @@ macro_rules! sources {
 
 impl Driver {
     fn is_connected(&self, database: Database) -> bool {
-        self.statuses
+        self.database_statuses
             .get(database.name())
             .is_some_and(|status| status.connected)
     }
 
     /// Updates the healers with the current groups, eBPF attachments and pause state.
-    pub(super) fn serve_healers(&mut self) {
+    pub(super) fn configure_healers(&mut self) {
         let wanted = if !self.config.heal {
             State::Off
         } else if self.state.paused() {
@@ -65,9 +65,9 @@ impl Driver {
             State::Active
         };
         self.healers
-            .serve(&self.model.topology().groups, &self.attachments, wanted);
+            .configure(&self.model.topology().groups, &self.attachments, wanted);
         if let Some(nodes) = &mut self.nodes {
-            nodes.probes.request_again();
+            nodes.probes.reissue_requests();
         }
     }
 
@@ -95,10 +95,10 @@ impl Driver {
             let mut unreachable = BTreeSet::new();
             for outcome in output.outcomes {
                 match outcome {
-                    Outcome::Reachable(ip, mac) => self.probe_ended(&bridge, ip, mac, true),
+                    Outcome::Reachable(ip, mac) => self.on_probe_result(&bridge, ip, mac, true),
                     Outcome::Unreachable(ip, mac) => {
                         unreachable.insert(ip);
-                        self.probe_ended(&bridge, ip, mac, false);
+                        self.on_probe_result(&bridge, ip, mac, false);
                     }
                     Outcome::Resolved(ip, mac) => {
                         self.apply_resolved_mac(&bridge, ip, mac, unreachable.contains(&ip));
@@ -115,14 +115,14 @@ impl Driver {
             let now = mirrors.now();
             for (bridge, mirror) in mirrors.iter_mut() {
                 for target in mirror.take_probes(now) {
-                    self.healers.probe(bridge, target, Requester::Mirror);
+                    self.healers.start_probe(bridge, target, Requester::Mirror);
                 }
             }
         }
         if let Some(nodes) = &mut self.nodes {
             for (bridge, ip, mac) in nodes.probes.take_requests() {
                 self.healers
-                    .probe(&bridge, (ip, mac), Requester::StaticBindings);
+                    .start_probe(&bridge, (ip, mac), Requester::StaticBindings);
             }
         }
     }
@@ -133,15 +133,15 @@ impl Driver {
         Some((mirrors.of_bridge_mut(bridge)?, now))
     }
 
-    fn probe_ended(&mut self, bridge: &str, ip: IpAddr, mac: Mac, is_reachable: bool) {
+    fn on_probe_result(&mut self, bridge: &str, ip: IpAddr, mac: Mac, is_reachable: bool) {
         if let Some((mirror, now)) = self.mirror_of(bridge) {
             mirror.probe_result(ip, mac, is_reachable, now);
         }
         if let Some(nodes) = &mut self.nodes
-            && nodes.probes.settle(bridge, ip, mac, is_reachable)
+            && nodes.probes.apply_result(bridge, ip, mac, is_reachable)
         {
             nodes.rows.expedite(ip);
-            self.nodes_changed();
+            self.on_nodes_changed();
         }
     }
 
@@ -159,9 +159,9 @@ impl Driver {
         mirror.heal(ip, mac, is_old_mac_dead, now);
         // The resolver may have cached a proxy's reply.
         self.resolvers
-            .row_event(Some(bridge), RowEvent::Deleted(ip));
+            .send_row_event(Some(bridge), RowEvent::Deleted(ip));
         if let Some(nodes) = &mut self.nodes {
-            nodes.probes.claim(bridge, ip, mac);
+            nodes.probes.record_claim(bridge, ip, mac);
         }
         if let Some(group) = self.model.topology().group(bridge)
             && let Ok(reply) = Neighbour::answer(group, ip, mac).to_frame()
@@ -172,8 +172,8 @@ impl Driver {
 
     fn report_repair(&mut self, bridge: &Arc<str>, repair: Repair) {
         self.neighbours.note_repair(Arc::clone(bridge), repair);
-        if self.repairs.log(bridge, &repair)
-            && let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
+        if self.repair_log.log(bridge, &repair)
+            && let (Some(reporter), Some(nodes)) = (&self.event_reporter, &self.nodes)
             && let Some(node) = nodes.own_name(self.model.topology())
         {
             reporter.report(node_event(&repair, &node));
@@ -183,12 +183,12 @@ impl Driver {
     /// Marks the addresses currently being healed so that the monitor holds back incidents for
     /// them.
     pub(super) fn hold_back_incidents(&mut self) {
-        self.neighbours.healing.clear();
+        self.neighbours.addresses_being_healed.clear();
         for group in &self.model.topology().groups {
             let sources = sources!(self, &group.bridge);
             for ip in self.healers.expected_silence(group, sources) {
                 self.neighbours
-                    .healing
+                    .addresses_being_healed
                     .insert((Arc::clone(&group.bridge), ip));
             }
         }

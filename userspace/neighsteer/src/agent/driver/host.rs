@@ -21,8 +21,8 @@ pub(super) async fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch
 impl Driver {
     /// On a DPU, rebuilds the groups and checks the eBPF attachments after interfaces were added,
     /// removed or renamed.
-    pub(super) fn links_changed(&mut self) {
-        let (Some(host), Some(links)) = (&mut self.host, &mut self.links) else {
+    pub(super) fn on_links_changed(&mut self) {
+        let (Some(host), Some(links)) = (&mut self.dpu_host, &mut self.link_watch) else {
             return;
         };
         let changes = host.links_changed(links.table());
@@ -32,21 +32,21 @@ impl Driver {
         for (from, to) in &changes.renamed {
             self.attachments.renamed(from, to);
         }
-        if rebuild(&mut self.model, self.host.as_mut()) {
-            self.groups_changed();
+        if rebuild(&mut self.model, self.dpu_host.as_mut()) {
+            self.on_groups_changed();
         } else if self.attachments.concern(changes.names.iter())
-            && !self.host.as_ref().is_some_and(HostSide::has_unknown)
+            && !self.dpu_host.as_ref().is_some_and(HostSide::has_unknown)
         {
             // Skipped during a sysfs read because the groups still use the old names. In that case
-            // `host_read` runs the check later.
+            // `on_sysfs_read` runs the check later.
             self.attachments.check();
         }
     }
 
     /// Rebuilds the groups and checks the eBPF programs, once sysfs has been read.
-    pub(super) fn host_read(&mut self) {
-        if rebuild(&mut self.model, self.host.as_mut()) {
-            return self.groups_changed();
+    pub(super) fn on_sysfs_read(&mut self) {
+        if rebuild(&mut self.model, self.dpu_host.as_mut()) {
+            return self.on_groups_changed();
         }
         self.attachments.check();
         self.reconcile();
@@ -54,25 +54,27 @@ impl Driver {
 
     /// Retries failed sysfs reads. If a bridge is missing its representor, also rechecks interfaces
     /// that had no switch attributes, since these can appear without an event.
-    pub(super) fn read_host_again(&mut self) {
+    pub(super) fn retry_sysfs_reads(&mut self) {
         let lacks_host = |skipped: &Skipped| matches!(skipped.reason, SkipReason::NoRepresentor(_));
         let representor_missing = self.model.topology().skipped.iter().any(lacks_host);
-        let Some(host) = &mut self.host else { return };
+        let Some(host) = &mut self.dpu_host else {
+            return;
+        };
         if host.read_again(representor_missing) && rebuild(&mut self.model, Some(host)) {
-            self.groups_changed();
+            self.on_groups_changed();
         }
     }
 
     /// Reconciles after a node update, probe result or static binding survey. On a DPU, refreshes
     /// the host address first.
-    pub(super) fn nodes_changed(&mut self) {
+    pub(super) fn on_nodes_changed(&mut self) {
         let nodes = self.nodes.as_ref();
         let topology = self.model.topology();
-        if let Some(host) = &mut self.host
+        if let Some(host) = &mut self.dpu_host
             && host.set_address(nodes.and_then(|nodes| nodes.dpu_host_address(topology)))
             && rebuild(&mut self.model, Some(host))
         {
-            return self.groups_changed();
+            return self.on_groups_changed();
         }
         self.reconcile();
     }

@@ -54,18 +54,18 @@ use crate::{
 };
 
 /// Maps each bridge to its source router name and follower count.
-type Sources = BTreeMap<Arc<str>, (Arc<str>, usize)>;
+type GroupSummaries = BTreeMap<Arc<str>, (Arc<str>, usize)>;
 
 struct Driver {
     config: Config,
     databases: Databases,
     model: Model,
     /// The monitored `Datapath_Binding` rows, which are the ones referenced by known port bindings.
-    datapaths: BTreeSet<Uuid>,
+    monitored_datapaths: BTreeSet<Uuid>,
     /// The DPU's host; `None` unless the agent runs on a DPU.
-    host: Option<HostSide>,
-    /// Netlink interface events that keep `host` up to date.
-    links: Option<LinkWatch>,
+    dpu_host: Option<HostSide>,
+    /// Netlink interface events that keep `dpu_host` up to date.
+    link_watch: Option<LinkWatch>,
     /// `None` if `disable-udn-arp-ndp-flood` is off, in which case the agent never writes to the
     /// southbound database.
     mirrors: Option<Mirrors>,
@@ -75,22 +75,24 @@ struct Driver {
     nodes: Option<NodeBindings>,
     neighbours: Neighbours,
     /// Posts incidents as Kubernetes events; `None` unless the source of nodes is an API server.
-    reporter: Option<Reporter>,
+    event_reporter: Option<Reporter>,
     resolvers: Resolvers,
     redirector: Redirector,
     healers: Healers,
-    repairs: RepairLog,
+    repair_log: RepairLog,
     /// Gateway router routes, used for redirects and incident detection.
     routing: Routing,
     scans: Scans,
     attachments: Attachments,
+    /// Sends the desired state of each bridge to the steering thread.
     desired: watch::Sender<Arc<Desired>>,
-    steering: watch::Receiver<Statuses>,
+    steering_statuses: watch::Receiver<Statuses>,
+    /// What the steering thread has found in ovnkube-node's flows on each bridge.
     managers: watch::Receiver<Managers>,
-    losses: Losses,
-    statuses: BTreeMap<&'static str, DatabaseStatus>,
+    flow_losses: Losses,
+    database_statuses: BTreeMap<&'static str, DatabaseStatus>,
     /// The groups as they were last logged.
-    sources: Sources,
+    logged_groups: GroupSummaries,
     control: Control,
     state: StateFile,
     /// The bridges to steer, mirror and write static bindings for, as of the last `reconcile`.
@@ -100,7 +102,7 @@ struct Driver {
 }
 
 impl Driver {
-    async fn drive(
+    async fn run_event_loop(
         &mut self,
         shutdown: impl Future<Output = ()>,
         steering_failed: impl Future<Output = anyhow::Error>,
@@ -118,7 +120,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 () = &mut shutdown => {
-                    tracing::info!("stopping; rows and pins stay for the next start");
+                    tracing::info!("stopping; keeping rows and eBPF pins for the next start");
                     tokio::join!(self.resolvers.stop(), self.redirector.stop());
                     return Ok(());
                 }
@@ -129,61 +131,61 @@ impl Driver {
                     // Handle the resolver's report for a frame before the row that the source
                     // learnt from it.
                     if let Some(report) = self.resolvers.try_next() {
-                        self.resolver_event(report);
+                        self.on_resolver_event(report);
                     }
-                    self.database_event(database, event);
+                    self.on_database_event(database, event);
                     self.update_redirects(None);
                 }
-                event = self.resolvers.next() => self.resolver_event(event),
-                () = self.redirector.due() => self.update_redirects(None),
+                event = self.resolvers.next() => self.on_resolver_event(event),
+                () = self.redirector.wait_until_due() => self.update_redirects(None),
                 () = self.healers.ready() => {}
                 done = if_any(self.mirrors.as_mut().map(Mirrors::finished)) => {
                     if let Some(mirrors) = &mut self.mirrors {
                         mirrors.settle(done);
                     }
                 }
-                event = self.health_checks.next(), if self.mirrors.is_some() => self.health_event(event),
+                event = self.health_checks.next(), if self.mirrors.is_some() => self.on_health_event(event),
                 () = self.lookup.changed() => self.apply_lookup_report(),
-                are_nodes_new = if_any(self.nodes.as_mut().map(NodeBindings::next)) => if are_nodes_new? {
-                    self.nodes_changed();
+                needs_replan = if_any(self.nodes.as_mut().map(NodeBindings::next)) => if needs_replan? {
+                    self.on_nodes_changed();
                 },
-                changed = if_any(self.links.as_mut().map(LinkWatch::changed)) => {
+                changed = if_any(self.link_watch.as_mut().map(LinkWatch::changed)) => {
                     changed?;
-                    self.links_changed();
+                    self.on_links_changed();
                 }
-                read = if_any(self.host.as_mut().map(HostSide::read)) => {
+                read = if_any(self.dpu_host.as_mut().map(HostSide::read)) => {
                     read?;
-                    self.host_read();
+                    self.on_sysfs_read();
                 }
                 () = if_any(due.map(|due| sleep_until(due.into()))) => {}
                 Some(outcome) = self.attachments.finished() => {
                     self.attachments.note(outcome);
-                    self.serve_healers();
+                    self.configure_healers();
                 }
                 () = self.neighbours.ready() => self.update_monitor(),
-                due = self.scans.due() => {
+                due = self.scans.wait_for_tick() => {
                     due?;
                     self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|mirrors| mirrors.source_knows(ip)));
                     self.scans.resolve_next_hops(self.model.topology());
                 }
                 call = self.control.next() => call?.answer(|command| self.handle_command(command)),
-                Ok(()) = self.steering.changed() => self.steering_changed(),
+                Ok(()) = self.steering_statuses.changed() => self.on_steering_changed(),
                 _ = check.tick() => {
                     lock::ensure_not_deleted(&self.config.connection.ovs_run_directory)?;
-                    self.read_host_again();
-                    self.survey_again();
+                    self.retry_sysfs_reads();
+                    self.retry_inherited_row_survey();
                     self.attachments.check();
                 }
                 error = &mut steering_failed => return Err(error),
             }
-            self.pump();
+            self.run_pending_work();
             self.control.heartbeat.end_turn().await;
         }
     }
 
     /// Runs after each event: updates the resolvers, reconciles if the static bindings need a new
     /// plan, and sends the transactions and probes that are due.
-    fn pump(&mut self) {
+    fn run_pending_work(&mut self) {
         let _activity = Activity::begin("making transactions");
         self.update_suspension();
         self.run_healers();

@@ -28,7 +28,7 @@ impl Driver {
             mirrors: self.mirrors.as_ref(),
             nodes: self.nodes.as_ref(),
         };
-        let duties = self.duties();
+        let duties = self.current_duties();
         let mode_of = |bridge: &str| {
             if duties.expects_steering(bridge) {
                 AgentMode::Steering {
@@ -43,14 +43,11 @@ impl Driver {
             }
         };
         let southbound = &self.databases.southbound.remotes;
-        let update = self.neighbours.update(
-            known,
-            (self.model.rows(), &self.routing),
-            southbound,
-            mode_of,
-        );
+        let update =
+            self.neighbours
+                .update(known, self.model.rows(), &self.routing, southbound, mode_of);
 
-        if let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
+        if let (Some(reporter), Some(nodes)) = (&self.event_reporter, &self.nodes)
             && !update.incidents.is_empty()
             && let Some(node) = nodes.own_name(topology)
         {
@@ -60,7 +57,7 @@ impl Driver {
         }
         if update.has_new_counters {
             self.check_node_macs();
-            self.claim_counted();
+            self.pass_observed_macs_to_mirrors();
         }
     }
 }

@@ -25,9 +25,9 @@ use crate::{
 impl Driver {
     /// Repeats the background search for an earlier release's static bindings if the last attempt
     /// was inconclusive.
-    pub(super) fn survey_again(&mut self) {
+    pub(super) fn retry_inherited_row_survey(&mut self) {
         if let Some(nodes) = &mut self.nodes {
-            nodes.survey_again(
+            nodes.retry_inherited_row_survey(
                 &self.config.connection,
                 &self.model,
                 self.state.static_ports(),
@@ -45,7 +45,7 @@ impl Driver {
                 .mirrors
                 .as_ref()
                 .and_then(|mirrors| mirrors.of_bridge(&group.bridge));
-            nodes.observe(group, |ip| {
+            nodes.observe_macs(group, |ip| {
                 let source = mirror
                     .into_iter()
                     .flat_map(|mirror| mirror.macs_by_router(ip))
@@ -115,7 +115,7 @@ pub(super) async fn find_inherited_rows(
         .map(Inherited::from)
     };
     found.unwrap_or_else(|error| {
-        tracing::warn!(error = %chain(&error), "cannot read the static bindings of earlier runs; `neighsteer doctor` shows those that matter");
+        tracing::warn!(error = %chain(&error), "cannot read the static bindings of earlier runs; `neighsteer doctor` shows any that need attention");
         Inherited::default()
     })
 }

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use super::{Driver, Sources, nodes, suspension::Suspended};
+use super::{Driver, GroupSummaries, nodes, suspension::Suspended};
 use crate::{
     agent::{
         config::Config,
@@ -22,9 +22,9 @@ use crate::{
 const MAX_LOGGED_REASONS: usize = 5;
 
 impl Driver {
-    pub(super) fn groups_changed(&mut self) {
+    pub(super) fn on_groups_changed(&mut self) {
         let topology = self.model.topology();
-        let groups: Sources = topology
+        let groups: GroupSummaries = topology
             .groups
             .iter()
             .map(|group| {
@@ -33,7 +33,7 @@ impl Driver {
             })
             .collect();
         for (bridge, (source, followers)) in &groups {
-            match self.sources.get(bridge) {
+            match self.logged_groups.get(bridge) {
                 Some((previous, _)) if previous != source => {
                     tracing::warn!(%bridge, former = %previous, %source, followers, "a bridge's source router has changed");
                 }
@@ -43,7 +43,7 @@ impl Driver {
                 }
             }
         }
-        for (bridge, (previous, _)) in &self.sources {
+        for (bridge, (previous, _)) in &self.logged_groups {
             if !groups.contains_key(bridge) {
                 let skipped = topology
                     .skipped
@@ -54,7 +54,7 @@ impl Driver {
                 tracing::warn!(%bridge, source = %previous, skipped = skipped.join("; "), "a bridge has no usable gateway router any more, and is not steered");
             }
         }
-        self.sources = groups;
+        self.logged_groups = groups;
 
         for skipped in &topology.skipped {
             tracing::debug!(object = %skipped.object, reason = %skipped.reason, "a router, port or bridge is left out of the topology");
@@ -67,9 +67,10 @@ impl Driver {
         self.reconcile();
     }
 
-    pub(super) fn steering_changed(&mut self) {
-        self.losses.update(&self.steering.borrow(), Instant::now());
-        if self.duties == self.duties() {
+    pub(super) fn on_steering_changed(&mut self) {
+        self.flow_losses
+            .update(&self.steering_statuses.borrow(), Instant::now());
+        if self.duties == self.current_duties() {
             self.choose_redirected_bridges();
         } else {
             self.reconcile();
@@ -79,7 +80,7 @@ impl Driver {
     /// Updates the per-bridge desired state for static bindings, resolvers, mirrors, steering and
     /// redirects. The actual writes happen later.
     pub(super) fn reconcile(&mut self) {
-        let duties = self.duties();
+        let duties = self.current_duties();
         if let Some(nodes) = &mut self.nodes {
             nodes.plan(&self.model, duties.is_steering(), |bridge| {
                 duties.may_change_rows(bridge)
@@ -94,7 +95,7 @@ impl Driver {
             }
         }
         let mirrored = || groups.iter().filter(|group| duties.mirrors(&group.bridge));
-        self.resolvers.serve(mirrored());
+        self.resolvers.set_groups(mirrored());
         let followers = mirrored()
             .flat_map(|group| &group.followers)
             .map(|router| Arc::clone(&router.name))
@@ -128,20 +129,20 @@ impl Driver {
             self.desired.send_replace(Arc::new(wanted));
         }
         self.duties = duties;
-        self.serve_healers();
-        self.serve_lookup();
+        self.configure_healers();
+        self.configure_lookup();
         self.apply_lookup_report();
         self.choose_redirected_bridges();
     }
 
     /// Decides which bridges to steer, mirror and write static bindings for, based on the feature
     /// gates, the pause state and whether another program is already steering.
-    pub(super) fn duties(&self) -> Duties {
+    pub(super) fn current_duties(&self) -> Duties {
         compute_duties(
             &self.model,
             &self.config,
             &self.state,
-            &self.steering.borrow(),
+            &self.steering_statuses.borrow(),
         )
     }
 }

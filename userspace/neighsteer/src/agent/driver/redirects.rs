@@ -8,7 +8,7 @@ impl Driver {
     /// Enables redirects, if configured, on the bridges that this agent steers and mirrors, and
     /// disables them elsewhere. Bridges still waiting for ovnkube-node's flows are excluded.
     pub(super) fn choose_redirected_bridges(&mut self) {
-        let steering = self.steering.borrow();
+        let steering = self.steering_statuses.borrow();
         let is_steered = |bridge: &str| {
             self.config.redirect
                 && self.duties.mirrors(bridge)
@@ -18,14 +18,14 @@ impl Driver {
                     .is_some_and(|status| !status.waits_for_manager)
         };
         self.redirector
-            .serve(&self.model.topology().groups, is_steered);
+            .set_groups(&self.model.topology().groups, is_steered);
         drop(steering);
         self.update_redirects(None);
     }
 
     /// Updates the conditions of the northbound OVSDB monitor, so that it covers the gateway
     /// routers' routes and policies. Does nothing while the topology has no bridge group.
-    fn cover_routing(&mut self) {
+    fn update_routing_conditions(&mut self) {
         if self.model.topology().groups.is_empty() {
             return;
         }
@@ -41,7 +41,7 @@ impl Driver {
     /// `neighsteer events`. `announced` holds any newly received MAC announcements and the bridge
     /// they arrived on.
     pub(super) fn update_redirects(&mut self, announced: Option<(&str, &[Announcement])>) {
-        self.cover_routing();
+        self.update_routing_conditions();
         for group in &self.model.topology().groups {
             let mirror = self
                 .mirrors

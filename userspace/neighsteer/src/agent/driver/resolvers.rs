@@ -13,11 +13,11 @@ use crate::{
 };
 
 impl Driver {
-    pub(super) fn resolver_event(&mut self, event: ResolverEvent) {
+    pub(super) fn on_resolver_event(&mut self, event: ResolverEvent) {
         match event {
-            ResolverEvent::Connection => self.reconcile(),
+            ResolverEvent::ConnectionChanged => self.reconcile(),
             ResolverEvent::Report(bridge, report) => {
-                self.mirror_report(&bridge, &report);
+                self.apply_report_to_mirror(&bridge, &report);
                 self.healers.note_replies(&bridge, report.replies());
                 let mirror = self.mirrors.as_ref().and_then(|all| all.of_bridge(&bridge));
                 let mut announcements = report.announcements();
@@ -27,14 +27,14 @@ impl Driver {
                 }
                 if let Some(nodes) = &mut self.nodes {
                     for (ip, mac) in report.unsolicited() {
-                        nodes.probes.claim(&bridge, ip, mac);
+                        nodes.probes.record_claim(&bridge, ip, mac);
                     }
                 }
             }
         }
     }
 
-    fn mirror_report(&mut self, bridge: &str, report: &Report) {
+    fn apply_report_to_mirror(&mut self, bridge: &str, report: &Report) {
         let Some(mirrors) = &mut self.mirrors else {
             return;
         };
@@ -53,13 +53,13 @@ impl Driver {
         };
         for (ip, mac) in report.apply(group, mirror, scanners, now) {
             self.resolvers
-                .row_event(Some(bridge), RowEvent::Known(ip, mac));
+                .send_row_event(Some(bridge), RowEvent::Known(ip, mac));
         }
     }
 
     /// Passes each mirror the MACs that the eBPF program has seen for its neighbours, so that
     /// `MAC_Binding` rows are corrected even if the announcement of a new MAC was missed.
-    pub(super) fn claim_counted(&mut self) {
+    pub(super) fn pass_observed_macs_to_mirrors(&mut self) {
         let Some(mirrors) = &mut self.mirrors else {
             return;
         };
@@ -81,7 +81,7 @@ impl Driver {
             .map(|row| row.ip)
             .collect();
         for ip in addresses {
-            self.resolvers.row_event(None, RowEvent::Deleted(ip));
+            self.resolvers.send_row_event(None, RowEvent::Deleted(ip));
         }
     }
 
@@ -90,14 +90,14 @@ impl Driver {
     pub(super) fn update_resolvers(&mut self) {
         for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_resolved) {
             self.resolvers
-                .row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
+                .send_row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
         }
         self.resolvers.set_managers(&self.managers.borrow());
-        let steering = self.steering.borrow();
+        let steering = self.steering_statuses.borrow();
         let can_write = self.mirrors.as_ref().is_some_and(Mirrors::can_write);
         self.resolvers.update_leases(
             |bridge| can_write && !self.suspended.contains_key(bridge),
-            |group| self.attachments.reporting(group),
+            |group| self.attachments.mac_change_ring(group),
             |bridge| steering.get(bridge).map_or(0, |status| status.flows_added),
         );
     }

@@ -17,8 +17,8 @@ impl Driver {
             .filter(|group| self.duties.mirrors(&group.bridge) && !group.followers.is_empty())
     }
 
-    pub(super) fn serve_lookup(&self) {
-        let groups = if self.config.lookup_is_off().is_none() {
+    pub(super) fn configure_lookup(&self) {
+        let groups = if self.config.lookup_disabled_reason().is_none() {
             shared_lookup::groups(self.groups_with_followers(), self.model.rows())
         } else {
             shared_lookup::Groups::new()
@@ -30,7 +30,7 @@ impl Driver {
         });
         if !(is_starting && groups.is_empty()) {
             self.lookup
-                .serve(integration_bridge(self.model.rows()), groups);
+                .set_groups(integration_bridge(self.model.rows()), groups);
             self.update_lookup_groups();
         }
     }
@@ -59,22 +59,22 @@ impl Driver {
     pub(super) fn apply_lookup_report(&mut self) {
         let report = self.lookup.report.borrow();
         if let Some(mirrors) = &mut self.mirrors {
-            mirrors.set_shared_lookup(&report.active, &report.used);
+            mirrors.set_shared_lookup(&report.active_bridges, &report.used_pairs);
         }
     }
 
     pub(super) fn lookup_status(&self) -> BTreeMap<Arc<str>, Status> {
         let report = self.lookup.report.borrow();
-        let status = |bridge| match self.config.lookup_is_off() {
+        let status = |bridge| match self.config.lookup_disabled_reason() {
             Some(reason) => Status {
                 state: State::Off,
                 reason: Some(reason.to_owned()),
             },
-            None if report.active.contains(bridge) => Status {
+            None if report.active_bridges.contains(bridge) => Status {
                 state: State::Active,
                 reason: None,
             },
-            None => report.others.clone(),
+            None => report.inactive_status.clone(),
         };
         self.groups_with_followers()
             .map(|group| &group.bridge)

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use tokio::{sync::watch, time::sleep};
 
 use super::{
-    Driver, Sources, commands, host, nodes,
+    Driver, GroupSummaries, commands, host, nodes,
     reconcile::{compute_duties, desired_state},
     suspension::{HealthChecks, Suspended},
 };
@@ -204,24 +204,24 @@ pub(crate) async fn run_with(
         databases,
         model,
         routing,
-        datapaths: BTreeSet::new(),
-        host,
-        links,
+        monitored_datapaths: BTreeSet::new(),
+        dpu_host: host,
+        link_watch: links,
         mirrors,
         nodes,
         neighbours,
-        reporter,
+        event_reporter: reporter,
         resolvers,
         redirector,
         healers,
-        repairs: RepairLog::default(),
+        repair_log: RepairLog::default(),
         attachments,
         desired,
-        steering,
+        steering_statuses: steering,
         managers,
-        losses: Losses::default(),
-        statuses: statuses.into(),
-        sources: Sources::new(),
+        flow_losses: Losses::default(),
+        database_statuses: statuses.into(),
+        logged_groups: GroupSummaries::new(),
         control,
         state,
         duties,
@@ -232,14 +232,14 @@ pub(crate) async fn run_with(
     if driver.state.paused() {
         commands::log_pause(true);
     }
-    driver.cover_datapaths();
-    driver.groups_changed();
+    driver.update_datapath_conditions();
+    driver.on_groups_changed();
     let shutdown = async {
         if !is_stopping {
             shutdown.await;
         }
     };
-    driver.drive(shutdown, steering_failed).await?;
+    driver.run_event_loop(shutdown, steering_failed).await?;
 
     if !has_successor() {
         // At this point the steering thread has exited, but we still hold the node lock.

@@ -63,7 +63,7 @@ impl HealthChecks {
 }
 
 impl Driver {
-    pub(super) fn health_event(&mut self, event: HealthEvent) {
+    pub(super) fn on_health_event(&mut self, event: HealthEvent) {
         let Some(mirrors) = &mut self.mirrors else {
             return;
         };
@@ -72,17 +72,17 @@ impl Driver {
                 mirrors.health.tick();
                 self.record_excluded_ports();
             }
-            HealthEvent::Heartbeat(Heartbeat::Accepted) => mirrors.health.heartbeat_answered(),
+            HealthEvent::Heartbeat(Heartbeat::Accepted) => mirrors.health.on_heartbeat_response(),
             HealthEvent::Heartbeat(Heartbeat::Refused(error)) => {
-                mirrors.health.heartbeat_answered();
-                mirrors.health.refused(error);
+                mirrors.health.on_heartbeat_response();
+                mirrors.health.on_refusal(error);
             }
             HealthEvent::Heartbeat(Heartbeat::Unanswered) => {}
         }
     }
 
     fn record_excluded_ports(&mut self) {
-        if self.lost_database().is_some() {
+        if self.disconnected_database().is_some() {
             return;
         }
         let managers = self.managers.borrow();
@@ -103,13 +103,13 @@ impl Driver {
         if heartbeat.is_empty() && mirrors.health.take_heartbeat() {
             heartbeat.spawn(mirrors.heartbeat());
         }
-        if self.find_obstacles(&self.duties.clone()) {
+        if self.recompute_suspended_bridges(&self.duties.clone()) {
             self.reconcile();
         }
     }
 
     /// Recomputes which bridges are suspended. Returns `true` if the set changed.
-    pub(super) fn find_obstacles(&mut self, duties: &Duties) -> bool {
+    pub(super) fn recompute_suspended_bridges(&mut self, duties: &Duties) -> bool {
         let grace = self.config.mirror_grace;
         let southbound = self
             .mirrors
@@ -150,7 +150,7 @@ impl Driver {
         if !self.resolvers.is_connected(&group.bridge) {
             return Some(Obstacle::NoPacketIns);
         }
-        let lost = self.lost_database()?;
+        let lost = self.disconnected_database()?;
         let outside = self
             .managers
             .borrow()
@@ -164,11 +164,11 @@ impl Driver {
     }
 
     /// Returns the name of a disconnected database that is needed to discover new routers.
-    fn lost_database(&self) -> Option<&'static str> {
+    fn disconnected_database(&self) -> Option<&'static str> {
         [Database::OpenVSwitch.name(), Database::Northbound.name()]
             .into_iter()
             .find(|name| {
-                self.statuses
+                self.database_statuses
                     .get(name)
                     .is_some_and(|status| !status.connected)
             })

@@ -27,7 +27,8 @@ const MAX_REPORTS: usize = 8_192;
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
-    open: Option<(PathMaps, AsyncFd<Paths>)>,
+    /// Identifies the uplink's maps, and holds the open handle to them.
+    open_maps: Option<(PathMaps, AsyncFd<Paths>)>,
     /// Whether the last read stopped before the ring buffer was empty.
     has_backlog: bool,
 }
@@ -39,34 +40,34 @@ impl Evidence {
     /// # Errors
     /// Returns the reason if unanswered packets cannot be detected on this uplink. Replies may
     /// still be reported.
-    pub(super) fn follow(
+    pub(super) fn sync_maps(
         &mut self,
         group: &BridgeGroup,
         attachments: &Attachments,
-        has_neighbours: bool,
+        track_neighbours: bool,
     ) -> Result<(), String> {
         let maps = attachments.path_maps(group);
-        if let Some((open_maps, _)) = &self.open
-            && maps.as_ref() != Ok(open_maps)
+        if let Some((current, _)) = &self.open_maps
+            && maps.as_ref() != Ok(current)
         {
-            self.open = None;
+            self.open_maps = None;
         }
         let maps = maps?;
-        if self.open.is_none() {
+        if self.open_maps.is_none() {
             let paths = maps.open().map_err(|error| chain(&error))?;
             #[expect(
                 deprecated,
                 reason = "the replacement is unsafe; `Paths` never changes its descriptor"
             )]
             let paths = AsyncFd::with_interest(paths, Interest::READABLE);
-            self.open = Some((maps, paths.map_err(|error| chain(&error))?));
+            self.open_maps = Some((maps, paths.map_err(|error| chain(&error))?));
         }
 
         let blind_spot = attachments.path_blind_spot(group);
-        if let Some((_, paths)) = &mut self.open {
+        if let Some((_, paths)) = &mut self.open_maps {
             let result = match blind_spot {
                 Some(_) => paths.get_mut().track(&[], false),
-                None => paths.get_mut().track(&subnets(group), has_neighbours),
+                None => paths.get_mut().track(&subnets(group), track_neighbours),
             };
             result.map_err(|error| chain(&error))?;
         }
@@ -79,7 +80,7 @@ impl Evidence {
     /// Returns `true` if [`take_reports`](Self::take_reports) should be called. Otherwise, arranges
     /// for the task to be woken when a report arrives.
     pub(super) fn has_reports(&self, context: &mut Context<'_>) -> bool {
-        if let Some((_, paths)) = &self.open
+        if let Some((_, paths)) = &self.open_maps
             && let Poll::Ready(Ok(mut ready)) = paths.poll_read_ready(context)
         {
             ready.clear_ready();
@@ -90,7 +91,7 @@ impl Evidence {
 
     pub(super) fn take_reports(&mut self) -> Vec<PathReport> {
         let reports: Vec<_> = iter::from_fn(|| {
-            let (_, paths) = self.open.as_mut()?;
+            let (_, paths) = self.open_maps.as_mut()?;
             paths.get_mut().next_report()
         })
         .take(MAX_REPORTS)
@@ -101,17 +102,17 @@ impl Evidence {
 
     /// Configures the program to report replies for these addresses. Returns `false` on failure.
     pub(super) fn set_probed(&mut self, probed: &BTreeMap<IpAddr, Mac>) -> bool {
-        if let Some((_, paths)) = &mut self.open
+        if let Some((_, paths)) = &mut self.open_maps
             && let Err(error) = paths.get_mut().set_probed(probed)
         {
-            tracing::debug!(error = %chain(&error), "probes wait, because their replies would be missed");
+            tracing::debug!(error = %chain(&error), "delaying probes because their replies would be missed");
             return false;
         }
         true
     }
 
     pub(super) fn traffic(&self, (ip, mac): Path) -> Traffic {
-        self.open
+        self.open_maps
             .as_ref()
             .and_then(|(_, paths)| paths.get_ref().slot(ip, mac))
             .map(Traffic::from)

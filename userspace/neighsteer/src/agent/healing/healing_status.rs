@@ -81,7 +81,7 @@ impl fmt::Display for Status {
             let repairs = self.neighbor_repairs + self.egress_ip_repairs;
             write!(
                 f,
-                "; {}, the last for {}",
+                "; {}, most recently for {}",
                 count(repairs as usize, "repair"),
                 last.address
             )?;

@@ -9,7 +9,7 @@ mod sender;
 
 use std::{collections::BTreeMap, future::poll_fn, mem, net::IpAddr, sync::Arc, task::Poll};
 
-use neighsteer_ovn::healing::{Healer, Outcome, Output, Requester};
+use neighsteer_ovn::healing::{Healer, Outcome, Output, ReplyKind, Requester, SendResult};
 use tokio::{sync::mpsc, task::JoinSet, time::sleep_until};
 
 use self::{evidence::Evidence, sender::PacketOuts};
@@ -40,7 +40,8 @@ pub(crate) struct Healers {
     switch: Switch,
     bridges: BTreeMap<Arc<str>, Bridge>,
     senders: JoinSet<()>,
-    next_read: Millis,
+    /// The earliest time at which new reports may wake the main loop.
+    next_read_at: Millis,
 }
 
 #[derive(Debug)]
@@ -49,10 +50,11 @@ struct Bridge {
     evidence: Evidence,
     /// Dropping this stops the bridge's sender task.
     frames: mpsc::Sender<PacketOuts>,
-    confirmations: mpsc::Receiver<bool>,
+    send_results: mpsc::Receiver<SendResult>,
     /// When the healer should next run. New input sets this to zero so that it runs immediately.
-    due: Option<Millis>,
-    probed: BTreeMap<IpAddr, Mac>,
+    run_at: Option<Millis>,
+    /// The addresses being probed, as of the last run.
+    awaited_replies: BTreeMap<IpAddr, Mac>,
     /// Replies received as packet-ins since the last run. These also cover ports without an eBPF
     /// program.
     packet_ins: BTreeMap<IpAddr, Mac>,
@@ -66,13 +68,13 @@ impl Healers {
             switch: switch.clone(),
             bridges: BTreeMap::new(),
             senders: JoinSet::new(),
-            next_read: Millis::default(),
+            next_read_at: Millis::default(),
         }
     }
 
     /// Creates or removes healers to match `groups` and picks up changes to the eBPF attachments.
     /// Each bridge enters the `wanted` state, provided that its uplink supports healing.
-    pub(crate) fn serve(
+    pub(crate) fn configure(
         &mut self,
         groups: &[BridgeGroup],
         attachments: &Attachments,
@@ -86,20 +88,20 @@ impl Healers {
                 .entry(Arc::clone(&group.bridge))
                 .or_insert_with(|| {
                     let (frames, receiver) = mpsc::channel(1);
-                    let (confirm, confirmations) = mpsc::channel(1);
+                    let (result_sender, send_results) = mpsc::channel(1);
                     self.senders.spawn(sender::run(
                         self.switch.clone(),
                         Arc::clone(&group.bridge),
                         receiver,
-                        confirm,
+                        result_sender,
                     ));
                     Bridge {
                         healer: Healer::default(),
                         evidence: Evidence::default(),
                         frames,
-                        confirmations,
-                        due: None,
-                        probed: BTreeMap::new(),
+                        send_results,
+                        run_at: None,
+                        awaited_replies: BTreeMap::new(),
                         packet_ins: BTreeMap::new(),
                         status: Status::default(),
                     }
@@ -107,7 +109,7 @@ impl Healers {
 
             let reason = bridge
                 .evidence
-                .follow(group, attachments, wanted == State::Active)
+                .sync_maps(group, attachments, wanted == State::Active)
                 .err();
             let state = if wanted == State::Active && reason.is_some() {
                 State::Unavailable
@@ -117,18 +119,25 @@ impl Healers {
             if state != bridge.status.state {
                 tracing::info!(bridge = %group.bridge, reason, "healing is {state}");
             }
-            bridge.healer.set_healing(state == State::Active);
+            bridge.healer.set_enabled(state == State::Active);
             bridge.status.state = state;
             bridge.status.reason = reason;
-            bridge.due = Some(IMMEDIATELY);
+            bridge.run_at = Some(IMMEDIATELY);
         }
     }
 
     /// Starts a probe for the mirror or the static bindings.
-    pub(crate) fn probe(&mut self, bridge: &str, (ip, mac): (IpAddr, Mac), requester: Requester) {
+    pub(crate) fn start_probe(
+        &mut self,
+        bridge: &str,
+        (ip, mac): (IpAddr, Mac),
+        requester: Requester,
+    ) {
         if let Some(bridge) = self.bridges.get_mut(bridge) {
-            bridge.healer.probe(ip, mac, requester, self.clock.now().at);
-            bridge.due = Some(IMMEDIATELY);
+            bridge
+                .healer
+                .start_probe(ip, mac, requester, self.clock.now().at);
+            bridge.run_at = Some(IMMEDIATELY);
         }
     }
 
@@ -141,28 +150,32 @@ impl Healers {
         let Some(bridge) = self.bridges.get_mut(bridge) else {
             return;
         };
-        for (ip, mac) in replies.filter(|(ip, _)| bridge.probed.contains_key(ip)) {
+        for (ip, mac) in replies.filter(|(ip, _)| bridge.awaited_replies.contains_key(ip)) {
             bridge.packet_ins.insert(ip, mac);
-            bridge.due = Some(IMMEDIATELY);
+            bridge.run_at = Some(IMMEDIATELY);
         }
     }
 
     /// Waits until a healer has work. Cancel-safe.
     pub(crate) async fn ready(&mut self) {
-        let may_read = self.clock.now().at >= self.next_read;
-        let deadlines = self.bridges.values().filter_map(|bridge| bridge.due);
-        let next_read = if may_read { None } else { Some(self.next_read) };
-        let due = deadlines.chain(next_read).min();
+        let may_read = self.clock.now().at >= self.next_read_at;
+        let deadlines = self.bridges.values().filter_map(|bridge| bridge.run_at);
+        let next_read_at = if may_read {
+            None
+        } else {
+            Some(self.next_read_at)
+        };
+        let due = deadlines.chain(next_read_at).min();
 
         let input = poll_fn(|context| {
             let mut poll = Poll::Pending;
             for bridge in self.bridges.values_mut() {
-                if let Poll::Ready(Some(is_sent)) = bridge.confirmations.poll_recv(context) {
-                    bridge.healer.confirm(is_sent, self.clock.now().at);
+                if let Poll::Ready(Some(result)) = bridge.send_results.poll_recv(context) {
+                    bridge.healer.on_send_result(result, self.clock.now().at);
                 } else if !may_read || !bridge.evidence.has_reports(context) {
                     continue;
                 }
-                bridge.due = Some(IMMEDIATELY);
+                bridge.run_at = Some(IMMEDIATELY);
                 poll = Poll::Ready(());
             }
             poll
@@ -180,13 +193,13 @@ impl Healers {
         // Read the clock before the reports, so that a probe with an unread reply cannot time out.
         let now = self.clock.now().at;
         let bridge = self.bridges.get_mut(&group.bridge)?;
-        if bridge.due? > now {
+        if bridge.run_at? > now {
             return None;
         }
 
         let mut reports = bridge.evidence.take_reports();
         if !reports.is_empty() {
-            self.next_read = now.after(READ_INTERVAL_MS);
+            self.next_read_at = now.after(READ_INTERVAL_MS);
         }
         let packet_ins = mem::take(&mut bridge.packet_ins).into_iter();
         reports.extend(packet_ins.map(|(ip, mac)| PathReport::Reply(ip, mac)));
@@ -194,27 +207,29 @@ impl Healers {
         let healer = &mut bridge.healer;
         for report in reports {
             match report {
-                PathReport::Unanswered(ip, mac) => healer.unanswered((ip, mac), &node, now),
+                PathReport::Unanswered(ip, mac) => healer.on_unanswered_path((ip, mac), &node, now),
                 PathReport::UnansweredSource(ip, path) => {
-                    healer.unanswered_source(ip, path, &node, now)
+                    healer.on_unanswered_source(ip, path, &node, now)
                 }
                 // A switch with ARP suppression answers for our EgressIP with our MAC.
                 PathReport::Reply(_, mac) | PathReport::Announcement(_, mac)
                     if mac == group.bridge_mac => {}
-                PathReport::Reply(ip, mac) => healer.reply(ip, mac, false, now),
-                PathReport::Announcement(ip, mac) => healer.reply(ip, mac, true, now),
+                PathReport::Reply(ip, mac) => healer.on_reply(ip, mac, ReplyKind::Solicited, now),
+                PathReport::Announcement(ip, mac) => {
+                    healer.on_reply(ip, mac, ReplyKind::Announcement, now)
+                }
             }
         }
 
         let output = healer.poll(&node, now);
-        bridge.probed = healer.probed();
-        let sees_replies = bridge.evidence.set_probed(&bridge.probed);
+        bridge.awaited_replies = healer.awaited_replies();
+        let sees_replies = bridge.evidence.set_probed(&bridge.awaited_replies);
         if !output.frames.is_empty() {
             let frames = output.frames.iter().filter_map(|frame| frame.build(group));
             if sees_replies && bridge.frames.try_send(frames.collect()).is_ok() {
                 bridge.status.count_frames(&output.frames);
             } else {
-                healer.confirm(false, now);
+                healer.on_send_result(SendResult::Failed, now);
             }
         }
 
@@ -223,7 +238,7 @@ impl Healers {
                 bridge.status.count_repair(*repair);
             }
         }
-        bridge.due = healer.next_deadline();
+        bridge.run_at = healer.next_deadline();
         Some(output)
     }
 
@@ -240,7 +255,7 @@ impl Healers {
         let node = sources.view(group, &bridge.evidence);
         bridge
             .healer
-            .healing(&node, self.clock.now().at)
+            .refresh_expected_silence(&node, self.clock.now().at)
             .into_iter()
             .collect()
     }

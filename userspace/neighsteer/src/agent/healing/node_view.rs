@@ -75,7 +75,7 @@ impl Node for View<'_> {
         self.sources.is_mirrored
     }
 
-    fn fans_out(&self) -> bool {
+    fn fans_out_replies(&self) -> bool {
         !self.sources.is_mirrored && !self.sources.is_steered_by_other
     }
 
@@ -109,7 +109,7 @@ impl Node for View<'_> {
         macs
     }
 
-    fn rows(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac> {
+    fn row_macs(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac> {
         self.bindings
             .map(|rows| rows.macs_by_port(self.group, ip))
             .unwrap_or_default()
@@ -132,7 +132,7 @@ impl Node for View<'_> {
         self.sources.monitor.other_claim(self.group, ip, mac)
     }
 
-    fn awaits(&self, ip: IpAddr, mac: Mac) -> bool {
+    fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool {
         let nodes = self.sources.known.nodes;
         self.mirror
             .is_some_and(|mirror| mirror.awaits_probe(ip, mac))

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use neighsteer_ovn::healing::Via;
+use neighsteer_ovn::healing::{SendResult, Via};
 use tokio::{sync::mpsc, time::timeout};
 
 use crate::{
@@ -22,7 +22,7 @@ pub(super) async fn run(
     switch: Switch,
     bridge: Arc<str>,
     mut batches: mpsc::Receiver<PacketOuts>,
-    confirm: mpsc::Sender<bool>,
+    results: mpsc::Sender<SendResult>,
 ) {
     let mut connection = None;
     let mut has_failed = false;
@@ -44,7 +44,12 @@ pub(super) async fn run(
             }
         }
         has_failed = connection.is_none();
-        if confirm.send(!has_failed).await.is_err() {
+        let result = if has_failed {
+            SendResult::Failed
+        } else {
+            SendResult::Sent
+        };
+        if results.send(result).await.is_err() {
             return;
         }
     }

@@ -10,7 +10,7 @@ use std::{
 use neighsteer_ovn::node_checks::Urgency;
 
 use super::{
-    counters::{BridgeReading, Counted, sender_counts},
+    counters::{BridgeReading, InterfaceCounts, sender_counts},
     frame_log::Events,
 };
 use crate::{
@@ -33,20 +33,34 @@ const MAX_RATES: usize = 1_800;
 /// A time series of `(ms since the epoch, incoming ARP and NDP frames per second)`.
 pub(super) type Rates = VecDeque<(i64, u64)>;
 
+/// When a reading was taken, and when it is being applied.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReadingTime {
+    pub(super) read_at: Millis,
+    pub(super) now: Now,
+}
+
+/// Whether the service addresses have been refreshed since a request first went unanswered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ServiceCheck {
+    Pending,
+    Done,
+}
+
+/// The evidence collected for one bridge, from which its incidents are diagnosed.
 #[derive(Debug)]
 pub(super) struct Bridge {
     pub(super) mode: AgentMode,
     /// The routers' MAC, VLAN, addresses and next hops according to the databases. `gateway` is
     /// rebuilt from this on every reading.
-    configured: Gateway,
-    /// `configured`, plus the host's addresses, the service addresses and the routes' next hops as
-    /// of the last reading.
+    configured_gateway: Gateway,
+    /// `configured_gateway`, plus the host's addresses, the service addresses and the routes' next
+    /// hops as of the last reading.
     pub(super) gateway: Gateway,
     /// The most recently read service addresses.
-    services: Arc<BTreeSet<IpAddr>>,
-    /// Addresses with unanswered requests. The value is `true` once `services` has been refreshed
-    /// after the address was added.
-    unanswered: BTreeMap<IpAddr, bool>,
+    service_addresses: Arc<BTreeSet<IpAddr>>,
+    /// Addresses with unanswered requests. These may turn out to belong to a service.
+    unanswered_addresses: BTreeMap<IpAddr, ServiceCheck>,
     pub(super) next_hops: NextHops,
     pub(super) neighbors: NeighborTable,
     /// This node's ARP requests and NS; `None` if they or their replies cannot be counted on the
@@ -58,26 +72,29 @@ pub(super) struct Bridge {
     pub(super) attempts: Vec<Attempts>,
     pub(super) blind_spot: Option<BlindSpot>,
     pub(super) carrier: Carrier,
-    pub(super) own: OwnAddresses,
+    pub(super) own_addresses: OwnAddresses,
+    /// Filters out frames that belong to the host's other interfaces.
     host_traffic: HostTraffic,
     /// Counts merged across the interfaces behind a bond or patch port. Empty for a plain uplink.
-    uplink: UplinkCounts,
+    uplink_counts: UplinkCounts,
     /// The totals at the last reading, by interface. Their `senders` and `events` have been moved
     /// out.
-    pub(super) counted: BTreeMap<Arc<str>, Counted>,
-    pub(super) host: BTreeMap<IpAddr, Mac>,
+    pub(super) interface_counts: BTreeMap<Arc<str>, InterfaceCounts>,
+    /// The kernel's resolved neighbours on the bridge's own interface.
+    pub(super) kernel_neighbours: BTreeMap<IpAddr, Mac>,
+    /// The history of the bridge's forwarding table (FDB).
     pub(super) forwarding: Forwarding,
-    pub(super) growth: BindingGrowth,
+    pub(super) binding_growth: BindingGrowth,
 }
 
 impl Bridge {
     pub(super) fn new(group: &BridgeGroup) -> Self {
         Self {
             mode: AgentMode::default(),
-            configured: Gateway::of(group),
+            configured_gateway: Gateway::of(group),
             gateway: Gateway::of(group),
-            services: Arc::default(),
-            unanswered: BTreeMap::new(),
+            service_addresses: Arc::default(),
+            unanswered_addresses: BTreeMap::new(),
             next_hops: NextHops::default(),
             neighbors: NeighborTable::default(),
             requests: None,
@@ -85,13 +102,13 @@ impl Bridge {
             attempts: Vec::new(),
             blind_spot: None,
             carrier: Carrier::default(),
-            own: OwnAddresses::default(),
+            own_addresses: OwnAddresses::default(),
             host_traffic: HostTraffic::default(),
-            uplink: UplinkCounts::default(),
-            counted: BTreeMap::new(),
-            host: BTreeMap::new(),
+            uplink_counts: UplinkCounts::default(),
+            interface_counts: BTreeMap::new(),
+            kernel_neighbours: BTreeMap::new(),
             forwarding: Forwarding::default(),
-            growth: BindingGrowth::default(),
+            binding_growth: BindingGrowth::default(),
         }
     }
 
@@ -102,26 +119,27 @@ impl Bridge {
         mode: AgentMode,
         is_local_gateway: bool,
     ) {
-        self.configured = Gateway::of(group)
+        self.configured_gateway = Gateway::of(group)
             .with_nat_addresses(rows)
             .with_local_mode(is_local_gateway);
         self.mode = mode;
-        self.growth = BindingGrowth::of(group, rows);
+        self.binding_growth = BindingGrowth::of(group, rows);
     }
 
     /// Updates the bridge's neighbours, unanswered requests and carrier from a reading taken at
     /// `read_at`, and moves its frame events to `events`. `nodes` has the cluster's nodes and this
     /// node's name.
-    pub(super) fn apply(
+    pub(super) fn apply_reading(
         &mut self,
         group: &BridgeGroup,
         reading: BridgeReading,
         bindings: Option<Bindings<'_>>,
         nodes: Option<(&Inventory, Option<&Arc<str>>)>,
         events: &mut Events,
-        (read_at, now): (Millis, Now),
+        time: ReadingTime,
     ) {
-        self.host = reading.host;
+        let ReadingTime { read_at, now } = time;
+        self.kernel_neighbours = reading.kernel_neighbours;
         let destinations = if self.blind_spot.is_none() {
             reading.destinations
         } else {
@@ -129,9 +147,9 @@ impl Bridge {
         };
         self.destinations.read(destinations.unwrap_or_default());
         self.gateway = self
-            .configured
+            .configured_gateway
             .clone()
-            .with_service_addresses(Arc::clone(&self.services))
+            .with_service_addresses(Arc::clone(&self.service_addresses))
             .with_routes(&self.next_hops)
             .with_host_addresses(reading.host_addresses);
         // Forget all neighbours if no interface could be read.
@@ -140,30 +158,32 @@ impl Bridge {
         }
 
         // Split each interface's reading into events, senders and totals.
-        let mut counted = BTreeMap::new();
+        let mut interface_counts = BTreeMap::new();
         let mut senders = Vec::new();
-        for (interface, mut new) in reading.interfaces {
+        for (interface, mut counts) in reading.interfaces {
             events.record_frames(
                 &group.bridge,
                 &interface,
-                std::mem::take(&mut new.events),
+                std::mem::take(&mut counts.events),
                 now,
             );
-            let claims = std::mem::take(&mut new.senders).into_iter().map(|sender| {
-                let port = if sender.direction == Direction::Ingress {
-                    Some(&interface)
-                } else {
-                    None
-                };
-                sender_counts(&sender, port)
-            });
+            let claims = std::mem::take(&mut counts.senders)
+                .into_iter()
+                .map(|sender| {
+                    let port = if sender.direction == Direction::Ingress {
+                        Some(&interface)
+                    } else {
+                        None
+                    };
+                    sender_counts(&sender, port)
+                });
             senders.push((Arc::clone(&interface), claims.collect()));
-            counted.insert(interface, new);
+            interface_counts.insert(interface, counts);
         }
-        self.own.interfaces = reading.host_interfaces;
-        let host_frames = self
-            .host_traffic
-            .remove(group, &self.own.interfaces, &mut senders);
+        self.own_addresses.interfaces = reading.host_interfaces;
+        let host_frames =
+            self.host_traffic
+                .remove(group, &self.own_addresses.interfaces, &mut senders);
 
         // Sort the senders by direction, and count the frames since the last reading.
         let mut incoming = Vec::new();
@@ -186,43 +206,50 @@ impl Bridge {
                 }
             }
             // Counters may reset when a program is reattached.
-            let total = counted.get(&interface).map_or(0, Counted::frames);
-            let before = self.counted.get(&interface).map_or(total, Counted::frames);
-            let new = total.checked_sub(before).unwrap_or(total);
-            frames += new.saturating_sub(host_frames.get(&interface).copied().unwrap_or_default());
+            let total = interface_counts
+                .get(&interface)
+                .map_or(0, InterfaceCounts::frames);
+            let before = self
+                .interface_counts
+                .get(&interface)
+                .map_or(total, InterfaceCounts::frames);
+            let new_frames = total.checked_sub(before).unwrap_or(total);
+            frames +=
+                new_frames.saturating_sub(host_frames.get(&interface).copied().unwrap_or_default());
         }
-        let (merged, uplink_frames) = self.uplink.read(group, behind_uplink);
+        let (merged, uplink_frames) = self.uplink_counts.read(group, behind_uplink);
         let senders = incoming.into_iter().chain(merged).chain(outgoing);
 
         // Without the uplink's senders, every request would look unanswered.
         let is_complete = group
             .counted_interfaces()
-            .all(|name| counted.contains_key(name));
-        let requested = match reading.requests {
+            .all(|name| interface_counts.contains_key(name));
+        let request_counts = match reading.requests {
             Some(counts) if is_complete => Some(UplinkCounts::requests(group, counts)),
             _ => None,
         };
-        self.neighbors.read_requests(requested.as_deref());
+        self.neighbors.read_requests(request_counts.as_deref());
         self.neighbors
             .read(senders, frames + uplink_frames, read_at);
-        self.neighbors.follow_repairs(bindings, &self.host, read_at);
-        self.own
+        self.neighbors
+            .follow_repairs(bindings, &self.kernel_neighbours, read_at);
+        self.own_addresses
             .read_identity((group, &self.gateway), nodes, read_at);
-        self.own
+        self.own_addresses
             .read(&self.neighbors, &self.gateway, group.bridge_mac, read_at);
 
         // Update the carrier state, then the unanswered requests and connection attempts.
         let last_frame = group
             .counted_interfaces()
-            .filter_map(|name| counted.get(name))
-            .filter_map(Counted::last_frame)
+            .filter_map(|name| interface_counts.get(name))
+            .filter_map(InterfaceCounts::last_frame)
             .max();
         let last_frame = last_frame.max(self.destinations.last_answered());
         if self.carrier.read(reading.links, last_frame, read_at) {
             self.destinations.ignore_until(read_at);
             self.requests = None;
         }
-        match requested {
+        match request_counts {
             Some(counts) => {
                 let requests = self.requests.get_or_insert_default();
                 requests.read(counts, &self.neighbors, &self.gateway, bindings, read_at);
@@ -232,21 +259,26 @@ impl Bridge {
         self.attempts = self
             .destinations
             .evidence(&self.gateway, self.requests.as_ref(), read_at);
-        self.counted = counted;
+        self.interface_counts = interface_counts;
     }
 
     /// Records the addresses with unanswered requests and returns how urgently the service
     /// addresses need refreshing. A request for a service address must not raise a `no-answer`
     /// incident.
-    pub(super) fn note_unanswered(&mut self, addresses: Vec<IpAddr>) -> Option<Urgency> {
-        let is_checked = |address| self.unanswered.get(&address) == Some(&true);
-        self.unanswered = addresses
+    pub(super) fn track_unanswered(&mut self, addresses: Vec<IpAddr>) -> Option<Urgency> {
+        let previous = std::mem::take(&mut self.unanswered_addresses);
+        let check_for = |address| *previous.get(&address).unwrap_or(&ServiceCheck::Pending);
+        self.unanswered_addresses = addresses
             .into_iter()
-            .map(|address| (address, is_checked(address)))
+            .map(|address| (address, check_for(address)))
             .collect();
-        if self.unanswered.is_empty() {
+        if self.unanswered_addresses.is_empty() {
             None
-        } else if self.unanswered.values().all(|is_checked| *is_checked) {
+        } else if self
+            .unanswered_addresses
+            .values()
+            .all(|check| *check == ServiceCheck::Done)
+        {
             Some(Urgency::Timer)
         } else {
             Some(Urgency::Evidence)
@@ -254,9 +286,9 @@ impl Bridge {
     }
 
     pub(super) fn set_services(&mut self, addresses: BTreeSet<IpAddr>) {
-        self.services = Arc::new(addresses);
-        for is_checked in self.unanswered.values_mut() {
-            *is_checked = true;
+        self.service_addresses = Arc::new(addresses);
+        for check in self.unanswered_addresses.values_mut() {
+            *check = ServiceCheck::Done;
         }
     }
 

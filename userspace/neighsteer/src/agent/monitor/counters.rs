@@ -33,7 +33,7 @@ pub struct Reading {
 #[derive(Debug, Default)]
 pub(super) struct Interfaces {
     pub(super) uplink: Vec<Arc<str>>,
-    pub(super) others: Vec<Arc<str>>,
+    pub(super) other_ports: Vec<Arc<str>>,
     /// Uplink interfaces to check for carrier, including any without an eBPF program.
     pub(super) links: Vec<Arc<str>>,
 }
@@ -42,12 +42,12 @@ pub(super) struct Interfaces {
 #[derive(Debug, Default)]
 pub(super) struct BridgeReading {
     /// Counts for each interface whose maps were readable, starting with the uplink.
-    pub(super) interfaces: Vec<(Arc<str>, Counted)>,
+    pub(super) interfaces: Vec<(Arc<str>, InterfaceCounts)>,
     /// The error, if an uplink interface could not be read.
-    pub(super) error: Option<String>,
+    pub(super) uplink_error: Option<String>,
     /// The kernel's neighbours on the bridge's own interface, without `STALE` and unresolved
     /// entries.
-    pub(super) host: BTreeMap<IpAddr, Mac>,
+    pub(super) kernel_neighbours: BTreeMap<IpAddr, Mac>,
     /// The addresses of the bridge's own interface.
     pub(super) host_addresses: Vec<IpAddr>,
     pub(super) host_interfaces: HostInterfaces,
@@ -63,14 +63,14 @@ pub(super) struct BridgeReading {
 
 /// The data collected by one interface's eBPF program.
 #[derive(Debug, Default)]
-pub(super) struct Counted {
+pub(super) struct InterfaceCounts {
     pub(super) senders: Vec<Sender>,
     pub(super) events: Vec<Event>,
     pub(super) counters: Vec<Counter>,
     pub(super) checks: Checks,
 }
 
-impl Counted {
+impl InterfaceCounts {
     /// Total incoming ARP and NDP frames. The counters are pinned, so they survive a reattach.
     pub(super) fn frames(&self) -> u64 {
         self.counters
@@ -112,8 +112,8 @@ pub(super) fn sender_counts(sender: &Sender, port: Option<&Arc<str>>) -> SenderC
 }
 
 pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) -> Reading {
-    let read = |interface: &str| {
-        Ok::<_, DatapathError>(Counted {
+    let read_interface = |interface: &str| {
+        Ok::<_, DatapathError>(InterfaceCounts {
             senders: datapath::senders(interface, bpffs)?,
             events: datapath::events(interface, bpffs)?,
             counters: datapath::counters(interface, bpffs)?,
@@ -124,17 +124,19 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
     // Netlink reads can block on the RTNL lock for a long time. Do them first so that `now_ns`
     // reflects when the counters were read.
     let namespace = Host::read();
-    let hosts: Vec<_> = bridges
+    let netlink_readings: Vec<_> = bridges
         .iter()
         .map(|(bridge, interfaces)| {
-            let host = netlink::neighbours(bridge).unwrap_or_else(|error| {
-                tracing::debug!(%bridge, %error, "the host's neighbours are not read");
+            let kernel_neighbours = netlink::neighbours(bridge).unwrap_or_else(|error| {
+                tracing::debug!(%bridge, %error, "cannot read the host's neighbour table");
                 BTreeMap::new()
             });
-            let host_interfaces = namespace
-                .other_interfaces(bridge, interfaces.uplink.iter().chain(&interfaces.others));
+            let host_interfaces = namespace.other_interfaces(
+                bridge,
+                interfaces.uplink.iter().chain(&interfaces.other_ports),
+            );
             (
-                host,
+                kernel_neighbours,
                 host_interfaces,
                 read_links(&interfaces.links).unwrap_or_default(),
             )
@@ -142,10 +144,14 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
         .collect();
 
     let now_ns = read::now_ns();
-    let bridges = bridges.into_iter().zip(hosts).map(
-        |((bridge, interfaces), (host, host_interfaces, links))| {
+    let bridges = bridges.into_iter().zip(netlink_readings).map(
+        |((bridge, interfaces), (kernel_neighbours, host_interfaces, links))| {
             // Read requests before senders so that we never see a request but miss its reply.
-            let Interfaces { uplink, others, .. } = interfaces;
+            let Interfaces {
+                uplink,
+                other_ports,
+                ..
+            } = interfaces;
             let requests: Option<Vec<_>> = uplink
                 .iter()
                 .map(|name| read_requests(name, bpffs))
@@ -160,12 +166,12 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
 
             let mut interfaces = Vec::new();
             let mut uplink_error = None;
-            for name in uplink.iter().chain(&others) {
-                match read(name) {
-                    Ok(counted) => interfaces.push((Arc::clone(name), counted)),
+            for name in uplink.iter().chain(&other_ports) {
+                match read_interface(name) {
+                    Ok(counts) => interfaces.push((Arc::clone(name), counts)),
                     // Debug level is enough, since `status` already reports attach failures.
                     Err(error) => {
-                        tracing::debug!(interface = %name, %error, "neighbours not read");
+                        tracing::debug!(interface = %name, %error, "cannot read the eBPF maps");
                         if uplink.contains(name) {
                             uplink_error = Some(error.to_string());
                         }
@@ -174,8 +180,8 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
             }
             let reading = BridgeReading {
                 interfaces,
-                error: uplink_error,
-                host,
+                uplink_error,
+                kernel_neighbours,
                 host_addresses: namespace.addresses(&bridge),
                 host_interfaces,
                 requests,
@@ -194,15 +200,16 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
 }
 
 fn read_requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
-    let requested = read::requested(uplink, bpffs)
-        .inspect_err(|error| tracing::debug!(interface = uplink, %error, "requests not read"));
-    let counts = requested.ok()?.into_iter().map(|counted| RequestCounts {
+    let requested = read::requested(uplink, bpffs).inspect_err(
+        |error| tracing::debug!(interface = uplink, %error, "cannot read the request counters"),
+    );
+    let counts = requested.ok()?.into_iter().map(|counts| RequestCounts {
         target: VlanAddress {
-            vlan: counted.vlan,
-            address: counted.address,
+            vlan: counts.vlan,
+            address: counts.address,
         },
-        requests: counted.requests,
-        last: millis_from_ns(counted.last_seen_ns),
+        requests: counts.requests,
+        last: millis_from_ns(counts.last_seen_ns),
     });
     Some(counts.collect())
 }
@@ -212,7 +219,9 @@ fn read_links(interfaces: &[Arc<str>]) -> Option<BTreeMap<Arc<str>, LinkState>> 
         .iter()
         .map(|interface| {
             let (has_carrier, losses) = netlink::carrier(interface)
-                .inspect_err(|error| tracing::debug!(%interface, %error, "the carrier is not read"))
+                .inspect_err(
+                    |error| tracing::debug!(%interface, %error, "cannot read the carrier state"),
+                )
                 .ok()?;
             Some((
                 Arc::clone(interface),
@@ -226,8 +235,9 @@ fn read_links(interfaces: &[Arc<str>]) -> Option<BTreeMap<Arc<str>, LinkState>> 
 }
 
 fn read_destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
-    let entries = datapath::destinations(uplink, bpffs)
-        .inspect_err(|error| tracing::debug!(interface = uplink, %error, "attempts not read"));
+    let entries = datapath::destinations(uplink, bpffs).inspect_err(
+        |error| tracing::debug!(interface = uplink, %error, "cannot read the connection attempts"),
+    );
     let destinations = entries.ok()?.into_iter().map(|entry| {
         let all = entry.attempts;
         let expected = entry.expected;

@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_ovn::node_checks::{Input, Read, Unchecked};
 
-use super::{Known, Neighbours, Reading, bindings, counters::millis_from_ns, services};
+use super::{
+    Known, Neighbours, Reading, bindings, bridge::ReadingTime, counters::millis_from_ns, services,
+};
 use crate::{
     agent::bindings::node_ips::NodeBindings,
     diagnosis::incidents::{Bindings, BlindSpot, Diagnosis, Finding, Incident, RowCounts},
@@ -18,7 +20,7 @@ impl Neighbours {
     pub(crate) fn apply_counters(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
         let read_at = millis_from_ns(reading.now_ns);
         let now = self.clock.now();
-        self.note_stall(now.at);
+        self.detect_stall(now.at);
         let inventory = known.nodes.and_then(NodeBindings::inventory);
         let own_name = known.nodes.and_then(|nodes| nodes.own_name(known.topology));
         let nodes = inventory.as_deref().map(|all| (all, own_name.as_ref()));
@@ -30,8 +32,8 @@ impl Neighbours {
             else {
                 continue;
             };
-            let is_unread = bridge_reading.requests.is_none() || !self.sees_egress;
-            bridge.blind_spot = if is_unread {
+            let lacks_request_counts = bridge_reading.requests.is_none() || !self.sees_egress;
+            bridge.blind_spot = if lacks_request_counts {
                 Some(BlindSpot::NoProgram)
             } else {
                 BlindSpot::of(known.topology, group)
@@ -51,20 +53,20 @@ impl Neighbours {
             unchecked.note(
                 &name,
                 Input::Counters,
-                bridge_reading.error.as_deref(),
+                bridge_reading.uplink_error.as_deref(),
                 now.at,
             );
-            bridge.apply(
+            bridge.apply_reading(
                 group,
                 bridge_reading,
                 bindings,
                 nodes,
                 &mut self.events,
-                (read_at, now),
+                ReadingTime { read_at, now },
             );
             bridge.record_rate(self.rates.entry(name).or_default(), now);
         }
-        self.request_services(known, now.at);
+        self.schedule_service_dumps(known, now.at);
 
         let mut findings: Vec<_> = reading
             .kernel
@@ -105,7 +107,7 @@ impl Neighbours {
         let inspections: Vec<_> = self.inspections(known).collect();
         findings.extend(meters.assess(&inspections, &findings));
         self.meters = meters;
-        findings.extend(self.binding_growth(known));
+        findings.extend(self.check_binding_growth(known));
 
         // Inspections cannot see that static bindings have switched to a node's new MAC, so
         // failover findings take precedence.
@@ -144,18 +146,19 @@ impl Neighbours {
         unchecked.retain(|bridge| known.topology.group(bridge).is_some(), now.at);
         let is_unchecked = |incident: &Incident| {
             unchecked.keeps_open(incident)
-                || Unchecked::follows_stall(incident, self.stalled, now.at)
+                || Unchecked::follows_stall(incident, self.last_stall, now.at)
         };
         let mut changes = self.incidents.update_partly(findings, is_unchecked, now);
         for incident in changes.iter().filter(|incident| !incident.is_over) {
-            self.node_checks.note_incident(incident.cause(), now.at);
+            self.node_checks
+                .on_incident_opened(incident.cause(), now.at);
         }
         changes.retain(|incident| self.log.log(incident, now.at));
         changes
     }
 
     /// Selects the bridges whose service flows should be dumped on the next switch poll.
-    fn request_services(&mut self, known: Known<'_>, now: Millis) {
+    fn schedule_service_dumps(&mut self, known: Known<'_>, now: Millis) {
         let unanswered = self.inspections(known).map(|inspection| {
             (
                 Arc::clone(&inspection.evidence.group.bridge),
@@ -166,7 +169,7 @@ impl Neighbours {
         for (name, addresses) in unanswered.collect::<Vec<_>>() {
             if let Some(group) = known.topology.group(&name)
                 && let Some(bridge) = self.bridges.get_mut(&name)
-                && let Some(urgency) = bridge.note_unanswered(addresses)
+                && let Some(urgency) = bridge.track_unanswered(addresses)
                 && self.budget.allows(Read::Services, urgency, now)
             {
                 scopes.insert(name, ServiceScope::of(group));
@@ -175,18 +178,18 @@ impl Neighbours {
         self.poller.service_scopes.send_replace(scopes);
     }
 
-    fn binding_growth(&self, known: Known<'_>) -> Vec<Finding> {
+    fn check_binding_growth(&self, known: Known<'_>) -> Vec<Finding> {
         let southbound = self.southbound.as_ref();
         let mut findings = Vec::new();
         for group in &known.topology.groups {
             let Some(bridge) = self.bridges.get(&group.bridge) else {
                 continue;
             };
-            let count = || {
+            let count_rows = || {
                 let bindings = bindings(group, known, southbound);
                 let is_partial = bindings.is_none_or(|rows| rows.routers_not_read() > 0);
                 let mut by_port = match southbound {
-                    Some(southbound) if is_partial => southbound.overflow().clone(),
+                    Some(southbound) if is_partial => southbound.rows_at_overflow().clone(),
                     _ => BTreeMap::new(),
                 };
                 by_port.extend(bindings.into_iter().flat_map(Bindings::rows_by_port));
@@ -195,7 +198,7 @@ impl Neighbours {
                     is_partial,
                 }
             };
-            findings.extend(bridge.growth.findings(group, count));
+            findings.extend(bridge.binding_growth.findings(group, count_rows));
         }
         findings
     }

@@ -68,7 +68,7 @@ pub(super) async fn check_flows(
             Ok(faults) => results.faults.extend(faults),
             Err(error) => {
                 let error = chain(&*error);
-                tracing::debug!(%bridge, %error, "flows not checked");
+                tracing::debug!(%bridge, %error, "cannot check the flows");
                 results.errors.insert(Arc::clone(bridge), error);
             }
         }

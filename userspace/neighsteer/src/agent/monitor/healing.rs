@@ -75,7 +75,7 @@ impl Neighbours {
         matches!(
             diagnosis.cause,
             Cause::SilentHost | Cause::NoAnswer | Cause::OldMac
-        ) && self.healing.contains(&key)
+        ) && self.addresses_being_healed.contains(&key)
             && !self
                 .incidents
                 .open()

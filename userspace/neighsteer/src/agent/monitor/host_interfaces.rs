@@ -31,7 +31,7 @@ pub(super) struct Host(BTreeMap<Arc<str>, Interface>);
 impl Host {
     pub(super) fn read() -> Self {
         let all = getifaddrs()
-            .inspect_err(|error| tracing::debug!(%error, "the host's addresses are not read"));
+            .inspect_err(|error| tracing::debug!(%error, "cannot read the host's addresses"));
         let mut interfaces = BTreeMap::<Arc<str>, Interface>::new();
         for entry in all.into_iter().flatten() {
             let Some(address) = entry.address else {
@@ -108,7 +108,7 @@ impl Host {
                 .filter_map(|name| Some((if_nametoindex(&**name).ok()?, name)))
                 .collect();
             let vlans = netlink::vlans()
-                .inspect_err(|error| tracing::debug!(%error, "the host's VLANs are not read"))
+                .inspect_err(|error| tracing::debug!(%error, "cannot read the host's VLANs"))
                 .into_iter()
                 .flatten();
             host.vlans.extend(

@@ -35,7 +35,7 @@ impl IncidentLog {
         if timestamps.len() == MAX_PER_MINUTE {
             tracing::warn!(
                 cause = cause.to_string(),
-                "there may be more of these within a minute: see `neighsteer incidents`"
+                "further incidents with this cause may not be logged for up to a minute: see `neighsteer incidents`"
             );
         }
         true

@@ -69,7 +69,7 @@ pub(crate) fn listed_tables() -> Vec<KernelTableUse> {
 
 fn host_entries(family: AddressFamily) -> Option<HostEntries> {
     let interfaces = neighbour_tables::by_interface(family)
-        .inspect_err(|error| tracing::debug!(%error, "the host's neighbours are not counted"))
+        .inspect_err(|error| tracing::debug!(%error, "cannot count the host's neighbours"))
         .ok()?;
     let busiest = interfaces
         .iter()

@@ -39,7 +39,7 @@ use self::{
     poller::Poller,
     resubmits::Missed,
     southbound::Southbound,
-    switch::Dropped,
+    switch::DropTotals,
 };
 pub use self::{counters::Reading, poller::PollResult};
 pub(crate) use self::{
@@ -111,6 +111,7 @@ pub struct Neighbours {
     clock: Clock,
     pub(crate) poller: Poller,
     pub(super) node_checks: NodeChecks,
+    /// Limits the load that the monitor's reads put on the OVS and OVN daemons.
     budget: Budget,
     pending: Option<Pending>,
     /// A second southbound connection, which only reads `MAC_Binding` rows. It exists while any
@@ -119,21 +120,24 @@ pub struct Neighbours {
     tls: Option<TlsFiles>,
     /// Whether the programs see outgoing frames. XDP programs don't.
     sees_egress: bool,
-    dropped: Option<Dropped>,
+    /// Each meter's drop count at the last read; `None` before the first.
+    drop_totals: Option<DropTotals>,
     meters: MeterHistory,
     overflows: kernel::Overflows,
     /// When ovs-vswitchd last answered.
     switch_answered_at: Millis,
     /// When a stall in the agent or ovs-vswitchd was last detected. Initially the agent's start
     /// time.
-    stalled: Millis,
+    last_stall: Millis,
     bridges: BTreeMap<Arc<str>, Bridge>,
-    missed: Missed,
+    /// The routers that fan-out fails to reach, by bridge.
+    missed_routers: Missed,
+    /// Findings that are kept open after pods stop retrying, by bridge.
     unrepaired: BTreeMap<Arc<str>, Unrepaired>,
     /// The status of each bridge's redirects, as of this update.
     pub(super) redirects: BTreeMap<String, redirect::Status>,
     /// The `(bridge, address)` pairs currently being healed.
-    pub(super) healing: BTreeSet<(Arc<str>, IpAddr)>,
+    pub(super) addresses_being_healed: BTreeSet<(Arc<str>, IpAddr)>,
     pub(super) incidents: Incidents,
     log: IncidentLog,
     events: Events,
@@ -155,16 +159,16 @@ impl Neighbours {
             southbound: None,
             tls: config.connection.tls.clone(),
             sees_egress: config.hook == Some(Hook::Tc),
-            dropped: None,
+            drop_totals: None,
             meters: MeterHistory::default(),
             overflows: kernel::Overflows::default(),
             switch_answered_at: now,
-            stalled: now,
+            last_stall: now,
             bridges: BTreeMap::new(),
             unrepaired: BTreeMap::new(),
-            missed: Missed::new(),
+            missed_routers: Missed::new(),
             redirects: BTreeMap::new(),
-            healing: BTreeSet::new(),
+            addresses_being_healed: BTreeSet::new(),
             incidents: Incidents::default(),
             log: IncidentLog::default(),
             events: Events::default(),
@@ -187,7 +191,8 @@ impl Neighbours {
     pub(super) fn update(
         &mut self,
         known: Known<'_>,
-        (rows, routing): (&Rows, &Routing),
+        rows: &Rows,
+        routing: &Routing,
         southbound: &[Remote],
         mode_of: impl Fn(&str) -> AgentMode,
     ) -> Update {
@@ -195,8 +200,8 @@ impl Neighbours {
         match self.pending.take() {
             Some(Pending::Poll(PollResult::Due)) => {
                 self.start_reads(known.topology, rows, mode_of);
-                self.follow_routes(known, routing);
-                self.follow_bindings(known.topology, southbound);
+                self.update_next_hops(known, routing);
+                self.update_binding_monitor(known.topology, southbound);
                 self.node_checks.poll_daemons(southbound, &mut self.budget);
                 self.check_rows(known, rows, routing);
             }
@@ -233,26 +238,26 @@ impl Neighbours {
                 .or_insert_with(|| Bridge::new(group));
             let mode = mode_of(&group.bridge);
             if bridge.mode != mode {
-                self.node_checks.note_change();
+                self.node_checks.request_retrace();
             }
             let setup = self.node_checks.needs.setup(&group.bridge);
             bridge.configure(group, rows, mode, setup.is_local_gateway);
         }
 
         self.budget.ports = rows.interfaces.len();
-        self.poller.read_counters(groups);
-        self.read_switch(rows);
+        self.poller.start_counter_read(groups);
+        self.start_switch_read(rows);
         if let Some(missed) = self.node_checks.poll(topology, rows, &mut self.budget) {
             self.apply_trace(missed);
         }
         // Ignore misses on steered bridges, where the trace may have run while the steering flows
         // were briefly absent.
-        let unsteered_groups = self.unsteered(topology);
-        self.missed
+        let unsteered_groups = self.unsteered_groups(topology);
+        self.missed_routers
             .retain(|bridge, _| unsteered_groups.iter().any(|group| group.bridge == *bridge));
     }
 
-    fn read_switch(&mut self, rows: &Rows) {
+    fn start_switch_read(&mut self, rows: &Rows) {
         let now = self.clock.now().at;
         let has_fdb_fault = self
             .bridges
@@ -268,7 +273,7 @@ impl Neighbours {
         };
         let names = self.bridges.keys().cloned().collect();
         self.poller
-            .read_switch(names, rows, self.dropped.as_ref(), is_allowed, now);
+            .start_switch_read(names, rows, self.drop_totals.as_ref(), is_allowed, now);
     }
 
     fn check_rows(&mut self, known: Known<'_>, rows: &Rows, routing: &Routing) {
@@ -303,7 +308,7 @@ impl Neighbours {
     }
 
     /// The groups that this agent neither steers nor mirrors.
-    fn unsteered<'a>(&self, topology: &'a Topology) -> Vec<&'a BridgeGroup> {
+    fn unsteered_groups<'a>(&self, topology: &'a Topology) -> Vec<&'a BridgeGroup> {
         let is_steered = |bridge: &Bridge| matches!(bridge.mode, AgentMode::Steering { .. });
         topology
             .groups
@@ -312,7 +317,7 @@ impl Neighbours {
             .collect()
     }
 
-    fn follow_routes(&mut self, known: Known<'_>, routing: &Routing) {
+    fn update_next_hops(&mut self, known: Known<'_>, routing: &Routing) {
         let now = self.clock.now().at;
         for group in &known.topology.groups {
             let nodes = known.nodes.and_then(|nodes| nodes.of_bridge(&group.bridge));
@@ -323,30 +328,31 @@ impl Neighbours {
         }
     }
 
-    fn follow_bindings(&mut self, topology: &Topology, remotes: &[Remote]) {
-        let groups = self.unsteered(topology);
+    fn update_binding_monitor(&mut self, topology: &Topology, remotes: &[Remote]) {
+        let groups = self.unsteered_groups(topology);
         if groups.is_empty() {
             self.southbound = None;
             return;
         }
         let connect = || Southbound::connect(remotes, self.tls.as_ref());
         let southbound = self.southbound.get_or_insert_with(connect);
-        southbound.follow(&groups, remotes, self.clock.now().at);
+        southbound.set_groups(&groups, remotes, self.clock.now().at);
     }
 
     pub(crate) fn apply_trace(&mut self, missed: Missed) {
-        self.missed = missed;
+        self.missed_routers = missed;
     }
 
     pub(crate) fn apply_switch_stats(&mut self, stats: SwitchStats, rows: &Rows) {
         let now = self.clock.now().at;
-        self.note_stall(now);
+        self.detect_stall(now);
         if !stats.tables.is_empty() {
             self.switch_answered_at = now;
         }
         self.note_switch_errors(&stats, now);
         for (read, cost) in stats.costs {
-            self.budget.charge(read, cost, self.poller.switch_began);
+            self.budget
+                .charge(read, cost, self.poller.switch_read_started_at);
         }
         for (name, (mut fdb, entries)) in stats.tables {
             fdb.ports = entries
@@ -360,15 +366,15 @@ impl Neighbours {
                 bridge.set_services(addresses);
             }
         }
-        if stats.dropped.is_some() {
-            self.meters.read(&stats.drops, &stats.rates, now);
-            self.dropped = stats.dropped;
+        if stats.drop_totals.is_some() {
+            self.meters.read(&stats.new_drops, &stats.rates, now);
+            self.drop_totals = stats.drop_totals;
         }
     }
 
-    const fn note_stall(&mut self, now: Millis) {
+    const fn detect_stall(&mut self, now: Millis) {
         if now.since(self.switch_answered_at) > STALL_MS {
-            self.stalled = now;
+            self.last_stall = now;
         }
     }
 
@@ -412,7 +418,11 @@ impl Neighbours {
     /// The MAC of `address` in the kernel's neighbour table at the last reading; `None` if it was
     /// missing or `STALE`.
     pub(super) fn host_mac(&self, bridge: &str, address: IpAddr) -> Option<Mac> {
-        self.bridges.get(bridge)?.host.get(&address).copied()
+        self.bridges
+            .get(bridge)?
+            .kernel_neighbours
+            .get(&address)
+            .copied()
     }
 
     /// Returns the stored events after sequence number `number`.
@@ -443,9 +453,9 @@ impl Neighbours {
                     group,
                     book: &bridge.neighbors,
                     mirror: known.mirrors.and_then(|mirrors| mirrors.of_bridge(name)),
-                    missed: self.missed.get(name).map_or(&[], Vec::as_slice),
+                    missed: self.missed_routers.get(name).map_or(&[], Vec::as_slice),
                     forwarding: &bridge.forwarding,
-                    host: &bridge.host,
+                    host: &bridge.kernel_neighbours,
                     nodes: known.nodes.and_then(|nodes| nodes.of_bridge(name)),
                 },
                 gateway: &bridge.gateway,
@@ -453,9 +463,9 @@ impl Neighbours {
                     .map(|rows| rows.with_redirects(redirects)),
                 requests: bridge.requests.as_ref(),
                 attempts: &bridge.attempts,
-                own: &bridge.own,
+                own: &bridge.own_addresses,
                 mode: bridge.mode,
-                stalled: self.stalled,
+                stalled: self.last_stall,
                 now,
             })
         })

@@ -29,8 +29,8 @@ pub(crate) struct Needs {
     /// Whether an incident has opened since the last read. If so, we need the current gateway mode
     /// to describe its effect.
     pub(super) has_new_incident: bool,
-    read: JoinSet<Meters>,
-    due: Millis,
+    meter_task: JoinSet<Meters>,
+    next_read_at: Millis,
 }
 
 impl Needs {
@@ -41,14 +41,14 @@ impl Needs {
             setups: BTreeMap::new(),
             observed: BTreeMap::new(),
             has_new_incident: false,
-            read: JoinSet::new(),
-            due: Millis::default(),
+            meter_task: JoinSet::new(),
+            next_read_at: Millis::default(),
         }
     }
 
     /// Collects the result of a completed meter read and starts the next one if it is due.
     pub(super) fn poll(&mut self, groups: &[BridgeGroup], now: Millis) {
-        if let Some(Ok(meters)) = self.read.try_join_next() {
+        if let Some(Ok(meters)) = self.meter_task.try_join_next() {
             let setup_entry = |group: &BridgeGroup| (Arc::clone(&group.bridge), meters.of(group));
             let previous =
                 std::mem::replace(&mut self.setups, groups.iter().map(setup_entry).collect());
@@ -68,11 +68,12 @@ impl Needs {
             load.is_some_and(|load| load.is_steered == Some(true))
         };
         let is_needed = self.has_new_incident || !groups.iter().all(is_steered);
-        if now >= self.due && self.read.is_empty() && is_needed {
+        if now >= self.next_read_at && self.meter_task.is_empty() && is_needed {
             self.has_new_incident = false;
-            self.due = now.after(READ_INTERVAL_MS);
+            self.next_read_at = now.after(READ_INTERVAL_MS);
             let connection = self.connection.clone();
-            self.read.spawn(async move { read(&connection).await });
+            self.meter_task
+                .spawn(async move { read(&connection).await });
         }
     }
 
@@ -118,7 +119,7 @@ pub(crate) async fn read(connection: &Connection) -> Meters {
     match oneshot::read(connection, Meters::request()).await {
         Ok(snapshot) => Meters::read(&snapshot),
         Err(error) => {
-            tracing::debug!(error = %chain(&error), "OVN's meters not read");
+            tracing::debug!(error = %chain(&error), "cannot read OVN's meters");
             Meters::default()
         }
     }

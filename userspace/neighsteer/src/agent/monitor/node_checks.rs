@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Minimum interval between checks. The monitor's tick effectively rounds this up to 6 s.
-const PAUSE_MS: u64 = 5_000;
+const CHECK_INTERVAL_MS: u64 = 5_000;
 /// How long ovnkube-node and ovn-controller may take to write the flows for a change, in ms.
 const SETTLE_MS: u64 = 16_000;
 /// How long a busy daemon may take to answer, in ms. OVN drops a packet that has waited for 10 s.
@@ -38,11 +38,11 @@ pub(crate) struct NodeChecks {
     clock: Clock,
     switch: Switch,
     /// Idle daemon clients, each with the earliest time it may be queried again.
-    idle: Vec<(DaemonClient, Millis)>,
+    idle_clients: Vec<(DaemonClient, Millis)>,
     /// Running daemon queries. Each result includes its `[start, end]` times.
-    daemons: JoinSet<(DaemonClient, DaemonState, [Millis; 2])>,
+    daemon_queries: JoinSet<(DaemonClient, DaemonState, [Millis; 2])>,
     /// The running flow check. Its result includes its `[start, end]` times.
-    flows: JoinSet<(FlowResults, [Millis; 2])>,
+    flow_task: JoinSet<(FlowResults, [Millis; 2])>,
     /// The earliest time at which the next flow check may start.
     flows_due: Millis,
     /// Number of trace rounds completed.
@@ -51,17 +51,17 @@ pub(crate) struct NodeChecks {
     /// The bridges at the last tick.
     groups: Vec<BridgeGroup>,
     /// The number of interfaces at the last tick, if a bridge has a localnet network.
-    interfaces: Option<usize>,
-    /// When the flows should have caught up with the last change to `groups` or `interfaces`.
+    interface_count: Option<usize>,
+    /// When the flows should have caught up with the last change to `groups` or `interface_count`.
     settle_deadline: Option<Millis>,
     /// Whether all traces are outdated, including any still in progress.
-    has_changed: bool,
+    needs_retrace: bool,
     /// After a new incident, checks are treated as urgent until this time.
     urgent_until: Millis,
     traces: BTreeMap<Arc<str>, Traces>,
     /// Bridges that have not been traced since steering was turned on or off, with the time of the
     /// change.
-    untraced: BTreeMap<Arc<str>, Millis>,
+    untraced_bridges: BTreeMap<Arc<str>, Millis>,
     ports: KnownPorts,
     pub(super) history: FaultHistory,
     pub(super) unchecked: Unchecked,
@@ -75,7 +75,7 @@ impl NodeChecks {
         Self {
             clock,
             switch: Switch::new(&connection.ovs_run_directory),
-            idle: Daemon::ALL
+            idle_clients: Daemon::ALL
                 .map(|daemon| {
                     (
                         DaemonClient::new(daemon, connection, timeout),
@@ -83,18 +83,18 @@ impl NodeChecks {
                     )
                 })
                 .into(),
-            daemons: JoinSet::new(),
-            flows: JoinSet::new(),
+            daemon_queries: JoinSet::new(),
+            flow_task: JoinSet::new(),
             round: 0,
             flows_due: Millis::default(),
             rows_due: Millis::default(),
             groups: Vec::new(),
-            interfaces: None,
+            interface_count: None,
             settle_deadline: None,
-            has_changed: false,
+            needs_retrace: false,
             urgent_until: Millis::default(),
             traces: BTreeMap::new(),
-            untraced: BTreeMap::new(),
+            untraced_bridges: BTreeMap::new(),
             ports: KnownPorts::default(),
             history: FaultHistory::default(),
             unchecked: Unchecked::default(),
@@ -104,32 +104,32 @@ impl NodeChecks {
     }
 
     /// Requests new traces of all frames, as soon as the budget allows.
-    pub(super) const fn note_change(&mut self) {
-        self.has_changed = true;
+    pub(super) const fn request_retrace(&mut self) {
+        self.needs_retrace = true;
     }
 
     /// Call this when steering starts or stops on a bridge. Hides its resubmit counts and verdict
     /// until it has been traced again.
     pub(crate) fn note_steering(&mut self, bridge: &Arc<str>) {
         let now = self.clock.now().at;
-        self.untraced.insert(Arc::clone(bridge), now);
+        self.untraced_bridges.insert(Arc::clone(bridge), now);
         self.withhold_untraced();
-        self.has_changed = true;
+        self.needs_retrace = true;
         self.flows_due = now;
     }
 
     fn withhold_untraced(&mut self) {
-        for bridge in self.untraced.keys() {
+        for bridge in self.untraced_bridges.keys() {
             self.resubmits.remove(bridge);
             self.needs.loads.remove(bridge);
         }
     }
 
     /// Runs the checks sooner, since a fault on this node may explain the new incident.
-    pub(super) fn note_incident(&mut self, cause: Cause, now: Millis) {
-        self.urgent_until = now.after(PAUSE_MS);
+    pub(super) fn on_incident_opened(&mut self, cause: Cause, now: Millis) {
+        self.urgent_until = now.after(CHECK_INTERVAL_MS);
         self.needs.has_new_incident = true;
-        self.has_changed |= matches!(cause, Cause::AnswerLost | Cause::OldMac | Cause::NotLearnt);
+        self.needs_retrace |= matches!(cause, Cause::AnswerLost | Cause::OldMac | Cause::NotLearnt);
     }
 
     fn urgency(&self, check: &Check, now: Millis) -> Urgency {
@@ -150,19 +150,19 @@ impl NodeChecks {
         budget: &mut Budget,
     ) -> Option<Missed> {
         let now = self.clock.now().at;
-        let missed = self.finish_check(budget);
+        let missed = self.finish_flow_check(budget);
         self.needs.poll(&topology.groups, now);
-        if self.flows.is_empty() {
-            self.follow_topology(topology, rows, now);
+        if self.flow_task.is_empty() {
+            self.detect_topology_change(topology, rows, now);
             if now >= self.flows_due {
-                self.start_check(rows, budget, now);
+                self.start_flow_check(rows, budget, now);
             }
         }
         missed
     }
 
-    fn finish_check(&mut self, budget: &mut Budget) -> Option<Missed> {
-        let (results, [started_at, finished_at]) = self.flows.try_join_next()?.ok()?;
+    fn finish_flow_check(&mut self, budget: &mut Budget) -> Option<Missed> {
+        let (results, [started_at, finished_at]) = self.flow_task.try_join_next()?.ok()?;
         budget.charge(Read::Flows, results.costs.flows, started_at);
         if let Some(cost) = results.costs.round {
             budget.charge(Read::Traces, cost, started_at);
@@ -188,17 +188,17 @@ impl NodeChecks {
             [started_at, finished_at],
         );
         if self
-            .untraced
+            .untraced_bridges
             .values()
             .all(|changed_at| *changed_at <= started_at)
         {
-            self.flows_due = finished_at.after(PAUSE_MS);
+            self.flows_due = finished_at.after(CHECK_INTERVAL_MS);
         }
 
         self.traces = results.traces;
         self.resubmits = results.resubmits;
         self.needs.loads = results.loads;
-        self.untraced.retain(|bridge, changed_at| {
+        self.untraced_bridges.retain(|bridge, changed_at| {
             let traces = self.traces.get(bridge);
             started_at < *changed_at || traces.is_some_and(|traces| traces.are_outdated)
         });
@@ -206,7 +206,7 @@ impl NodeChecks {
         Some(results.missed)
     }
 
-    fn follow_topology(&mut self, topology: &Topology, rows: &Rows, now: Millis) {
+    fn detect_topology_change(&mut self, topology: &Topology, rows: &Rows, now: Millis) {
         let groups = &topology.groups;
         // Each port of a localnet network adds resubmits to a broadcast.
         let has_localnet = groups.iter().any(|group| !group.secondary.is_empty());
@@ -215,10 +215,10 @@ impl NodeChecks {
         } else {
             None
         };
-        if *groups == self.groups && interfaces == self.interfaces {
+        if *groups == self.groups && interfaces == self.interface_count {
             if self.settle_deadline.is_some_and(|deadline| now >= deadline) {
                 self.settle_deadline = None;
-                self.has_changed = true;
+                self.needs_retrace = true;
             }
             return;
         }
@@ -233,13 +233,13 @@ impl NodeChecks {
             self.settle_deadline = Some(now.after(SETTLE_MS));
         }
         self.groups.clone_from(groups);
-        self.interfaces = interfaces;
-        self.has_changed = true;
+        self.interface_count = interfaces;
+        self.needs_retrace = true;
     }
 
-    fn start_check(&mut self, rows: &Rows, budget: &Budget, now: Millis) {
+    fn start_flow_check(&mut self, rows: &Rows, budget: &Budget, now: Millis) {
         let mut urgency = self.urgency(&Check::Flows, now);
-        if self.has_changed || self.traces.values().any(|traces| traces.are_outdated) {
+        if self.needs_retrace || self.traces.values().any(|traces| traces.are_outdated) {
             urgency = urgency.max(Urgency::Change);
         }
         let has_round = budget.allows(Read::Traces, Urgency::Timer, now);
@@ -251,19 +251,19 @@ impl NodeChecks {
             round: if has_round { Some(self.round) } else { None },
             may_retrace: budget.has_reserve(Urgency::Change, now),
         };
-        let has_changed = std::mem::take(&mut self.has_changed);
+        let needs_retrace = std::mem::take(&mut self.needs_retrace);
         let bridges = self
             .groups
             .iter()
             .map(|group| {
                 let mut traces = self.traces.remove(&group.bridge).unwrap_or_default();
-                traces.are_outdated |= has_changed;
+                traces.are_outdated |= needs_retrace;
                 (Subject::new(group, rows), traces)
             })
             .collect();
         let switch = self.switch.clone();
         let clock = self.clock.clone();
-        self.flows.spawn(async move {
+        self.flow_task.spawn(async move {
             let results = check_flows(&switch, bridges, allowance).await;
             (results, [now, clock.now().at])
         });
@@ -272,13 +272,17 @@ impl NodeChecks {
     /// Collects completed daemon queries and starts any that are due.
     pub(super) fn poll_daemons(&mut self, southbound: &[Remote], budget: &mut Budget) {
         while let Some(Ok((client, state, [started_at, finished_at]))) =
-            self.daemons.try_join_next()
+            self.daemon_queries.try_join_next()
         {
             // Charge for every daemon, since their main loop iterations also become more expensive
             // on larger nodes.
             budget.charge(Read::Daemon(client.daemon), Cost::of_dump(0), started_at);
             let fault = client.daemon.fault(state);
-            let pause = if fault.is_some() { 0 } else { PAUSE_MS };
+            let pause = if fault.is_some() {
+                0
+            } else {
+                CHECK_INTERVAL_MS
+            };
             // If the query outlasted its timeout, the agent itself was stalled, so cap the
             // duration.
             let started_at =
@@ -290,20 +294,20 @@ impl NodeChecks {
                 is_unknown,
                 [started_at, finished_at],
             );
-            self.idle.push((client, finished_at.after(pause)));
+            self.idle_clients.push((client, finished_at.after(pause)));
         }
         let now = self.clock.now().at;
-        for (mut client, earliest) in std::mem::take(&mut self.idle) {
+        for (mut client, earliest) in std::mem::take(&mut self.idle_clients) {
             let urgency = self.urgency(&Check::Daemon(client.daemon), now);
             if now < earliest || !budget.allows(Read::Daemon(client.daemon), urgency, now) {
-                self.idle.push((client, earliest));
+                self.idle_clients.push((client, earliest));
                 continue;
             }
             if client.daemon == Daemon::Southbound {
                 client.remotes = southbound.to_vec();
             }
             let clock = self.clock.clone();
-            self.daemons.spawn(async move {
+            self.daemon_queries.spawn(async move {
                 let state = client.state().await;
                 (client, state, [now, clock.now().at])
             });
@@ -321,7 +325,7 @@ impl NodeChecks {
     ) {
         let now = self.clock.now().at;
         if now >= self.rows_due {
-            self.rows_due = now.after(PAUSE_MS);
+            self.rows_due = now.after(CHECK_INTERVAL_MS);
             let faults = self
                 .ports
                 .check(topology, rows)

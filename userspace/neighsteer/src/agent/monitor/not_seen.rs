@@ -17,7 +17,7 @@ impl Neighbours {
                 stats.fdb_error.as_deref()
             };
             unchecked.note(bridge, Input::Fdb, error, now);
-            if stats.dropped.is_some() || stats.meter_error.is_some() {
+            if stats.drop_totals.is_some() || stats.meter_error.is_some() {
                 unchecked.note(bridge, Input::Meters, stats.meter_error.as_deref(), now);
             }
         }

@@ -14,14 +14,14 @@ use super::{
     counters::{Interfaces, Reading, read_all},
     resubmits::Missed,
     services,
-    switch::{self, Dropped, FdbReader, SwitchStats, integration_bridge},
+    switch::{self, DropTotals, FdbReader, SwitchStats, integration_bridge},
 };
 use crate::{agent::config::Config, rows::Rows, time::Millis, topology::BridgeGroup};
 
 /// How often the counters are read.
 const PERIOD: Duration = Duration::from_secs(2);
 /// A warning is logged once a read of the eBPF counters has run for this many periods.
-const MAX_SKIPPED: u32 = 15;
+const WARN_AFTER_TICKS: u32 = 15;
 
 /// The result of a background read.
 #[derive(Debug)]
@@ -45,13 +45,13 @@ pub(crate) struct Poller {
     ovs_run_directory: PathBuf,
     has_datapath: bool,
     tick: Interval,
-    counters: JoinSet<PollResult>,
+    counter_task: JoinSet<PollResult>,
     /// Ticks elapsed since the current counter read started.
     skipped_ticks: u32,
-    switch: JoinSet<(FdbReader, SwitchStats)>,
-    fdb: FdbReader,
+    switch_task: JoinSet<(FdbReader, SwitchStats)>,
+    fdb_reader: FdbReader,
     /// When the latest read of the switch was started.
-    pub(super) switch_began: Millis,
+    pub(super) switch_read_started_at: Millis,
     /// The service flows to dump on the next switch read. Updated after each counter read.
     pub(super) service_scopes: watch::Sender<services::Scopes>,
 }
@@ -65,11 +65,11 @@ impl Poller {
             ovs_run_directory: config.connection.ovs_run_directory.clone(),
             has_datapath: config.hook.is_some(),
             tick,
-            counters: JoinSet::new(),
+            counter_task: JoinSet::new(),
             skipped_ticks: 0,
-            switch: JoinSet::new(),
-            fdb: FdbReader::default(),
-            switch_began: Millis::default(),
+            switch_task: JoinSet::new(),
+            fdb_reader: FdbReader::default(),
+            switch_read_started_at: Millis::default(),
             service_scopes: watch::Sender::default(),
         }
     }
@@ -78,28 +78,28 @@ impl Poller {
     pub(crate) async fn next(&mut self) -> PollResult {
         loop {
             let done = tokio::select! {
-                Some(done) = self.counters.join_next() => done,
-                Some(done) = self.switch.join_next() => done.map(|(fdb, stats)| {
-                    self.fdb = fdb;
+                Some(done) = self.counter_task.join_next() => done,
+                Some(done) = self.switch_task.join_next() => done.map(|(fdb, stats)| {
+                    self.fdb_reader = fdb;
                     PollResult::Tables(stats)
                 }),
                 _ = self.tick.tick() => return PollResult::Due,
             };
             match done {
                 Ok(result) => return result,
-                Err(error) => tracing::error!(%error, "a background read of the monitor failed"),
+                Err(error) => tracing::error!(%error, "a background monitoring task failed"),
             }
         }
     }
 
-    pub(super) fn read_counters(&mut self, groups: &[BridgeGroup]) {
+    pub(super) fn start_counter_read(&mut self, groups: &[BridgeGroup]) {
         self.skipped_ticks += 1;
-        if self.skipped_ticks == MAX_SKIPPED {
+        if self.skipped_ticks == WARN_AFTER_TICKS {
             tracing::warn!(
-                "counters and incidents are not up to date: the kernel does not answer; see `dmesg`"
+                "counters and incidents are not up to date: the kernel is not responding; see `dmesg`"
             );
         }
-        if !self.counters.is_empty() {
+        if !self.counter_task.is_empty() {
             return;
         }
         self.skipped_ticks = 0;
@@ -109,46 +109,52 @@ impl Poller {
                 let mut interfaces = Interfaces::default();
                 if self.has_datapath {
                     interfaces.uplink = group.counted_interfaces().cloned().collect();
-                    interfaces.others.clone_from(&group.other_ports);
+                    interfaces.other_ports.clone_from(&group.other_ports);
                 }
                 interfaces.links.extend(group.uplink_interfaces().cloned());
                 (Arc::clone(&group.bridge), interfaces)
             })
             .collect();
         let bpffs = self.bpffs.clone();
-        self.counters
+        self.counter_task
             .spawn_blocking(move || PollResult::Reading(read_all(interfaces, &bpffs)));
     }
 
     /// Schedules a read of the FDBs, ovn-controller's meters and the service addresses for half a
-    /// period from now, unless one is pending. `dropped` holds the previous meter drop counts.
-    pub(super) fn read_switch(
+    /// period from now, unless one is pending. `previous_drops` holds the previous meter drop
+    /// counts.
+    pub(super) fn start_switch_read(
         &mut self,
         bridges: Vec<Arc<str>>,
         rows: &Rows,
-        dropped: Option<&Dropped>,
+        previous_drops: Option<&DropTotals>,
         is_allowed: impl Fn(Read) -> bool,
         now: Millis,
     ) {
-        if !self.switch.is_empty() {
+        if !self.switch_task.is_empty() {
             return;
         }
         let integration = integration_bridge(rows);
-        let dropped = dropped.cloned();
+        let previous_drops = previous_drops.cloned();
         let run_directory = self.ovs_run_directory.clone();
         let scopes = self.service_scopes.subscribe();
         let may_list = is_allowed(Read::Fdb);
         let may_read_meters = is_allowed(Read::Meters);
-        let mut fdb = std::mem::take(&mut self.fdb);
-        self.switch_began = now;
-        self.switch.spawn(async move {
+        let mut fdb = std::mem::take(&mut self.fdb_reader);
+        self.switch_read_started_at = now;
+        self.switch_task.spawn(async move {
             // Run midway between counter reads, so that the FDB is only compared with frames that
             // predate it.
             sleep(PERIOD / 2).await;
             let mut stats = fdb.read(&run_directory, &bridges, may_list).await;
             if may_read_meters {
-                switch::read_meters(&run_directory, &integration, dropped.as_ref(), &mut stats)
-                    .await;
+                switch::read_meters(
+                    &run_directory,
+                    &integration,
+                    previous_drops.as_ref(),
+                    &mut stats,
+                )
+                .await;
             }
             let scopes = scopes.borrow().clone();
             if !scopes.is_empty() {

@@ -38,7 +38,7 @@ impl Neighbours {
         for (bridge, state) in &self.bridges {
             let Bridge {
                 neighbors,
-                counted,
+                interface_counts,
                 gateway,
                 ..
             } = state;
@@ -61,8 +61,8 @@ impl Neighbours {
                 [bridge],
                 neighbors.rate().frames as f64,
             );
-            for (interface, counted) in counted {
-                for counter in &counted.counters {
+            for (interface, counts) in interface_counts {
+                for counter in &counts.counters {
                     let labels = [
                         bridge,
                         interface,
@@ -72,7 +72,7 @@ impl Neighbours {
                     ];
                     samples.add(metrics::FRAMES, labels, counter.packets as f64);
                 }
-                for check in &counted.checks.failed {
+                for check in &counts.checks.failed {
                     let labels = [bridge, interface, check.check.name()];
                     samples.add(metrics::FAILED_CHECKS, labels, check.packets as f64);
                 }

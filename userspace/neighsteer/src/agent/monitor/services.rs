@@ -33,7 +33,7 @@ pub(super) async fn read(run_directory: &Path, scopes: Scopes, cost: &mut Cost) 
                 found.insert(bridge, addresses.collect());
             }
             Err(error) => {
-                tracing::debug!(%bridge, error = %chain(&*error), "addresses of services not read");
+                tracing::debug!(%bridge, error = %chain(&*error), "cannot read the service addresses");
             }
         }
     }

@@ -38,16 +38,16 @@ pub(super) struct Southbound {
     /// Aborts the connection's task when it is dropped.
     _task: JoinSet<()>,
     remotes: Vec<Remote>,
-    covered: CoveredPorts,
+    covered_ports: CoveredPorts,
     /// The router external ports we would like to monitor, sources first. Only a prefix of this
     /// list is used if the rows would exceed [`MAX_ROWS`].
-    ports: Vec<Arc<str>>,
+    candidate_ports: Vec<Arc<str>>,
     /// The ports in the most recently requested monitor condition. Their rows may not have arrived
     /// yet.
-    requested: BTreeSet<Arc<str>>,
-    budget: Budget,
+    requested_ports: BTreeSet<Arc<str>>,
+    budget: RouterBudget,
     table: BindingTable,
-    overflow: BTreeMap<Arc<str>, usize>,
+    rows_at_overflow: BTreeMap<Arc<str>, usize>,
     is_connected: bool,
 }
 
@@ -69,12 +69,12 @@ impl Southbound {
             monitor,
             _task: task,
             remotes: remotes.to_vec(),
-            covered: CoveredPorts::of(TABLE),
-            ports: Vec::new(),
-            requested: BTreeSet::new(),
-            budget: Budget::default(),
+            covered_ports: CoveredPorts::of(TABLE),
+            candidate_ports: Vec::new(),
+            requested_ports: BTreeSet::new(),
+            budget: RouterBudget::default(),
             table: BindingTable::default(),
-            overflow: BTreeMap::new(),
+            rows_at_overflow: BTreeMap::new(),
             is_connected: false,
         }
     }
@@ -90,12 +90,12 @@ impl Southbound {
 
     /// The number of rows that each port had when [`MAX_ROWS`] was exceeded; empty after the
     /// backoff.
-    pub(super) const fn overflow(&self) -> &BTreeMap<Arc<str>, usize> {
-        &self.overflow
+    pub(super) const fn rows_at_overflow(&self) -> &BTreeMap<Arc<str>, usize> {
+        &self.rows_at_overflow
     }
 
     /// Switches to monitoring the routers in `groups`, up to the `MAX_ROWS` limit.
-    pub(super) fn follow(&mut self, groups: &[&BridgeGroup], remotes: &[Remote], now: Millis) {
+    pub(super) fn set_groups(&mut self, groups: &[&BridgeGroup], remotes: &[Remote], now: Millis) {
         if remotes != self.remotes {
             self.remotes = remotes.to_vec();
             self.client.set_remotes(remotes.to_vec());
@@ -104,10 +104,10 @@ impl Southbound {
             .iter()
             .map(|group| &group.source)
             .chain(groups.iter().flat_map(|group| &group.followers));
-        self.ports = routers
+        self.candidate_ports = routers
             .map(|router| Arc::clone(&router.external_port))
             .collect();
-        self.cover(now);
+        self.update_condition(now);
     }
 
     /// Waits for the next OVSDB event. Cancel-safe.
@@ -135,37 +135,37 @@ impl Southbound {
                 _ => self.table.remove(change.uuid),
             }
         }
-        if self.covered.reached(batch.conditions) {
-            self.table.ports.clone_from(&self.requested);
+        if self.covered_ports.reached(batch.conditions) {
+            self.table.ports.clone_from(&self.requested_ports);
         } else if self.table.rows() <= MAX_ROWS {
             return;
         }
-        self.cover(now);
+        self.update_condition(now);
     }
 
     /// Recomputes how many routers fit within `MAX_ROWS` and updates the monitor condition. Does
     /// nothing while an earlier update is pending.
-    fn cover(&mut self, now: Millis) {
-        if !self.covered.are_known() {
+    fn update_condition(&mut self, now: Millis) {
+        if !self.covered_ports.are_known() {
             return;
         }
         if self.table.rows() > MAX_ROWS {
-            self.overflow = self.table.rows_by_port();
+            self.rows_at_overflow = self.table.rows_by_port();
         } else if now >= self.budget.frozen_until {
-            self.overflow.clear();
+            self.rows_at_overflow.clear();
         }
         let router_count = self.table.ports.len();
         self.budget
             .adjust(router_count, self.table.rows(), self.table.addresses(), now);
         let wanted: BTreeSet<_> = self
-            .ports
+            .candidate_ports
             .iter()
             .take(self.budget.routers)
             .cloned()
             .collect();
         self.table.ports.retain(|port| wanted.contains(port));
-        self.requested.clone_from(&wanted);
-        if let Err(error) = self.covered.cover(&self.client, wanted) {
+        self.requested_ports.clone_from(&wanted);
+        if let Err(error) = self.covered_ports.cover(&self.client, wanted) {
             tracing::error!(%error, "MAC bindings are not monitored");
         }
     }
@@ -173,12 +173,12 @@ impl Southbound {
 
 /// The number of routers whose rows fit into [`MAX_ROWS`].
 #[derive(Debug, Default)]
-struct Budget {
+struct RouterBudget {
     routers: usize,
     frozen_until: Millis,
 }
 
-impl Budget {
+impl RouterBudget {
     /// Adjusts the router limit based on the current router, row and address counts. If `MAX_ROWS`
     /// is exceeded, the number of routers is at least halved and cannot grow again for
     /// `BACKOFF_MS`.
@@ -203,7 +203,7 @@ mod tests {
 
     /// Simulates 500 routers with `addresses` rows each, and returns how many are monitored once
     /// the budget settles.
-    fn settle(budget: &mut Budget, addresses: usize, now: Millis) -> usize {
+    fn settle(budget: &mut RouterBudget, addresses: usize, now: Millis) -> usize {
         for _ in 0..10 {
             let router_count = budget.routers.min(500);
             budget.adjust(
@@ -220,11 +220,11 @@ mod tests {
 
     #[test]
     fn budget_limits_routers_to_row_capacity() {
-        let mut budget = Budget::default();
+        let mut budget = RouterBudget::default();
         let router_count = [10, 500, 10].map(|addresses| settle(&mut budget, addresses, Millis(1)));
         assert_eq!(router_count, [500, 20, 20]);
         assert_eq!(settle(&mut budget, 10, Millis(1 + BACKOFF_MS)), 500);
         assert_eq!(settle(&mut budget, 100_000, Millis(1 + BACKOFF_MS)), 0);
-        assert_eq!(settle(&mut Budget::default(), 500, Millis(1)), 20);
+        assert_eq!(settle(&mut RouterBudget::default(), 500, Millis(1)), 20);
     }
 }

@@ -26,7 +26,7 @@ use crate::{
 const MAX_LISTED: u64 = 20_000;
 
 /// Cumulative drop counts for ovn-controller's meters, keyed by OpenFlow meter ID.
-pub(super) type Dropped = BTreeMap<u32, u64>;
+pub(super) type DropTotals = BTreeMap<u32, u64>;
 
 /// A snapshot of the bridge FDBs and ovn-controller's meters.
 #[derive(Debug, Default)]
@@ -34,12 +34,12 @@ pub struct SwitchStats {
     /// The forwarding tables by bridge, and their entries if they were listed.
     pub(super) tables: BTreeMap<Arc<str>, (FdbSnapshot, Option<Vec<FdbEntry>>)>,
     /// Cumulative drops per meter, or `None` if the meters were not read.
-    pub(super) dropped: Option<Dropped>,
+    pub(super) drop_totals: Option<DropTotals>,
     /// Rate limits in packets per second, keyed by meter name. Only includes meters that dropped
     /// packets since the last read.
     pub(super) rates: BTreeMap<String, u32>,
     /// The meters' drops since the last read; empty at the first read.
-    pub(super) drops: Vec<MeterDrops>,
+    pub(super) new_drops: Vec<MeterDrops>,
     /// External and load-balancer IPs for Kubernetes services, keyed by bridge. Bridges whose flows
     /// were not read are omitted.
     pub(super) services: super::services::Addresses,
@@ -84,7 +84,7 @@ impl FdbReader {
             .read_tables(directory, bridges, may_list, &mut snapshot)
             .await
         {
-            tracing::debug!(error = %chain(&*error), "forwarding tables not read");
+            tracing::debug!(error = %chain(&*error), "cannot read the forwarding tables");
             snapshot.fdb_error = Some(chain(&*error));
         }
         snapshot
@@ -129,16 +129,16 @@ impl FdbReader {
     }
 }
 
-/// Adds the integration bridge's meter statistics to `snapshot`. `dropped` holds the previous
-/// totals.
+/// Adds the integration bridge's meter statistics to `snapshot`. `previous_drops` holds the
+/// previous totals.
 pub(super) async fn read_meters(
     run_directory: &Path,
     bridge: &str,
-    dropped: Option<&Dropped>,
+    previous_drops: Option<&DropTotals>,
     snapshot: &mut SwitchStats,
 ) {
-    if let Err(error) = try_read_meters(run_directory, bridge, dropped, snapshot).await {
-        tracing::debug!(error = %chain(&*error), "meters of ovn-controller not read");
+    if let Err(error) = try_read_meters(run_directory, bridge, previous_drops, snapshot).await {
+        tracing::debug!(error = %chain(&*error), "cannot read ovn-controller's meters");
         snapshot.meter_error = Some(chain(&*error));
     }
 }
@@ -175,7 +175,7 @@ pub(crate) fn fdb_size(text: &str) -> Option<FdbSnapshot> {
 async fn try_read_meters(
     run_directory: &Path,
     bridge: &str,
-    dropped: Option<&Dropped>,
+    previous_drops: Option<&DropTotals>,
     snapshot: &mut SwitchStats,
 ) -> anyhow::Result<()> {
     let switch = Switch::new(run_directory);
@@ -184,7 +184,7 @@ async fn try_read_meters(
         .costs
         .insert(Read::Meters, Cost::of_dump(meters.len()));
     meters.retain(|meter| !neighsteer_ovn::shared_lookup::is_meter(meter.number));
-    snapshot.dropped = Some(
+    snapshot.drop_totals = Some(
         meters
             .iter()
             .map(|meter| (meter.number, meter.dropped))
@@ -193,13 +193,16 @@ async fn try_read_meters(
 
     // Skip the first read, since we don't know when those drops happened. After that, new or
     // recreated meters start from zero.
-    let Some(dropped) = dropped else {
+    let Some(previous_drops) = previous_drops else {
         return Ok(());
     };
     let drops: BTreeMap<_, _> = meters
         .iter()
         .map(|meter| {
-            let before = dropped.get(&meter.number).copied().unwrap_or_default();
+            let before = previous_drops
+                .get(&meter.number)
+                .copied()
+                .unwrap_or_default();
             (
                 meter.number,
                 meter.dropped.checked_sub(before).unwrap_or(meter.dropped),
@@ -220,7 +223,7 @@ async fn try_read_meters(
     snapshot.rates = rates
         .filter_map(|(number, rate)| Some((names.get(&number)?.clone(), rate)))
         .collect();
-    snapshot.drops = drops
+    snapshot.new_drops = drops
         .into_iter()
         .filter_map(|(number, packets)| {
             let meter = names.get(&number)?.clone();

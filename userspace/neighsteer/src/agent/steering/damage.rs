@@ -88,8 +88,8 @@ impl Damage {
         }
     }
 
-    /// Sets `needs_comparison` if a port event leaves a no-flood flag or the static FDB entry different from
-    /// the plan.
+    /// Sets `needs_comparison` if a port event leaves a no-flood flag or the static FDB entry
+    /// different from the plan.
     pub(super) fn record_port_event(&mut self, plan: &BridgePlan, event: &PortEvent) {
         match event {
             PortEvent::Added(port) | PortEvent::Modified(port) => {

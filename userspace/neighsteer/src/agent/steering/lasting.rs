@@ -27,9 +27,16 @@ pub(crate) enum Lasting {
     Unknown,
 }
 
-/// Maps each bridge that has lost our flows to the total lost and the time of the latest loss.
+/// How many of our flows a bridge has lost, and when it last lost one.
+#[derive(Clone, Copy, Debug)]
+struct Loss {
+    total: u64,
+    last_at: Instant,
+}
+
+/// The bridges that have lost our flows.
 #[derive(Debug, Default)]
-pub(crate) struct Losses(BTreeMap<Arc<str>, (u64, Instant)>);
+pub(crate) struct Losses(BTreeMap<Arc<str>, Loss>);
 
 impl Losses {
     pub(crate) fn update(&mut self, statuses: &Statuses, now: Instant) {
@@ -41,10 +48,13 @@ impl Losses {
                     .0
                     .get(bridge)
                     .copied()
-                    .filter(|(lost, _)| *lost == status.flows_lost);
+                    .filter(|loss| loss.total == status.flows_lost);
                 (
                     Arc::clone(bridge),
-                    previous.unwrap_or((status.flows_lost, now)),
+                    previous.unwrap_or(Loss {
+                        total: status.flows_lost,
+                        last_at: now,
+                    }),
                 )
             })
             .collect();
@@ -64,7 +74,7 @@ impl Losses {
             .map(|(bridge, status)| {
                 let verdict = match self.0.get(bridge) {
                     _ if !enabled => Lasting::Off,
-                    Some((_, at)) if now < *at + WINDOW => Lasting::No,
+                    Some(loss) if now < loss.last_at + WINDOW => Lasting::No,
                     _ if !status.watched => Lasting::Unknown,
                     _ => Lasting::Yes,
                 };

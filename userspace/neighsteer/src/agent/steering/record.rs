@@ -136,7 +136,7 @@ impl BridgeSteering {
                 bridge,
                 flows = self.foreign_flows.len(),
                 theirs,
-                "another program steers this bridge: standing down, and our flows are removed"
+                "another program steers this bridge: standing down and removing our flows"
             ),
             (None, false) if stands_down => {
                 tracing::info!(
@@ -169,7 +169,7 @@ impl BridgeSteering {
                 max = MAX_SERVICE_ADDRESSES,
                 over_max = services.over_max,
                 "too many service addresses: ARP requests and NS for the others reach every \
-                 gateway router; `neighsteer audit` names their flows"
+                 gateway router; `neighsteer audit` lists their flows"
             );
         }
         self.service_addresses = services.addresses;
@@ -197,7 +197,7 @@ impl BridgeSteering {
                  does another program manage this bridge?"
             );
         } else if !contended && self.contended {
-            tracing::info!(bridge, "the bridge is not contended any more");
+            tracing::info!(bridge, "the bridge is no longer contended");
         }
         self.contended = contended;
     }

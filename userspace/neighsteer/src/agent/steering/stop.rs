@@ -46,12 +46,12 @@ pub(crate) async fn release_bridges(bridges: &Desired, switch: &Switch, state: &
         let error = match timeout_at(deadline, bridge.converge()).await {
             Ok(Ok(_)) => continue,
             Ok(Err(error)) => chain(&*error),
-            Err(_) => "ovs-vswitchd has not answered in time".to_owned(),
+            Err(_) => "ovs-vswitchd did not respond in time".to_owned(),
         };
         tracing::warn!(
             bridge = %name,
             %error,
-            "no-flood flags and fallback flows may stay; `neighsteer cleanup` removes them"
+            "no-flood flags and fallback flows may remain; `neighsteer cleanup` removes them"
         );
     }
 }

@@ -37,8 +37,10 @@ pub(super) enum Event {
 pub(super) struct Watches {
     switch: Switch,
     bridge: String,
+    /// The matches that select which flows are monitored.
     cover: Vec<Match>,
     state: State,
+    /// Consecutive connection failures, for the backoff.
     failures: u32,
 }
 
@@ -51,7 +53,7 @@ enum State {
 }
 
 impl Watches {
-    /// Creates the watches, which stay disabled until [`Watches::want`] is called.
+    /// Creates the watches, which stay disabled until [`Watches::set_matches`] is called.
     #[must_use]
     pub(super) fn new(switch: &Switch, bridge: &str) -> Self {
         Self {
@@ -65,7 +67,7 @@ impl Watches {
 
     /// Watches the ports, and the flows whose match equals or narrows one in `cover` (all flows if
     /// it is empty). `None` stops watching.
-    pub(super) fn want(&mut self, cover: Option<Vec<Match>>) {
+    pub(super) fn set_matches(&mut self, cover: Option<Vec<Match>>) {
         let Some(cover) = cover else {
             self.state = State::Off;
             return;

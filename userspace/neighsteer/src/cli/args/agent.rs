@@ -76,7 +76,7 @@ pub struct AgentSettings {
     validate: Validate,
     /// Serve metrics, probes and a page on this loopback address, such as 127.0.0.1:9477 [default:
     /// none]
-    #[arg(long, value_name = "ADDRESS:PORT", value_parser = loopback, env = "NEIGHSTEER_HTTP")]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_loopback_address, env = "NEIGHSTEER_HTTP")]
     http: Option<SocketAddr>,
     /// Serve metrics, and nothing else, on this address, such as 0.0.0.0:9478 [default: none]
     #[arg(long, value_name = "ADDRESS:PORT", env = "NEIGHSTEER_METRICS")]
@@ -158,7 +158,7 @@ pub struct AgentSettings {
 
 /// Parses `--http`. Only loopback addresses are allowed, because responses expose tenant networks
 /// and addresses.
-fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
+fn parse_loopback_address(text: &str) -> Result<SocketAddr, &'static str> {
     match text.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_loopback() => Ok(address),
         Ok(_) => {

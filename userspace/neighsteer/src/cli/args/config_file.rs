@@ -43,7 +43,7 @@ impl ConfigFile {
         };
         let agent = command
             .find_subcommand("agent")
-            .context("the command line has no command agent")?;
+            .context("the command line has no `agent` subcommand")?;
         let values = parse(&text, agent).with_context(|| path.display().to_string())?;
         Ok(Self {
             path,
@@ -69,7 +69,11 @@ impl ConfigFile {
 
     /// Overlays the running agent's settings, skipping any names or values that this version does
     /// not recognise.
-    pub(super) fn add_running(&mut self, values: BTreeMap<String, Vec<String>>, agent: &Command) {
+    pub(super) fn overlay_agent_settings(
+        &mut self,
+        values: BTreeMap<String, Vec<String>>,
+        agent: &Command,
+    ) {
         let agent = agent.clone().mut_args(|flag| flag.env(None));
         for (key, raw_values) in values {
             if let Ok((name, raw_values)) = parse_setting(&key, &raw_values.into(), &agent) {
@@ -81,7 +85,7 @@ impl ConfigFile {
 
     /// Installs each setting as the default for the matching flag in every subcommand, except
     /// `cleanup --keep-rows`.
-    pub(super) fn as_defaults(&self, command: Command) -> Command {
+    pub(super) fn apply_as_defaults(&self, command: Command) -> Command {
         // `cleanup` must delete the rows even if an observing agent is configured to keep them.
         let is_cleanup = command.get_name() == "cleanup";
         let command = command.mut_args(|flag| match flag.get_long() {
@@ -102,7 +106,7 @@ impl ConfigFile {
             }
             None => flag,
         });
-        command.mut_subcommands(|command| self.as_defaults(command))
+        command.mut_subcommands(|command| self.apply_as_defaults(command))
     }
 }
 
@@ -242,7 +246,7 @@ mod tests {
             from_running_agent: BTreeSet::new(),
             values: parse_config(text).unwrap(),
         };
-        let command = file.as_defaults(Cli::command());
+        let command = file.apply_as_defaults(Cli::command());
         let line = ["neighsteer", "agent", "--check-interval", "9"];
         let matches = command.try_get_matches_from(line).unwrap();
         let agent = matches.subcommand_matches("agent").unwrap();
@@ -267,7 +271,7 @@ mod tests {
             ("=0", false),
         ] {
             let flag = format!("--disable-udn-arp-ndp-flood{value}");
-            let command = file.as_defaults(Cli::command());
+            let command = file.apply_as_defaults(Cli::command());
             let matches = command
                 .try_get_matches_from(["neighsteer", "agent", &flag])
                 .unwrap();
@@ -283,7 +287,7 @@ mod tests {
             from_running_agent: BTreeSet::new(),
             values: parse_config("keep-rows = true\nstate-dir = \"/x\"\n").unwrap(),
         };
-        let command = file.as_defaults(Cli::command());
+        let command = file.apply_as_defaults(Cli::command());
         let matches = command
             .try_get_matches_from(["neighsteer", "cleanup"])
             .unwrap();
@@ -336,7 +340,7 @@ mod tests {
             };
             let line = format!("neighsteer agent {flags}");
             let matches = file
-                .as_defaults(Cli::command())
+                .apply_as_defaults(Cli::command())
                 .get_matches_from(line.split_whitespace());
             let agent = matches.subcommand_matches("agent").unwrap();
             let settings =

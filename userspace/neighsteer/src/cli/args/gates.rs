@@ -34,7 +34,7 @@ impl GateArgs {
 ///
 /// The precedence order is command line, environment, then file. `--steer=false` does not affect
 /// the segmentation gate.
-pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
+pub(crate) fn value_implied_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
     let steers = *matches.get_one::<bool>(STEER)?;
     let is_gate = id == STEERING || (steers && id == SEGMENTATION);
     // clap orders value sources by precedence.
@@ -47,7 +47,7 @@ pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
 
 /// Returns whether steering is enabled. This is also the default for `--heal`.
 pub(crate) fn steers(matches: &ArgMatches) -> bool {
-    set_by_steer(matches, STEERING).unwrap_or_else(|| matches.get_flag(STEERING))
+    value_implied_by_steer(matches, STEERING).unwrap_or_else(|| matches.get_flag(STEERING))
 }
 
 /// Returns the default for `--node-bindings`. This is normally `asked`, but is `static` when
@@ -63,7 +63,7 @@ pub(crate) fn default_node_bindings(matches: &ArgMatches) -> Strategy {
 
 impl clap::FromArgMatches for GateArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let gate = |id| set_by_steer(matches, id).unwrap_or_else(|| matches.get_flag(id));
+        let gate = |id| value_implied_by_steer(matches, id).unwrap_or_else(|| matches.get_flag(id));
         Ok(Self {
             segmentation: gate(SEGMENTATION),
             steering: gate(STEERING),

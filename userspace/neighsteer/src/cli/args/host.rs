@@ -25,7 +25,7 @@ pub struct HostArgs {
         long,
         value_name = "INTERFACE",
         value_delimiter = ',',
-        value_parser = interface,
+        value_parser = parse_interface_name,
         env = "NEIGHSTEER_HOST_INTERFACE"
     )]
     host_interface: Vec<Arc<str>>,
@@ -77,7 +77,7 @@ impl HostArgs {
     }
 }
 
-fn interface(text: &str) -> Result<Arc<str>, &'static str> {
+fn parse_interface_name(text: &str) -> Result<Arc<str>, &'static str> {
     if is_interface_name(text) {
         Ok(text.into())
     } else {

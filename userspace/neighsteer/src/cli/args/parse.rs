@@ -67,7 +67,7 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
 
     // Parse again, with the file's values as defaults.
     let without_defaults = command;
-    let mut command = file.as_defaults(without_defaults.clone());
+    let mut command = file.apply_as_defaults(without_defaults.clone());
     let matches = short_help::apply(command.clone(), &arguments).try_get_matches_from(&arguments);
     let mut matches = matches.map_err(|error| {
         match environment::invalid_variable(&error, &command, &arguments) {
@@ -85,7 +85,7 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
 
     // If the command inherits the running agent's settings, parse once more with those.
     if let Some(running) = running_agent::merge_settings(&file, &command, &matches) {
-        command = running.as_defaults(without_defaults);
+        command = running.apply_as_defaults(without_defaults);
         file = running;
         matches = command.clone().try_get_matches_from(&arguments)?;
     }

@@ -20,18 +20,18 @@ use crate::agent::{
 
 /// Commands that inherit the running agent's settings. `agent` and `config show` are excluded
 /// because they configure the next agent.
-const COMMANDS: [&str; 11] = [
+const INHERITING_COMMANDS: [&str; 11] = [
     "attach", "audit", "bindings", "bundle", "cleanup", "doctor", "flows", "stats", "topology",
     "trace", "why",
 ];
 /// `(setting, prerequisite)` pairs, where the setting is only valid together with its prerequisite.
-const DEPENDENT: [(&str, &str); 4] = [
+const PREREQUISITES: [(&str, &str); 4] = [
     ("host-interface", "mode"),
     ("host-representor", "mode"),
     ("kube-context", "kubeconfig"),
     ("tag", "datapath"),
 ];
-const PATHS: [&str; 8] = [
+const PATH_SETTINGS: [&str; 8] = [
     "bpffs",
     "ca-cert",
     "certificate",
@@ -44,13 +44,14 @@ const PATHS: [&str; 8] = [
 
 /// Collects the settings supplied through the command line, environment and file. Returns `None`
 /// unless the command is `agent`.
-pub(crate) fn given(
+pub(crate) fn supplied_settings(
     command: &Command,
     matches: &ArgMatches,
     file: &ConfigFile,
 ) -> Option<Settings> {
     let matches = matches.subcommand_matches("agent")?;
-    let gate = |id| gates::set_by_steer(matches, id).unwrap_or_else(|| matches.get_flag(id));
+    let gate =
+        |id| gates::value_implied_by_steer(matches, id).unwrap_or_else(|| matches.get_flag(id));
     let flags = command.find_subcommand("agent")?.get_arguments();
     let values = flags.filter(|flag| !flag.is_hide_set()).filter_map(|flag| {
         let id = flag.get_id().as_str();
@@ -92,12 +93,16 @@ pub(super) fn merge_settings(
 ) -> Option<ConfigFile> {
     let (name, sub_matches) = matches.subcommand()?;
     let has_config_flag = matches.value_source("config") == Some(ValueSource::CommandLine);
-    if !COMMANDS.contains(&name) || has_config_flag || is_explicit(sub_matches, "bundle") {
+    if !INHERITING_COMMANDS.contains(&name) || has_config_flag || is_explicit(sub_matches, "bundle")
+    {
         return None;
     }
 
     let agent = command.find_subcommand("agent")?;
-    let (settings, is_complete) = fetch_settings(&state_directory(agent, sub_matches)?)?;
+    let FetchedSettings {
+        settings,
+        is_complete,
+    } = fetch_settings(&state_directory(agent, sub_matches)?)?;
     let mut file = file.clone();
     let mut values = BTreeMap::new();
     let is_in_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some();
@@ -108,7 +113,7 @@ pub(super) fn merge_settings(
     };
 
     for (setting, raw_values) in &settings.values {
-        let is_overridden = DEPENDENT.iter().any(|(dependent, needed)| {
+        let is_overridden = PREREQUISITES.iter().any(|(dependent, needed)| {
             let raw = sub_matches
                 .try_get_raw(needed)
                 .ok()
@@ -140,7 +145,7 @@ pub(super) fn merge_settings(
         // The file may have changed since the agent read it.
         file.retain(|setting| !is_inherited(setting) || settings.values.contains_key(setting));
     }
-    file.add_running(values, agent);
+    file.overlay_agent_settings(values, agent);
     Some(file)
 }
 
@@ -161,16 +166,27 @@ fn state_directory(agent: &Command, sub_matches: &ArgMatches) -> Option<PathBuf>
     })
 }
 
-/// Fetches the agent's settings and returns them with a flag indicating whether they are complete.
-/// Agents up to 0.2.0 only expose two settings, through their status.
-fn fetch_settings(directory: &Path) -> Option<(Settings, bool)> {
+/// The settings that a running agent reported.
+struct FetchedSettings {
+    settings: Settings,
+    /// False for agents up to 0.2.0, which only expose two settings, through their status.
+    is_complete: bool,
+}
+
+/// Fetches the agent's settings, or returns `None` if no agent responds.
+fn fetch_settings(directory: &Path) -> Option<FetchedSettings> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .ok()?;
     runtime.block_on(async {
         match socket::send(directory, &Message::Settings).await {
-            Ok(Some(settings)) => return Some((settings, true)),
+            Ok(Some(settings)) => {
+                return Some(FetchedSettings {
+                    settings,
+                    is_complete: true,
+                });
+            }
             Ok(None) | Err(ControlError::Refused { .. }) => {}
             Err(_) => return None,
         }
@@ -183,20 +199,20 @@ fn fetch_settings(directory: &Path) -> Option<(Settings, bool)> {
         let gates = [gates::SEGMENTATION, gates::STEERING];
         values
             .extend(gates.map(|id| (id.replace('_', "-"), vec![status.steering_gate.to_string()])));
-        Some((
-            Settings {
+        Some(FetchedSettings {
+            settings: Settings {
                 directory: PathBuf::new(),
                 values,
             },
-            false,
-        ))
+            is_complete: false,
+        })
     })
 }
 
 /// Makes any paths in the value absolute. Returns `None` if a path does not exist, for example
 /// because we are outside the agent's container.
 fn resolve_paths(setting: &str, text: &str, directory: &Path) -> Option<String> {
-    if PATHS.contains(&setting) && (setting, text) != ("nodes", "kubernetes") {
+    if PATH_SETTINGS.contains(&setting) && (setting, text) != ("nodes", "kubernetes") {
         let path = directory.join(text);
         if !path.exists() {
             return None;

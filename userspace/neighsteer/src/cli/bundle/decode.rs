@@ -50,7 +50,7 @@ impl Bundle {
                 let options = row.string_map("options").unwrap_or_default();
                 options.get("chassis") != chassis.as_ref()
             };
-            self.rows(parts::database(database), |change| {
+            self.for_each_row(parts::database(database), |change| {
                 let is_router = &*change.table == Table::LogicalRouter.name();
                 if every_chassis
                     || !is_router
@@ -67,7 +67,7 @@ impl Bundle {
 
     pub(crate) fn northbound(&self) -> anyhow::Result<Northbound> {
         let mut northbound = Northbound::default();
-        self.rows(parts::ROUTING, |change| {
+        self.for_each_row(parts::ROUTING, |change| {
             if let Some(row) = &change.new {
                 northbound.insert(&change.table, change.uuid, row);
             }
@@ -83,8 +83,8 @@ impl Bundle {
             }
         };
         // In bundles from 0.4.0 and earlier, the gateway mode is only available from this part.
-        self.rows(parts::ROUTING, &mut insert).ok();
-        meters.are_assumed = self.rows(parts::METERS, &mut insert).is_err();
+        self.for_each_row(parts::ROUTING, &mut insert).ok();
+        meters.are_assumed = self.for_each_row(parts::METERS, &mut insert).is_err();
         meters
     }
 
@@ -105,7 +105,7 @@ impl Bundle {
         let is_wanted =
             |row: &BindingRow| ports.contains(&row.port) && (!ipv4_only || row.ip.is_ipv4());
         let mut rows = Vec::new();
-        self.rows(part, |Change { uuid, new, .. }| {
+        self.for_each_row(part, |Change { uuid, new, .. }| {
             let row = new.and_then(|row| BindingRow::parse(uuid, &row).ok());
             rows.extend(row.filter(is_wanted));
         })?;
@@ -127,7 +127,7 @@ impl Bundle {
             );
         }
         let mut rows = Vec::new();
-        self.rows(parts::STATIC_BINDINGS, |Change { uuid, new, .. }| {
+        self.for_each_row(parts::STATIC_BINDINGS, |Change { uuid, new, .. }| {
             let row = new.and_then(|row| StaticRow::parse(uuid, &row).ok());
             rows.extend(row.filter(|row| ports.contains(&row.port)));
         })?;
@@ -166,7 +166,7 @@ impl Bundle {
         Ok(trace.map(String::as_str))
     }
 
-    fn rows(&self, name: &str, on_row: impl FnMut(Change)) -> anyhow::Result<()> {
+    fn for_each_row(&self, name: &str, on_row: impl FnMut(Change)) -> anyhow::Result<()> {
         self.parse(name, |text| parts::decode_rows(text, on_row))
     }
 }

@@ -150,7 +150,7 @@ pub(super) fn decode_ports(text: &str) -> anyhow::Result<Vec<PortDescription>> {
         .map(|port| {
             let ofport = OfPort::from_column(Some(port.ofport));
             Ok(PortDescription {
-                ofport: ofport.with_context(|| format!("{} is no port number", port.ofport))?,
+                ofport: ofport.with_context(|| format!("{} is not a port number", port.ofport))?,
                 name: port.name,
                 no_flood: port.no_flood,
             })

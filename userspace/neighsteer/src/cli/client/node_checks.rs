@@ -61,7 +61,9 @@ pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
 
 /// The agent's open incidents with this cause.
 pub(crate) async fn open_faults(source: &Source, cause: Cause) -> Vec<Fault> {
-    let answer = source.agent::<IncidentsAnswer>(Command::Incidents).await;
+    let answer = source
+        .query_agent::<IncidentsAnswer>(Command::Incidents)
+        .await;
     answer
         .unwrap_or_default()
         .open

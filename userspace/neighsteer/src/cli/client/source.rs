@@ -104,7 +104,8 @@ impl Source {
     /// `caveat`.
     pub(crate) fn open(
         from: &FromArgs,
-        (connection, state): (&ConnectionArgs, &StateArgs),
+        connection: &ConnectionArgs,
+        state: &StateArgs,
         caveat: &str,
         output: &mut Output<'_>,
     ) -> anyhow::Result<Self> {
@@ -116,7 +117,7 @@ impl Source {
         };
         if let Err(error) = bundle.answer::<serde::de::IgnoredAny>(Command::Status) {
             say(&format!(
-                "note: what the agent knew is not considered: {error}"
+                "note: continuing without the agent's state: {error}"
             ));
         }
         Ok(Arc::new(bundle).into())
@@ -132,7 +133,7 @@ impl Source {
 
     /// Switches to a bundle's second recording of `MAC_Binding` rows. Returns false if there is
     /// none, or it is already in use.
-    pub(crate) fn advance(&mut self) -> bool {
+    pub(crate) fn use_later_bindings(&mut self) -> bool {
         let Self::Recorded { bundle, bindings } = self else {
             return false;
         };
@@ -153,7 +154,10 @@ impl Source {
     }
 
     /// Returns the agent's response to a read-only command.
-    pub(crate) async fn agent<T: DeserializeOwned>(&self, command: Command) -> anyhow::Result<T> {
+    pub(crate) async fn query_agent<T: DeserializeOwned>(
+        &self,
+        command: Command,
+    ) -> anyhow::Result<T> {
         match self {
             Self::Live { state_dir, .. } => Ok(request_as(state_dir, command).await?),
             Self::Recorded { bundle, .. } => bundle.answer(command),

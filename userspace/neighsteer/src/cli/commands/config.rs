@@ -99,7 +99,7 @@ fn resolve_setting(
         return None;
     }
     let values = show_matches.try_get_raw(id).ok()?;
-    if let Some(is_on) = gates::set_by_steer(show_matches, id) {
+    if let Some(is_on) = gates::value_implied_by_steer(show_matches, id) {
         return Some(Setting {
             name: name.to_owned(),
             value: Some(is_on.to_string()),

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The flags of `neighsteer neighbors`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-An address that several MACs claim has a line for each of them, the last one first. `port` is where its frames
+An address that several MACs claim has a line for each of them, most recent first. `port` is where its frames
 come in. `routers` counts the gateway routers that have this MAC, `other` those that have another one. JSON also has
 what the host's kernel, the Node object and the bridge's forwarding table say, and the evidence by kind in `record`.
 `shared` marks MACs that serve an address together, such as routers that share load.

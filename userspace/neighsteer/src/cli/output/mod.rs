@@ -14,7 +14,7 @@ pub enum Format {
     /// For people
     #[default]
     Text,
-    /// One document, or one line a record for commands that stream
+    /// One document, or one line per record for commands that stream
     Json,
 }
 

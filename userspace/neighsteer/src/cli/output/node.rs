@@ -90,7 +90,7 @@ fn query_agent(state_dir: PathBuf) -> Option<String> {
 /// Inserts the node name as `field` into a JSON object, or into each object in an array. Existing
 /// fields are not overwritten. This edits the text directly because a round trip through `Value`
 /// would sort the keys.
-pub(super) fn add<'a>(
+pub(super) fn insert_name<'a>(
     json: String,
     field: &str,
     name: impl Fn() -> Option<&'a str>,
@@ -147,7 +147,7 @@ mod tests {
             ),
         ] {
             for text in [format!("{input}"), format!("{input:#}")] {
-                let result = add(text, "node", || Some(name)).unwrap();
+                let result = insert_name(text, "node", || Some(name)).unwrap();
                 assert_eq!(serde_json::from_str::<Value>(&result).unwrap(), expected);
             }
         }
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn name_is_inserted_first_and_key_order_is_preserved() {
-        let result = add("{\n  \"z\": 1,\n  \"a\": 2\n}".into(), "node", || Some("n"));
+        let result = insert_name("{\n  \"z\": 1,\n  \"a\": 2\n}".into(), "node", || Some("n"));
         let expected = "{\n  \"node\": \"n\",\n  \"z\": 1,\n  \"a\": 2\n}";
         assert_eq!(result.unwrap(), expected);
     }

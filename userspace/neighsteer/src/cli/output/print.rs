@@ -50,7 +50,7 @@ impl<'a> Output<'a> {
             return text(self);
         }
         let json = serde_json::to_string_pretty(report)?;
-        let json = node::add(json, "node", || self.node.as_ref().map(NodeName::get))?;
+        let json = node::insert_name(json, "node", || self.node.as_ref().map(NodeName::get))?;
         writeln!(self.writer, "{json}")
     }
 
@@ -61,12 +61,12 @@ impl<'a> Output<'a> {
         record: &impl Serialize,
         text: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
-        self.record_naming(Some("node"), record, text)
+        self.record_with_node_field(Some("node"), record, text)
     }
 
     /// Like [`Self::record`], but stores the node name under `field`, or omits it if `field` is
     /// `None`.
-    pub(crate) fn record_naming(
+    pub(crate) fn record_with_node_field(
         &mut self,
         field: Option<&str>,
         record: &impl Serialize,
@@ -77,7 +77,7 @@ impl<'a> Output<'a> {
         }
         let mut json = serde_json::to_string(record)?;
         if let Some(field) = field {
-            json = node::add(json, field, || self.node.as_ref().map(NodeName::get))?;
+            json = node::insert_name(json, field, || self.node.as_ref().map(NodeName::get))?;
         }
         writeln!(self.writer, "{json}")
     }

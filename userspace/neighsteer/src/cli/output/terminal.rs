@@ -36,7 +36,7 @@ fn escape_except_colours(text: &str) -> String {
 #[derive(Debug)]
 pub(crate) struct Terminal<W> {
     inner: W,
-    reader_left: bool,
+    is_pipe_broken: bool,
     has_colours: bool,
 }
 
@@ -44,7 +44,7 @@ impl<W: Write> Terminal<W> {
     pub(crate) const fn new(inner: W) -> Self {
         Self {
             inner,
-            reader_left: false,
+            is_pipe_broken: false,
             has_colours: false,
         }
     }
@@ -56,13 +56,13 @@ impl<W: Write> Terminal<W> {
     }
 
     /// Whether a write has failed with a broken pipe, because the reader has closed the output.
-    pub(crate) const fn reader_left(&self) -> bool {
-        self.reader_left
+    pub(crate) const fn is_pipe_broken(&self) -> bool {
+        self.is_pipe_broken
     }
 
     fn record_broken_pipe<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
         let is_broken = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
-        self.reader_left |= result.as_ref().is_err_and(is_broken);
+        self.is_pipe_broken |= result.as_ref().is_err_and(is_broken);
         result
     }
 }
@@ -143,8 +143,8 @@ mod tests {
             }
         }
         let mut terminal = Terminal::new(Closed);
-        assert!(!terminal.reader_left());
+        assert!(!terminal.is_pipe_broken());
         terminal.write_all(b"x").unwrap_err();
-        assert!(terminal.reader_left());
+        assert!(terminal.is_pipe_broken());
     }
 }

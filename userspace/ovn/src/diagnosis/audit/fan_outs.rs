@@ -53,7 +53,7 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
     let flows: Vec<_> = flows
         .into_iter()
         .enumerate()
-        .map(|(position, flow)| Entry::new(position, flow, &routers))
+        .map(|(position, flow)| AnalysedFlow::new(position, flow, &routers))
         .collect();
 
     let mut found: BTreeMap<usize, FanOut> = BTreeMap::new();
@@ -67,17 +67,18 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
         } else {
             &source
         };
-        let reached = |entry: &Entry<'_>| entry.reached(kind, in_port, flooded);
-        for (entry, reached) in walk(&flows, &region, reached) {
+        let reached =
+            |entry: &AnalysedFlow<'_>| entry.count_reached_routers(kind, in_port, flooded);
+        for (entry, reached) in reachable_fan_outs(&flows, &region, reached) {
             let fan_out = found.entry(entry.position).or_insert_with(|| FanOut {
                 flow: entry.flow.clone(),
-                outputs: entry.ports,
+                outputs: entry.output_count,
                 routers: 0,
                 traffic: BTreeSet::new(),
                 in_ports: BTreeSet::new(),
             });
             fan_out.routers = fan_out.routers.max(reached);
-            if entry.ports == 0 {
+            if entry.output_count == 0 {
                 fan_out.outputs = fan_out.routers;
             }
             fan_out.traffic.insert(kind);
@@ -167,19 +168,20 @@ pub(super) fn outputs_to_all(flow: &Flow) -> bool {
 }
 
 /// A flow together with its precomputed outputs and next tables.
-struct Entry<'a> {
+struct AnalysedFlow<'a> {
     /// The flow's index when sorted by table and priority.
     position: usize,
     flow: &'a Flow,
     /// The number of distinct output ports. For the `ALL` action, this is the number of gateway
     /// router patch ports.
-    ports: usize,
+    output_count: usize,
     /// The gateway routers' patch ports that the flow outputs to.
     routers: BTreeSet<OfPort>,
+    /// The tables where processing may continue. `None` means any table.
     next_tables: Option<BTreeSet<u8>>,
 }
 
-impl<'a> Entry<'a> {
+impl<'a> AnalysedFlow<'a> {
     fn new(position: usize, flow: &'a Flow, all: &BTreeSet<OfPort>) -> Self {
         let outputs: BTreeSet<Port> = flow
             .actions
@@ -194,7 +196,7 @@ impl<'a> Entry<'a> {
         Self {
             position,
             flow,
-            ports: if is_all { all.len() } else { outputs.len() },
+            output_count: if is_all { all.len() } else { outputs.len() },
             routers: all.iter().filter(is_router).copied().collect(),
             next_tables: next_tables(flow),
         }
@@ -202,7 +204,7 @@ impl<'a> Entry<'a> {
 
     /// Counts the routers this flow delivers a frame to, excluding the one on `in_port`. `flooded`
     /// holds the router ports to include if the flow floods.
-    fn reached(
+    fn count_reached_routers(
         &self,
         kind: TrafficKind,
         in_port: Option<Port>,
@@ -219,11 +221,11 @@ impl<'a> Entry<'a> {
 
 /// Follows the frames in `region` through the pipeline. Returns each reachable flow that outputs to
 /// multiple routers, along with its router count.
-fn walk<'a, 'b>(
-    flows: &'b [Entry<'a>],
+fn reachable_fan_outs<'a, 'b>(
+    flows: &'b [AnalysedFlow<'a>],
     region: &Region,
-    reached: impl Fn(&Entry<'a>) -> usize,
-) -> Vec<(&'b Entry<'a>, usize)> {
+    count_routers: impl Fn(&AnalysedFlow<'a>) -> usize,
+) -> Vec<(&'b AnalysedFlow<'a>, usize)> {
     let tables: BTreeSet<u8> = flows.iter().map(|entry| entry.flow.table).collect();
     let mut found = Vec::new();
     // Actions may rewrite other fields, but the protocol is preserved across tables.
@@ -239,7 +241,7 @@ fn walk<'a, 'b>(
             .collect();
 
         for (index, (entry, overlap)) in overlapping.iter().enumerate() {
-            let routers = reached(entry);
+            let routers = count_routers(entry);
             if routers < 2 && entry.next_tables.as_ref().is_some_and(BTreeSet::is_empty) {
                 continue;
             }

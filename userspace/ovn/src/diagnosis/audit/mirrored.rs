@@ -63,7 +63,7 @@ pub fn mirrored(
             continue;
         };
         let learnt_ms = learnt
-            .of_source(comparison.ip)
+            .source_mac_and_timestamp(comparison.ip)
             .map_or(0, |(_, timestamp)| timestamp);
         let age = now.wall_ms.saturating_sub(learnt_ms);
         let category = match comparison.state {
@@ -79,7 +79,7 @@ pub fn mirrored(
 
     for (ip, macs) in &nodes {
         let expected = learnt
-            .of_source(*ip)
+            .source_mac_and_timestamp(*ip)
             .map(|(mac, _)| mac)
             .or_else(|| most_frequent(macs.values().copied().flatten()));
         for (port, router) in &mut routers {

@@ -77,24 +77,24 @@ pub fn audit(
 
     let mut findings = Vec::new();
     if steered {
-        findings.extend(rules::flows(group, plan, observed));
-        findings.extend(rules::flood_flags(group, observed));
+        findings.extend(rules::check_flows(group, plan, observed));
+        findings.extend(rules::check_flood_flags(group, observed));
         findings.retain(|found| !(needs_floods && matches!(found, Finding::FollowerFloods { .. })));
         let adapted = plan.beside(&ManagerSigns::of(&observed.flows));
-        findings.extend(rules::forwarding_entry(&adapted, observed));
+        findings.extend(rules::check_forwarding_entry(&adapted, observed));
     } else {
         findings.push(Finding::NotSteered);
     }
-    findings.extend(rules::addresses(group));
+    findings.extend(rules::check_shared_mac(group));
 
     let fan_outs = fan_outs::fan_outs(group, observed, steered);
-    let shadowed = rules::shadowed(plan, observed, &fan_outs);
+    let shadowed = rules::check_shadowed_flows(plan, observed, &fan_outs);
     findings.extend(fan_outs.into_iter().map(Finding::FanOut));
     findings.extend(shadowed);
     if steered {
         let mut checked = lookups.clone();
         checked.retain(|trace| !(needs_floods && trace.frame.is_multicast() && trace.source));
-        let receivers = rules::receivers(&checked, &findings);
+        let receivers = rules::check_receivers(&checked, &findings);
         findings.extend(receivers);
     }
 

@@ -30,7 +30,11 @@ pub(super) fn is_for_resolver(flow: &Flow) -> bool {
 /// Reports planned flows that are missing or have the wrong actions, as well as stray flows.
 /// Cookies on planned flows are ignored, because another program may have installed the steering
 /// flows.
-pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed) -> Vec<Finding> {
+pub(super) fn check_flows(
+    group: &BridgeGroup,
+    plan: &BridgePlan,
+    observed: &Observed,
+) -> Vec<Finding> {
     let mut installed: BTreeMap<FlowKey, &Flow> = observed
         .flows
         .iter()
@@ -153,7 +157,7 @@ fn wrong_source(group: &BridgeGroup, flow: &Flow, observed: &Observed) -> Findin
 
 /// Checks that no-flood is set on all follower ports and clear on the source and secondary network
 /// ports. Also reports if any of these, or the uplink, is missing from the bridge.
-pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Finding> {
+pub(super) fn check_flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Finding> {
     let no_flood = |ofport| {
         observed
             .ports
@@ -199,7 +203,7 @@ pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Findi
 }
 
 /// Checks that the static FDB entry exists and points to the planned port.
-pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option<Finding> {
+pub(super) fn check_forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option<Finding> {
     let wanted = plan.missing_fdb(&observed.fdb)?;
     let mac = wanted.mac;
     let vlan = wanted.vlan;
@@ -226,7 +230,7 @@ pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option
 
 /// Checks that the bridge's local port and all routers in the group share one MAC. Router ports
 /// without a readable MAC are skipped.
-pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
+pub(super) fn check_shared_mac(group: &BridgeGroup) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some((trouble, advice)) = group.mac_trouble() {
         findings.push(Finding::OtherAddress { trouble, advice });
@@ -248,7 +252,7 @@ pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
 
 /// Reports steering flows that are fully shadowed by a single higher-priority flow, unless that
 /// flow is already in `fan_outs`.
-pub(super) fn shadowed(
+pub(super) fn check_shadowed_flows(
     plan: &BridgePlan,
     observed: &Observed,
     fan_outs: &[FanOut],
@@ -281,7 +285,7 @@ pub(super) fn shadowed(
 
 /// Checks that each traced frame reaches the source and no other router. Mismatches already
 /// explained by `findings` are skipped.
-pub(super) fn receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Finding> {
+pub(super) fn check_receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Finding> {
     let explains = |finding: &Finding, frame| match finding {
         Finding::MissingFlow { flow } => is_steering(flow),
         Finding::FanOut(fan_out) => fan_out.traffic.contains(&frame),

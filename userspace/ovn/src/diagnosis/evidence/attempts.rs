@@ -120,7 +120,9 @@ impl Destinations {
     /// Returns the time of the latest attempt to a destination that is currently answering, if any.
     #[must_use]
     pub fn last_answered(&self) -> Option<Millis> {
-        self.answered().map(|entry| entry.all.last).max()
+        self.answering_destinations()
+            .map(|entry| entry.all.last)
+            .max()
     }
 
     /// Whether any attempt made to `address` or through `mac` at or after `since` received a
@@ -133,7 +135,7 @@ impl Destinations {
         })
     }
 
-    fn answered(&self) -> impl Iterator<Item = &Destination> {
+    fn answering_destinations(&self) -> impl Iterator<Item = &Destination> {
         self.entries.iter().filter(|entry| entry.all.count == 0)
     }
 
@@ -143,7 +145,7 @@ impl Destinations {
         let mut answers = Answers::default();
         for Destination {
             all, answered_by, ..
-        } in self.answered()
+        } in self.answering_destinations()
         {
             let answer = if gateway.role(all.address) == Role::Remote {
                 answers
@@ -174,7 +176,7 @@ impl Destinations {
     ) -> Vec<Attempts> {
         let forwarded = self.answers(gateway).forwarded;
         let mut evidence: Vec<_> = self
-            .answered()
+            .answering_destinations()
             .filter(|entry| entry.answered_by == Some(entry.all.mac))
             .map(|entry| entry.all)
             .collect();
@@ -182,8 +184,10 @@ impl Destinations {
             let address = entry.all.address;
             let role = gateway.role(address);
             let before = self.ignored.get(&address);
-            let expected =
-                self.without_ignored(entry.expected(), before.map(Destination::expected));
+            let expected = self.without_ignored(
+                entry.expected_attempts(),
+                before.map(Destination::expected_attempts),
+            );
             let all = self.without_ignored(entry.all, before.map(|before| before.all));
 
             // For a remote address, the requests for its next hop are checked later.
@@ -230,7 +234,7 @@ impl Destinations {
 }
 
 impl Destination {
-    const fn expected(&self) -> Attempts {
+    const fn expected_attempts(&self) -> Attempts {
         let (count, first, last) = self.expected;
         Attempts {
             count,

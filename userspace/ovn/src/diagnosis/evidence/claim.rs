@@ -17,9 +17,9 @@ pub struct Claim {
     /// The raw eBPF counters at the last reading, as `[requests, replies, announcements]`.
     last_counts: [u64; 3],
     /// The increase in the current reading, as `[requests, replies, announcements]`.
-    pub(super) new: [u64; 3],
+    pub(super) new_frames: [u64; 3],
     /// The last frame time from the most recent reading that included an announcement.
-    pub(super) announced: Option<Millis>,
+    pub(super) announced_at: Option<Millis>,
     /// Whether this claim was sent out on the uplink, either by this node or forwarded from `port`.
     pub(super) has_left: bool,
 }
@@ -45,7 +45,7 @@ impl Claim {
                 .is_some_and(|(reply, before)| reply >= before);
             replies = if has_new_reply { 1 } else { 0 };
         }
-        let announced = if announcements > 0 {
+        let announced_at = if announcements > 0 {
             Some(sender.last)
         } else {
             None
@@ -53,8 +53,8 @@ impl Claim {
         Self {
             total: sender.clone(),
             last_counts: sender.frames,
-            new: [requests, replies, announcements],
-            announced,
+            new_frames: [requests, replies, announcements],
+            announced_at,
             has_left: sender.port.is_none(),
         }
     }
@@ -70,13 +70,13 @@ impl Claim {
 
     /// The number of new replies in the current reading. Reset to 0 by `Neighbour::detect_changes`.
     pub(crate) const fn new_replies(&self) -> u64 {
-        let [_, replies, _] = self.new;
+        let [_, replies, _] = self.new_frames;
         replies
     }
 
     /// When this MAC last sent an announcement, accurate to one reading interval.
     pub(crate) const fn last_announcement(&self) -> Option<Millis> {
-        self.announced
+        self.announced_at
     }
 
     /// Applies a new reading and returns the increase as `[requests, replies, announcements]`. The
@@ -96,9 +96,9 @@ impl Claim {
         self.total.last_answer = sender.last_answer.or(self.last_answer);
         let [_, _, announcements] = new;
         if announcements > 0 {
-            self.announced = Some(sender.last);
+            self.announced_at = Some(sender.last);
         }
-        self.new = new;
+        self.new_frames = new;
         new
     }
 }

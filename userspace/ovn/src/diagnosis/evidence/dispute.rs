@@ -64,7 +64,7 @@ impl Dispute {
         let has_replied = |claim: &Claim| {
             claim
                 .last_answer
-                .max(claim.announced)
+                .max(claim.announced_at)
                 .is_some_and(|at| at >= request.after)
         };
         let present: BTreeSet<_> = claims

@@ -49,7 +49,7 @@ struct Absence {
     /// Whether the MAC has sent a frame since it went missing.
     has_sent: bool,
     /// The value of `has_sent` at the previous listing.
-    had_sent: bool,
+    had_sent_at_previous_listing: bool,
 }
 
 /// Tracks how one MAC moves between ports.
@@ -85,15 +85,15 @@ impl Forwarding {
         self.is_listed = snapshot.ports.is_some();
         if let Some(ports) = &snapshot.ports {
             let mut missing = BTreeMap::new();
-            let switched = neighbors.switched(now);
-            for (key, last) in switched.filter(|(key, _)| !ports.contains_key(key)) {
+            let learnable_macs = neighbors.learnable_macs(now);
+            for (key, last) in learnable_macs.filter(|(key, _)| !ports.contains_key(key)) {
                 if missing.len() < MAX_TRACKED {
                     let known = self.missing.get(&key);
                     let since = known.map_or(now, |known| known.since);
                     let absence = missing.entry(key).or_insert(Absence {
                         since,
                         has_sent: false,
-                        had_sent: known.is_some_and(|known| known.has_sent),
+                        had_sent_at_previous_listing: known.is_some_and(|known| known.has_sent),
                     });
                     // After a table flush, a MAC is expected to be missing until it next sends a
                     // frame.
@@ -179,7 +179,7 @@ impl Forwarding {
     pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
         self.missing
             .iter()
-            .filter(|(_, absence)| absence.had_sent)
+            .filter(|(_, absence)| absence.had_sent_at_previous_listing)
             .map(|(key, _)| *key)
     }
 

@@ -37,9 +37,10 @@ pub struct NeighborTable {
     requests: OpenRequests,
     read_at: Option<Millis>,
     rate: Rate,
-    solicited: u64,
-    /// The previous two values of `solicited`, newest first.
-    solicited_before: [u64; 2],
+    /// The estimated number of solicited replies per second at the last reading.
+    solicited_rate: u64,
+    /// The previous two values of `solicited_rate`, newest first.
+    previous_solicited_rates: [u64; 2],
     /// Every VLAN on which ARP or NDP has been seen, in either direction. Holds at most 4,096 IDs.
     vlans: BTreeSet<u16>,
 }
@@ -50,7 +51,7 @@ impl NeighborTable {
     /// the virtual MACs of load-sharing routers.
     #[doc(hidden)]
     pub fn read_requests(&mut self, counts: Option<&[RequestCounts]>) {
-        self.requests.read(counts, self.read_at);
+        self.requests.update(counts, self.read_at);
     }
 
     /// Updates the table from one reading of the eBPF maps. `frames` is the number of incoming ARP
@@ -63,7 +64,7 @@ impl NeighborTable {
     ) {
         let before = self.read_at.replace(now);
         let mut by_mac = BTreeMap::<Mac, u64>::new();
-        let mut active: BTreeSet<_> = self.requests.undecided().collect();
+        let mut active: BTreeSet<_> = self.requests.addresses_with_early_replies().collect();
         let mut requests_out = 0;
         let mut replies_in = 0;
 
@@ -96,7 +97,7 @@ impl NeighborTable {
                 } else {
                     before
                 };
-                let replies = self.requests.settle(place, &neighbour.claims, now);
+                let replies = self.requests.match_replies(place, &neighbour.claims, now);
                 neighbour.detect_changes(replies, before, now);
             }
         }
@@ -110,8 +111,8 @@ impl NeighborTable {
             frames: per_second(frames),
             most: most.map(|(mac, frames)| (mac, per_second(frames))),
         };
-        self.solicited_before = [self.solicited, self.solicited_before[0]];
-        self.solicited = per_second(requests_out.min(replies_in));
+        self.previous_solicited_rates = [self.solicited_rate, self.previous_solicited_rates[0]];
+        self.solicited_rate = per_second(requests_out.min(replies_in));
         self.evict_excess();
     }
 
@@ -146,9 +147,9 @@ impl NeighborTable {
             let request = if is_in_host_table {
                 None
             } else {
-                self.requests.last(*place)
+                self.requests.last_sent(*place)
             };
-            neighbour.follow_repair(has_row || is_in_host_table, request, now);
+            neighbour.check_repair(has_row || is_in_host_table, request, now);
         }
     }
 
@@ -162,7 +163,7 @@ impl NeighborTable {
         let mut places: Vec<_> = self
             .neighbours
             .iter()
-            .map(|(at, neighbour)| (neighbour.lifetime(), neighbour.last(), *at))
+            .map(|(at, neighbour)| (neighbour.lifetime_ms(), neighbour.last_seen(), *at))
             .collect();
         places.sort_unstable();
         // Leave some headroom to avoid sorting on every reading.
@@ -203,7 +204,7 @@ impl NeighborTable {
     /// Like [`heard`](Self::heard), but limited to frames that the bridge learns from. For NDP that
     /// means announcements only, because OVN-Kubernetes forwards unicast NDP without using
     /// `NORMAL`.
-    pub(crate) fn switched(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
+    pub(crate) fn learnable_macs(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let outside = self
             .neighbours
             .values()
@@ -253,15 +254,15 @@ impl NeighborTable {
 
     /// Estimates solicited replies per second as the minimum of the outgoing request rate and the
     /// incoming reply rate.
-    pub(crate) const fn solicited(&self) -> u64 {
-        self.solicited
+    pub(crate) const fn solicited_rate(&self) -> u64 {
+        self.solicited_rate
     }
 
-    /// The lowest value of [`solicited`](Self::solicited) in the last three readings.
+    /// The lowest value of [`solicited_rate`](Self::solicited_rate) in the last three readings.
     pub(crate) fn sustained_solicited_rate(&self) -> u64 {
-        self.solicited_before
+        self.previous_solicited_rates
             .into_iter()
-            .fold(self.solicited, u64::min)
+            .fold(self.solicited_rate, u64::min)
     }
 
     /// The VLANs on which incoming frames have claimed an address within the last 10 s. Only the 64

@@ -97,6 +97,14 @@ struct Changes {
     is_overlap: bool,
 }
 
+/// The kinds of frame whose last sender is tracked separately.
+#[derive(Clone, Copy)]
+enum FrameKind {
+    Reply,
+    /// A request or an announcement.
+    Unsolicited,
+}
+
 impl Neighbour {
     /// The MAC that most recently claimed the address.
     #[must_use]
@@ -127,7 +135,7 @@ impl Neighbour {
     /// Checks whether the dispute has been repaired. `is_resolved` indicates that the host or a
     /// router has a MAC for the address. If none did at the last reading, `last_request` cannot
     /// have been a unicast probe.
-    pub(super) fn follow_repair(
+    pub(super) fn check_repair(
         &mut self,
         is_resolved: bool,
         last_request: Option<Millis>,
@@ -152,12 +160,12 @@ impl Neighbour {
 
     /// Opens or extends the dispute. `is_conclusive` is false if the reading merely shows another
     /// MAC change.
-    fn note_dispute(&mut self, is_conclusive: bool, now: Millis) {
+    fn open_or_extend_dispute(&mut self, is_conclusive: bool, now: Millis) {
         let previous = self.dispute.take().filter(|previous| previous.is_open(now));
         let is_flapping = |macs: &BTreeSet<Mac>| {
-            let announcers = self.macs(|claim| {
+            let announcers = self.macs_where(|claim| {
                 claim
-                    .announced
+                    .announced_at
                     .is_some_and(|at| now.since(at) <= DISPUTE_MS)
             });
             // Concurrent senders cause several MAC changes per reading, but so can a single long
@@ -167,7 +175,7 @@ impl Neighbour {
                 && readings + 1 >= self.mac_changes.len()
                 && macs.is_subset(&announcers)
         };
-        let new = |kind, macs| Dispute {
+        let new_dispute = |kind, macs| Dispute {
             kind,
             macs,
             changes: self.changes(now),
@@ -175,9 +183,11 @@ impl Neighbour {
             is_repaired: false,
         };
 
-        let rivals = self.rivals(now);
+        let rivals = self.rival_macs(now);
         let dispute = match previous {
-            _ if self.duplicate_at == Some(now) => new(DisputeKind::TwoReplies, self.duplicates()),
+            _ if self.duplicate_at == Some(now) => {
+                new_dispute(DisputeKind::TwoReplies, self.duplicate_repliers())
+            }
             Some(previous)
                 if !is_conclusive
                     || previous.kind == DisputeKind::TwoReplies && previous.awaits_repair() =>
@@ -187,20 +197,20 @@ impl Neighbour {
                     ..*previous
                 }
             }
-            _ if is_flapping(&rivals) => new(DisputeKind::Flapping, rivals),
-            _ => new(DisputeKind::Concurrent, rivals),
+            _ if is_flapping(&rivals) => new_dispute(DisputeKind::Flapping, rivals),
+            _ => new_dispute(DisputeKind::Concurrent, rivals),
         };
         self.dispute = Some(Box::new(dispute));
     }
 
     /// The MACs that have claimed the address within `DISPUTE_MS + SETTLED_MS`, even if it is not
     /// disputed.
-    fn rivals(&self, now: Millis) -> BTreeSet<Mac> {
-        self.macs(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
+    fn rival_macs(&self, now: Millis) -> BTreeSet<Mac> {
+        self.macs_where(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
     }
 
     /// The MACs whose last reply is at most `RECENT_MS` older than the last duplicate reply.
-    fn duplicates(&self) -> BTreeSet<Mac> {
+    fn duplicate_repliers(&self) -> BTreeSet<Mac> {
         let last = self
             .claims
             .iter()
@@ -209,7 +219,7 @@ impl Neighbour {
             .flatten()
             .min(self.duplicate_at)
             .unwrap_or_default();
-        self.macs(|claim| {
+        self.macs_where(|claim| {
             claim
                 .last_answer
                 .is_some_and(|at| last.since(at) < RECENT_MS)
@@ -231,7 +241,7 @@ impl Neighbour {
     pub(crate) fn last_reply(&self) -> Option<Millis> {
         self.claims
             .iter()
-            .map(|claim| claim.last_answer.max(claim.announced))
+            .map(|claim| claim.last_answer.max(claim.announced_at))
             .max()
             .flatten()
     }
@@ -241,7 +251,7 @@ impl Neighbour {
     /// sends requests from others.
     pub(crate) fn same_host_macs(&self, now: Millis) -> BTreeSet<Mac> {
         let mut macs = self.sharing_macs(now);
-        if let Some((replier, requesters)) = self.requesters(now) {
+        if let Some((replier, requesters)) = self.replier_and_requesters(now) {
             let overlaps_replier = |claim: &Claim| {
                 replier.last_answer.is_some_and(|reply| claim.first < reply)
                     && claim.last > replier.first
@@ -249,7 +259,7 @@ impl Neighbour {
             // A lone requester must overlap with the replier. If it appeared after the last reply
             // it may have taken over the address, and if it went silent before the first it may
             // have lost it.
-            if requesters.len() > 1 || !self.macs(overlaps_replier).is_disjoint(&requesters) {
+            if requesters.len() > 1 || !self.macs_where(overlaps_replier).is_disjoint(&requesters) {
                 macs.extend(requesters.into_iter().chain([replier.mac]));
             }
         }
@@ -270,7 +280,7 @@ impl Neighbour {
         let Some(holder) = self.holder() else {
             return BTreeSet::new();
         };
-        let mut macs = self.macs(|claim| {
+        let mut macs = self.macs_where(|claim| {
             holder.last.since(claim.last) < SIMULTANEOUS_MS || are_forwarders(holder.mac, claim.mac)
         });
         let shared = self.same_host_macs(now);
@@ -280,7 +290,7 @@ impl Neighbour {
         macs
     }
 
-    fn macs(&self, is_wanted: impl Fn(&Claim) -> bool) -> BTreeSet<Mac> {
+    fn macs_where(&self, is_wanted: impl Fn(&Claim) -> bool) -> BTreeSet<Mac> {
         self.claims
             .iter()
             .filter(|claim| is_wanted(claim))
@@ -297,7 +307,7 @@ impl Neighbour {
             return BTreeSet::new();
         };
         let is_member = |at: Millis| at >= sharing.since && now.since(at) < REPLY_VALID_MS;
-        let macs = self.macs(|claim| claim.last_answer.is_some_and(is_member));
+        let macs = self.macs_where(|claim| claim.last_answer.is_some_and(is_member));
         if macs.len() > 1 {
             macs
         } else {
@@ -307,14 +317,15 @@ impl Neighbour {
 
     /// Returns the most recent replier and the MACs that only send requests. Returns `None` if the
     /// replier also sends requests, or if nothing replied within `REPLY_VALID_MS`.
-    fn requesters(&self, now: Millis) -> Option<(&Claim, BTreeSet<Mac>)> {
+    fn replier_and_requesters(&self, now: Millis) -> Option<(&Claim, BTreeSet<Mac>)> {
         let replier = self.claims.iter().max_by_key(|claim| claim.last_answer)?;
-        let request_macs = self.macs(|claim| claim.frames[REQUESTS] > 0);
+        let request_macs = self.macs_where(|claim| claim.frames[REQUESTS] > 0);
         if now.since(replier.last_answer?) >= REPLY_VALID_MS || request_macs.contains(&replier.mac)
         {
             return None;
         }
-        let owners = self.macs(|claim| claim.frames[REPLIES] + claim.frames[ANNOUNCEMENTS] > 0);
+        let owners =
+            self.macs_where(|claim| claim.frames[REPLIES] + claim.frames[ANNOUNCEMENTS] > 0);
         Some((replier, &request_macs - &owners))
     }
 
@@ -376,26 +387,27 @@ impl Neighbour {
         let previous = self.mac();
         self.claims
             .sort_by_key(|claim| Reverse((claim.last, claim.first)));
-        let senders = self.macs(|claim| claim.new != [0; 3]);
-        let announcers = self.macs(|claim| claim.new[ANNOUNCEMENTS] > 0);
+        let senders = self.macs_where(|claim| claim.new_frames != [0; 3]);
+        let announcers = self.macs_where(|claim| claim.new_frames[ANNOUNCEMENTS] > 0);
         let previous_announcer = self.last_announcer;
         let previous_replier = self.last_replier;
 
         // Requests from routers that share the address do not conflict with each other.
         let mut shared_macs = self.sharing_macs(now);
-        if let Some((_, requesters)) = self.requesters(now)
+        if let Some((_, requesters)) = self.replier_and_requesters(now)
             && requesters.len() > 1
         {
             shared_macs.extend(requesters);
         }
-        let unsolicited = self.update_sender(false, before, now, |claim| {
-            claim.new[ANNOUNCEMENTS] > 0
-                || claim.new[REQUESTS] > 0 && !shared_macs.contains(&claim.mac)
+        let unsolicited = self.update_sender(FrameKind::Unsolicited, before, now, |claim| {
+            claim.new_frames[ANNOUNCEMENTS] > 0
+                || claim.new_frames[REQUESTS] > 0 && !shared_macs.contains(&claim.mac)
         });
-        let mut reply_changes =
-            self.update_sender(true, before, now, |claim| claim.new[REPLIES] > 0);
+        let mut reply_changes = self.update_sender(FrameKind::Reply, before, now, |claim| {
+            claim.new_frames[REPLIES] > 0
+        });
         for claim in &mut self.claims {
-            claim.new = [0; 3];
+            claim.new_frames = [0; 3];
         }
 
         // The order of frames in the first reading is unknown.
@@ -444,7 +456,7 @@ impl Neighbour {
         let is_frequent =
             self.mac_changes.len() >= DISPUTE_CHANGES || self.overlaps.len() >= OVERLAPPING_CHANGES;
         if is_duplicate || mac_changes > 0 && (is_frequent || self.is_disputed(now)) {
-            self.note_dispute(is_duplicate || is_frequent, now);
+            self.open_or_extend_dispute(is_duplicate || is_frequent, now);
         }
 
         // A duplicate address can look like load sharing, since unicast probes also receive one
@@ -457,11 +469,11 @@ impl Neighbour {
         }
     }
 
-    /// Updates the last replier (if `is_reply`) or the last requester or announcer (otherwise), and
-    /// returns how often it changed. `has_sent` selects the claims that sent that kind of frame.
+    /// Updates the last sender of this `kind` of frame, and returns how often it changed.
+    /// `has_sent` selects the claims that sent such a frame.
     fn update_sender(
         &mut self,
-        is_reply: bool,
+        kind: FrameKind,
         before: Option<Millis>,
         now: Millis,
         has_sent: impl Fn(&Claim) -> bool,
@@ -471,10 +483,9 @@ impl Neighbour {
             return Changes::default();
         };
         let other = senders.find(|claim| claim.mac != last.mac);
-        let slot = if is_reply {
-            &mut self.last_replier
-        } else {
-            &mut self.last_announcer
+        let slot = match kind {
+            FrameKind::Reply => &mut self.last_replier,
+            FrameKind::Unsolicited => &mut self.last_announcer,
         };
         let previous = slot.replace(last.mac);
 
@@ -544,13 +555,13 @@ impl Neighbour {
         });
     }
 
-    pub(crate) fn last(&self) -> Millis {
+    pub(crate) fn last_seen(&self) -> Millis {
         self.claims.first().map_or(Millis(0), |claim| claim.last)
     }
 
     /// The time from the neighbour's first frame to its last, in ms.
-    pub(crate) fn lifetime(&self) -> u64 {
+    pub(crate) fn lifetime_ms(&self) -> u64 {
         let first = self.claims.iter().map(|claim| claim.first).min();
-        first.map_or(0, |first| self.last().since(first))
+        first.map_or(0, |first| self.last_seen().since(first))
     }
 }

@@ -27,9 +27,9 @@ const FAILOVER_MS: u64 = 6_000;
 #[derive(Clone, Debug, Default)]
 pub struct OwnAddresses {
     /// When each VIP or EgressIP started being claimed by both this node and another host.
-    contested: BTreeMap<IpAddr, Millis>,
+    contested_since: BTreeMap<IpAddr, Millis>,
     /// The latest rival claim for each address that was taken from this node.
-    taken: BTreeMap<IpAddr, Claim>,
+    rival_claims: BTreeMap<IpAddr, Claim>,
     /// MACs used by the host or a router in the last 20 s, and when each was last seen.
     macs: BTreeMap<Mac, Millis>,
     /// The host's other interfaces.
@@ -83,10 +83,12 @@ impl OwnAddresses {
                 Role::Nat => claims.any(|claim| claim.mac == mac && claim.is_recent(now)),
                 _ => false,
             };
-            place.vlan == gateway.vlan() && is_own && self.rival(neighbour, mac, now).is_some()
+            place.vlan == gateway.vlan()
+                && is_own
+                && self.recent_rival_claim(neighbour, mac, now).is_some()
         });
-        let since = |address| self.contested.get(&address).copied().unwrap_or(now);
-        self.contested = contested
+        let since = |address| self.contested_since.get(&address).copied().unwrap_or(now);
+        self.contested_since = contested
             .map(|(place, _)| (place.address, since(place.address)))
             .collect();
 
@@ -97,25 +99,25 @@ impl OwnAddresses {
             let address = place.address;
             let role = gateway.role(place.address);
             let recent = self
-                .rival(neighbour, mac, now)
+                .recent_rival_claim(neighbour, mac, now)
                 .filter(|claim| role == Role::Node || self.is_conflict(address, claim.last));
             // Neighbours keep using the rival MAC until this node announces the address. NAT
             // addresses are excluded because they may have moved permanently.
-            let previous = self.taken.get(&address).filter(|claim| {
+            let previous = self.rival_claims.get(&address).filter(|claim| {
                 let mut own = neighbour.claims.iter().filter(|own| own.mac == mac);
                 matches!(role, Role::Node | Role::Host)
                     && !self.is_own_mac(claim.mac)
                     && now.since(claim.last) < BINDING_AGE_MS
-                    && !own.any(|own| own.announced.is_some_and(|at| at > claim.last))
+                    && !own.any(|own| own.announced_at.is_some_and(|at| at > claim.last))
             });
             Some((address, recent.or(previous)?.clone()))
         });
-        self.taken = taken.collect();
+        self.rival_claims = taken.collect();
     }
 
     /// Returns the rival claim if another host has taken `address` from this node.
     pub(crate) fn taken_by(&self, address: IpAddr) -> Option<&Claim> {
-        self.taken.get(&address)
+        self.rival_claims.get(&address)
     }
 
     /// Whether the host or a router used this MAC in the 20 s before the last reading.
@@ -124,7 +126,12 @@ impl OwnAddresses {
     }
 
     /// Finds a claim made by a foreign MAC in the last 10 s. `mac` is the routers' MAC.
-    fn rival<'a>(&self, neighbour: &'a Neighbour, mac: Mac, now: Millis) -> Option<&'a Claim> {
+    fn recent_rival_claim<'a>(
+        &self,
+        neighbour: &'a Neighbour,
+        mac: Mac,
+        now: Millis,
+    ) -> Option<&'a Claim> {
         neighbour
             .claims
             .iter()
@@ -135,7 +142,7 @@ impl OwnAddresses {
     /// Whether the address had already been contested for `FAILOVER_MS` when another host claimed
     /// it at `claimed_at`.
     fn is_conflict(&self, address: IpAddr, claimed_at: Millis) -> bool {
-        let since = self.contested.get(&address);
+        let since = self.contested_since.get(&address);
         since.is_some_and(|since| claimed_at.since(*since) >= FAILOVER_MS)
     }
 }

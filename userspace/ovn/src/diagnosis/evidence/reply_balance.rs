@@ -48,14 +48,14 @@ pub(crate) enum Replies {
 #[derive(Clone, Copy, Debug, Default)]
 struct Balance {
     /// The eBPF program's count of requests.
-    total: u64,
+    total_requests: u64,
     last: Millis,
     /// The number of new requests in the last reading.
     new: u64,
     /// The number of requests still awaiting a reply.
-    open: u64,
+    open_requests: u64,
     /// Replies from the previous reading that may match requests in this one.
-    early: u64,
+    early_replies: u64,
 }
 
 /// This node's outstanding requests, per address. Bounded by the size of the eBPF map.
@@ -68,11 +68,11 @@ pub(crate) struct OpenRequests {
 impl OpenRequests {
     /// Updates the open requests from the eBPF program's counts. `before` is the time of the last
     /// reading.
-    pub(crate) fn read(&mut self, counts: Option<&[RequestCounts]>, before: Option<Millis>) {
+    pub(crate) fn update(&mut self, counts: Option<&[RequestCounts]>, before: Option<Millis>) {
         let previous = self.balances.take().unwrap_or_default();
         let balance = |counts: &RequestCounts| {
             let known = previous.get(&counts.target).copied().unwrap_or_default();
-            let new = match counts.requests.checked_sub(known.total) {
+            let new = match counts.requests.checked_sub(known.total_requests) {
                 _ if before.is_none_or(|before| counts.last < before) => 0,
                 Some(new) if new > 0 || counts.last == known.last => new,
                 // The eBPF program evicted the address in the meantime, resetting its counter.
@@ -82,13 +82,13 @@ impl OpenRequests {
                 before.is_some_and(|before| before.since(known.last) < REPLY_TIMEOUT_MS);
             // Don't let requests for a silent host accumulate, or they would mask duplicate replies
             // later.
-            let pending = known.open.min(known.new);
+            let pending = known.open_requests.min(known.new);
             let balance = Balance {
-                total: counts.requests,
+                total_requests: counts.requests,
                 last: counts.last,
                 new,
-                open: if is_pending { new + pending } else { new },
-                early: known.early,
+                open_requests: if is_pending { new + pending } else { new },
+                early_replies: known.early_replies,
             };
             (counts.target, balance)
         };
@@ -96,22 +96,27 @@ impl OpenRequests {
     }
 
     /// When the last request for an address was sent.
-    pub(crate) fn last(&self, place: VlanAddress) -> Option<Millis> {
+    pub(crate) fn last_sent(&self, place: VlanAddress) -> Option<Millis> {
         Some(self.balances.as_ref()?.get(&place)?.last)
     }
 
     /// The addresses whose last replies were [`Replies::Early`].
-    pub(crate) fn undecided(&self) -> impl Iterator<Item = VlanAddress> {
+    pub(crate) fn addresses_with_early_replies(&self) -> impl Iterator<Item = VlanAddress> {
         self.balances
             .iter()
             .flatten()
-            .filter(|(_, balance)| balance.early > 0)
+            .filter(|(_, balance)| balance.early_replies > 0)
             .map(|(place, _)| *place)
     }
 
     /// Matches the new replies in `claims` with the open requests for the address, and classifies
     /// them.
-    pub(crate) fn settle(&mut self, place: VlanAddress, claims: &[Claim], now: Millis) -> Replies {
+    pub(crate) fn match_replies(
+        &mut self,
+        place: VlanAddress,
+        claims: &[Claim],
+        now: Millis,
+    ) -> Replies {
         let repliers = claims
             .iter()
             .filter(|claim| claim.port.is_some())
@@ -129,17 +134,17 @@ impl OpenRequests {
             return Replies::Unsolicited;
         };
 
-        let early = std::mem::take(&mut balance.early);
+        let early_replies = std::mem::take(&mut balance.early_replies);
         let new: u64 = repliers.clone().map(|(claim, _)| claim.new_replies()).sum();
-        let requests = balance.open;
-        let replies = early + new;
-        balance.open = requests.saturating_sub(replies);
+        let requests = balance.open_requests;
+        let replies = early_replies + new;
+        balance.open_requests = requests.saturating_sub(replies);
         let surplus = replies.saturating_sub(requests);
         if surplus == 0 || surplus.saturating_mul(REQUESTS_PER_SURPLUS) < requests {
             return Replies::OneEach;
         }
-        if early == 0 && repliers.clone().any(|(_, at)| at >= now) {
-            balance.early = surplus;
+        if early_replies == 0 && repliers.clone().any(|(_, at)| at >= now) {
+            balance.early_replies = surplus;
             return Replies::Early;
         }
 

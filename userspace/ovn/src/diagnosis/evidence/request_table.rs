@@ -27,7 +27,7 @@ pub(crate) struct Series {
     pub(crate) requests: u64,
     /// The number of requests in the first reading. After a stall they can be many seconds older
     /// than `since`.
-    pub(crate) untimed: u64,
+    pub(crate) untimed_requests: u64,
     /// The number of readings that contained new requests. A stall produces a single long reading,
     /// so it cannot be mistaken for a series.
     pub(crate) readings: u32,
@@ -42,7 +42,7 @@ impl Series {
             since: last,
             last,
             requests: 0,
-            untimed: requests,
+            untimed_requests: requests,
             readings: 0,
             max_rows: 0,
         });
@@ -205,7 +205,7 @@ impl RequestTable {
                 vlan: gateway.vlan(),
                 address,
             });
-            let has_sent = neighbour.is_some_and(|neighbour| neighbour.last() > target.last);
+            let has_sent = neighbour.is_some_and(|neighbour| neighbour.last_seen() > target.last);
             let is_idle = now.since(target.last) >= BUFFER_TIMEOUT_MS;
             if is_idle && has_sent && target.unanswered.is_some_and(|series| series.max_rows == 0) {
                 target.unanswered = None;

@@ -71,7 +71,9 @@ impl BindingTable {
     #[doc(hidden)]
     #[must_use]
     pub fn mac(&self, router: &GatewayRouter, address: IpAddr) -> Option<Mac> {
-        let (mac, _) = self.of_routers([router]).of_source(address)?;
+        let (mac, _) = self
+            .of_routers([router])
+            .source_mac_and_timestamp(address)?;
         Some(mac)
     }
 
@@ -232,6 +234,8 @@ impl<'a> BindingIndex<'a> {
 
     /// Returns the timestamp of the source row for `address`, if any, in ms since the epoch.
     pub(crate) fn source_timestamp(&self, address: IpAddr) -> Option<i64> {
-        self.rows.of_source(address).map(|(_, timestamp)| timestamp)
+        self.rows
+            .source_mac_and_timestamp(address)
+            .map(|(_, timestamp)| timestamp)
     }
 }

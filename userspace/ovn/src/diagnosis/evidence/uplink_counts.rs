@@ -102,7 +102,7 @@ impl UplinkCounts {
                         increase.max(*new)
                     };
                 }
-                merged.note_times(copy);
+                merged.merge_timestamps(copy);
             }
 
             if let Some(total) = &mut merged.total {
@@ -133,7 +133,7 @@ impl UplinkCounts {
     pub fn requests(group: &BridgeGroup, counts: Vec<RequestCounts>) -> Vec<RequestCounts> {
         let mut sums = BTreeMap::<VlanAddress, (u64, Millis)>::new();
         for counts in counts {
-            if let Some(target) = on_bridge(group, counts.target) {
+            if let Some(target) = to_bridge_vlan(group, counts.target) {
                 let (requests, last) = sums.entry(target).or_default();
                 *requests += counts.requests;
                 *last = counts.last.max(*last);
@@ -167,7 +167,7 @@ impl Merged {
         frames
     }
 
-    fn note_times(&mut self, copy: &SenderCounts) {
+    fn merge_timestamps(&mut self, copy: &SenderCounts) {
         let total = self.total.get_or_insert_with(|| SenderCounts {
             frames: [0; 3],
             ..copy.clone()
@@ -186,7 +186,7 @@ fn group_by_sender(
     let mut copies = BTreeMap::<SenderKey, Vec<_>>::new();
     for (interface, senders) in reading {
         for sender in senders {
-            let Some(place) = on_bridge(group, sender.place) else {
+            let Some(place) = to_bridge_vlan(group, sender.place) else {
                 continue;
             };
             let key = SenderKey {
@@ -210,7 +210,7 @@ fn group_by_sender(
     copies
 }
 
-fn on_bridge(group: &BridgeGroup, place: VlanAddress) -> Option<VlanAddress> {
+fn to_bridge_vlan(group: &BridgeGroup, place: VlanAddress) -> Option<VlanAddress> {
     let vlan = group.vlan_from_wire(place.vlan)?;
     Some(VlanAddress { vlan, ..place })
 }

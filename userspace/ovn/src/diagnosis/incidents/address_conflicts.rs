@@ -48,10 +48,12 @@ impl Inspection<'_> {
             match role {
                 Role::Node | Role::Host | Role::Nat => {
                     let other = self.own.taken_by(address);
-                    found.extend(other.map(|claim| self.address_taken(address, role, claim)));
+                    found.extend(
+                        other.map(|claim| self.address_taken_finding(address, role, claim)),
+                    );
                 }
                 Role::NextHop | Role::Neighbor if let Some(dispute) = neighbour.dispute(now.at) => {
-                    found.push(self.address_disputed(
+                    found.push(self.address_disputed_finding(
                         address,
                         dispute.macs.clone(),
                         Some(dispute),
@@ -59,7 +61,7 @@ impl Inspection<'_> {
                     ));
                 }
                 Role::NextHop | Role::Neighbor => {
-                    found.extend(self.old_mac(address, neighbour, bindings.as_ref()))
+                    found.extend(self.check_old_mac(address, neighbour, bindings.as_ref()))
                 }
                 // Routers never need bindings for these addresses, and every node sends its OVN
                 // probes from the masquerade addresses.
@@ -74,7 +76,7 @@ impl Inspection<'_> {
                 && self.gateway.role(ip).is_neighbor()
                 && !are_forwarders(macs[0], macs[1])
             {
-                found.push(self.address_disputed(
+                found.push(self.address_disputed_finding(
                     ip,
                     macs.into_iter().collect(),
                     None,
@@ -85,7 +87,7 @@ impl Inspection<'_> {
     }
 
     /// Builds a `node-address-taken` finding for a local address that another host claims.
-    fn address_taken(&self, address: IpAddr, role: Role, other: &Claim) -> Finding {
+    fn address_taken_finding(&self, address: IpAddr, role: Role, other: &Claim) -> Finding {
         let own = self.evidence.group.bridge_mac;
         let mac = other.mac;
         let frames: u64 = other.frames.iter().sum();
@@ -142,7 +144,7 @@ impl Inspection<'_> {
 
     /// Builds an `address-disputed` finding for an address used by several hosts. `dispute` is
     /// `None` if the only evidence is that the MAC in the source row keeps changing.
-    fn address_disputed(
+    fn address_disputed_finding(
         &self,
         address: IpAddr,
         macs: BTreeSet<Mac>,

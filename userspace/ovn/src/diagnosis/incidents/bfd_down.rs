@@ -55,10 +55,10 @@ impl Inspection<'_> {
         let outages = self.gateway.routes.outages().filter(|(hops, outage)| {
             self.has_lasted(outage.since, BFD_START_MS) && !hops.is_subset(&dead)
         });
-        found.extend(outages.filter_map(|(hops, outage)| self.bfd_down(hops, outage)));
+        found.extend(outages.filter_map(|(hops, outage)| self.bfd_down_finding(hops, outage)));
     }
 
-    fn bfd_down(&self, hops: &BTreeSet<IpAddr>, outage: &Outage) -> Option<Finding> {
+    fn bfd_down_finding(&self, hops: &BTreeSet<IpAddr>, outage: &Outage) -> Option<Finding> {
         let networks = names(outage.ports.iter().map(|port| self.evidence.network(port)));
         let more = match outage.count {
             0 | 1 => String::new(),

@@ -11,14 +11,14 @@ use super::{
 use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
 /// The findings that are merged if the routers are cut off.
-const EFFECTS: [Cause; 3] = [Cause::NoAnswer, Cause::SilentHost, Cause::Scan];
+const SYMPTOMS: [Cause; 3] = [Cause::NoAnswer, Cause::SilentHost, Cause::Scan];
 
 impl Inspection<'_> {
     /// Collapses all findings about missing answers into one if the routers appear to be cut off.
     /// That requires an unresponsive next hop or a host on another VLAN, and no traffic from any
     /// neighbour since.
     pub(super) fn merge_if_cut_off(&self, found: &mut Vec<Finding>) {
-        let is_effect = |finding: &Finding| EFFECTS.contains(&finding.cause());
+        let is_symptom = |finding: &Finding| SYMPTOMS.contains(&finding.cause());
         let address_of = |finding: &Finding| finding.diagnosis.subject.address();
         // Without an eBPF program, we cannot see whether other hosts are sending.
         let Some(requests) = self.requests else {
@@ -46,24 +46,24 @@ impl Inspection<'_> {
             .iter()
             .filter(|finding| finding.cause() == Cause::NoAnswer)
             .filter_map(address_of)
-            .filter(|ip| self.is_next_hop(*ip) || self.other_vlan(*ip).is_some())
+            .filter(|ip| self.is_next_hop(*ip) || self.describe_other_vlan(*ip).is_some())
             .min_by_key(|ip| (!self.is_next_hop(*ip), *ip))
         else {
             return;
         };
 
-        let effects: Vec<_> = found.iter().filter(|finding| is_effect(finding)).collect();
+        let symptoms: Vec<_> = found.iter().filter(|finding| is_symptom(finding)).collect();
         let series = requests
             .target(address)
             .and_then(|target| target.unanswered);
         let window_start = Millis(self.now.at.0.saturating_sub(BUFFER_TIMEOUT_MS));
         let since = series.map_or(window_start, |series| series.since.max(window_start));
         let last_frame = self.last_neighbour_activity();
-        let mut addresses = effects.iter().map(|finding| address_of(finding));
+        let mut addresses = symptoms.iter().map(|finding| address_of(finding));
         let on_other_vlan = addresses
             .clone()
             .flatten()
-            .find_map(|ip| Some((ip, self.other_vlan(ip)?)));
+            .find_map(|ip| Some((ip, self.describe_other_vlan(ip)?)));
         let is_one_family = addresses
             .clone()
             .flatten()
@@ -73,13 +73,13 @@ impl Inspection<'_> {
         let only_gateways_down = (last_frame.is_some() || is_one_family)
             && on_other_vlan.is_none()
             && addresses.all(|ip| ip.is_some_and(|ip| self.is_next_hop(ip)));
-        if effects.len() < 2 || last_frame.is_some_and(|at| at >= since) || only_gateways_down {
+        if symptoms.len() < 2 || last_frame.is_some_and(|at| at >= since) || only_gateways_down {
             return;
         }
 
         let mut primary = None;
         let mut others = Vec::<IpAddr>::new();
-        for finding in found.extract_if(.., |finding| is_effect(finding)) {
+        for finding in found.extract_if(.., |finding| is_symptom(finding)) {
             match address_of(&finding) {
                 Some(ip) if ip == address => primary = Some(finding),
                 Some(ip) => others.push(ip),

@@ -22,7 +22,7 @@ impl Inspection<'_> {
 
         // The two counters are not read atomically, so ignore an excess that is small relative to
         // the reply rate.
-        if frames.saturating_sub(table.solicited()) >= FLOOD_RATE.max(table.solicited()) {
+        if frames.saturating_sub(table.solicited_rate()) >= FLOOD_RATE.max(table.solicited_rate()) {
             let sender = most.filter(|(_, most)| most * 2 >= frames);
             let diagnosis = Diagnosis {
                 what: match sender {
@@ -46,7 +46,7 @@ impl Inspection<'_> {
 
         // Require a sustained rate. A round of OVN probes causes a burst that only lasts a reading
         // or two.
-        let replies = table.solicited();
+        let replies = table.solicited_rate();
         if table.sustained_solicited_rate() < FLOOD_RATE {
             return None;
         }

@@ -152,7 +152,11 @@ impl Inspection<'_> {
 
     /// Extends `rows` with the followers that use the shared lookup. This iterates over all
     /// followers, so only call it when building a finding.
-    pub(super) fn add_shared<'s>(&'s self, address: IpAddr, rows: &mut Vec<(&'s Arc<str>, Mac)>) {
+    pub(super) fn add_shared_bindings<'s>(
+        &'s self,
+        address: IpAddr,
+        rows: &mut Vec<(&'s Arc<str>, Mac)>,
+    ) {
         if let Some(mac) = self.shared_mac(address) {
             let with_row: BTreeSet<_> = rows.iter().map(|(port, _)| *port).collect();
             let shared = self

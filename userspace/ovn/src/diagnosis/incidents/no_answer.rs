@@ -78,9 +78,9 @@ impl Inspection<'_> {
             for (&address, waiting) in persistent {
                 let reply = self.neighbour(address).and_then(Neighbour::last_reply);
                 if reply.is_some_and(|at| self.now.at.since(at) < BUFFER_TIMEOUT_MS) {
-                    found.push(self.answer_lost(address, None, waiting));
+                    found.push(self.answer_lost_finding(address, None, waiting));
                 } else if !self.gateway.is_service(address) {
-                    found.push(self.no_answer(address, None, waiting));
+                    found.push(self.no_answer_finding(address, None, waiting));
                 }
             }
             return;
@@ -94,20 +94,20 @@ impl Inspection<'_> {
             let waiting = waiting.get(&address).unwrap_or(&none_waiting);
             if let Some(series) = target
                 .unanswered
-                .filter(|series| self.is_loss(address, series, waiting))
+                .filter(|series| self.indicates_packet_loss(address, series, waiting))
             {
-                found.push(self.no_answer(address, Some(series), waiting));
+                found.push(self.no_answer_finding(address, Some(series), waiting));
             } else if let Some(series) = self.lost_replies(target, waiting) {
-                found.push(self.answer_lost(address, Some(series), waiting));
+                found.push(self.answer_lost_finding(address, Some(series), waiting));
             } else {
-                found.extend(self.not_mirrored(address, target, waiting));
+                found.extend(self.check_mirrored(address, target, waiting));
             }
         }
     }
 
     /// Whether the unanswered requests mean that pods are losing packets. They may not, since OVN
     /// also probes unused rows for hosts that have left permanently.
-    fn is_loss(&self, address: IpAddr, series: &Series, waiting: &Waiting) -> bool {
+    fn indicates_packet_loss(&self, address: IpAddr, series: &Series, waiting: &Waiting) -> bool {
         let is_persistent = series.readings >= 2
             && series.requests >= MIN_REQUESTS
             && series.span_ms() >= REPLY_TIMEOUT_MS;
@@ -149,7 +149,7 @@ impl Inspection<'_> {
                 .checked_div(period)
         });
         let probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
-        self.bindings.is_some() && series.requests - series.untimed > probes
+        self.bindings.is_some() && series.requests - series.untimed_requests > probes
     }
 
     /// Finds requests that keep repeating despite being answered, because a router fails to create
@@ -171,7 +171,12 @@ impl Inspection<'_> {
 
     /// Reports `answer-lost` if another program steers replies to the source but does not mirror
     /// its row to any follower.
-    fn not_mirrored(&self, address: IpAddr, target: &Target, waiting: &Waiting) -> Option<Finding> {
+    fn check_mirrored(
+        &self,
+        address: IpAddr,
+        target: &Target,
+        waiting: &Waiting,
+    ) -> Option<Finding> {
         let series = target.unmirrored.filter(|series| {
             self.mode == AgentMode::StandingDown && self.exceeds_learn_timeout(series)
         })?;
@@ -183,7 +188,7 @@ impl Inspection<'_> {
             return None;
         }
 
-        let mut finding = self.answer_lost(address, Some(series), waiting);
+        let mut finding = self.answer_lost_finding(address, Some(series), waiting);
         finding.diagnosis = Diagnosis {
             what: format!(
                 "{} answers, but the program that steers this bridge does not mirror the \
@@ -197,19 +202,24 @@ impl Inspection<'_> {
         Some(finding)
     }
 
-    fn no_answer(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
+    fn no_answer_finding(
+        &self,
+        address: IpAddr,
+        series: Option<Series>,
+        waiting: &Waiting,
+    ) -> Finding {
         let name = self.describe_address(address);
         let sent = self.describe_requests(address, series, waiting);
         let mut rows = self
             .bindings
             .map(|rows| rows.index().macs(address))
             .unwrap_or_default();
-        self.add_shared(address, &mut rows);
+        self.add_shared_bindings(address, &mut rows);
         let last_seen = self.neighbour(address).and_then(Neighbour::mac);
         let mac = rows.first().map(|(_, mac)| *mac).or(last_seen);
 
         let check = "check that the host is up, and that its switch port is in this network";
-        let (what, advice) = match (mac, self.other_vlan(address)) {
+        let (what, advice) = match (mac, self.describe_other_vlan(address)) {
             (_, Some(vlan)) => (
                 format!(
                     "{name} sends its frames {vlan}, where the gateway routers are not: {sent}"
@@ -251,7 +261,12 @@ impl Inspection<'_> {
         })
     }
 
-    fn answer_lost(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
+    fn answer_lost_finding(
+        &self,
+        address: IpAddr,
+        series: Option<Series>,
+        waiting: &Waiting,
+    ) -> Finding {
         let name = self.describe_address(address);
         let sent = self.describe_requests(address, series, waiting);
         let claim = self
@@ -357,7 +372,7 @@ impl Inspection<'_> {
 
     /// Returns "on VLAN N" or "untagged" if the address was seen outside the routers' VLAN in the
     /// last 10 s. Link-local addresses are ignored because they are scoped to a single VLAN.
-    pub(super) fn other_vlan(&self, address: IpAddr) -> Option<String> {
+    pub(super) fn describe_other_vlan(&self, address: IpAddr) -> Option<String> {
         if is_link_local(address) {
             return None;
         }

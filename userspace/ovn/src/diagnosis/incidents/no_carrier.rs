@@ -23,7 +23,7 @@ const FLAP_MS: u64 = 10_000;
 /// twice its forward delay (IEEE 802.1D: 15 s), except on an edge port.
 const BLOCKING_MS: u64 = 35_000;
 /// Symptoms of carrier loss, which `no-carrier` supersedes.
-const EFFECTS: [Cause; 5] = [
+const SYMPTOMS: [Cause; 5] = [
     Cause::NoAnswer,
     Cause::SilentHost,
     Cause::Scan,
@@ -45,7 +45,7 @@ enum State {
     /// No interface has had a carrier since this time.
     Down(Millis),
     /// The carrier returned at this time, but no frames have arrived yet.
-    Back(Millis),
+    AwaitingFrames(Millis),
     /// Frames started arriving again at this time.
     Working(Millis),
 }
@@ -88,12 +88,12 @@ impl Carrier {
             Some(State::Down(since)) if is_down => State::Down(since),
             _ if is_down => State::Down(now),
             Some(State::Down(_)) if last_frame.is_some_and(|at| at > before) => State::Working(now),
-            Some(State::Down(_)) => State::Back(now),
-            _ if losses > 0 => State::Back(now),
-            Some(State::Back(since)) if last_frame.is_some_and(|at| at >= since) => {
+            Some(State::Down(_)) => State::AwaitingFrames(now),
+            _ if losses > 0 => State::AwaitingFrames(now),
+            Some(State::AwaitingFrames(since)) if last_frame.is_some_and(|at| at >= since) => {
                 State::Working(now)
             }
-            Some(State::Back(since)) if now.since(since) >= BLOCKING_MS => {
+            Some(State::AwaitingFrames(since)) if now.since(since) >= BLOCKING_MS => {
                 // After this long, unanswered requests are no longer blamed on the carrier.
                 self.state = None;
                 return false;
@@ -135,23 +135,13 @@ impl Carrier {
         sees_requests: bool,
         now: Millis,
     ) {
-        // Returns whether any findings were removed.
-        let mut hide_effects = || {
-            let is_effect = |finding: &mut Finding| {
-                let bridge = &finding.diagnosis.bridge;
-                EFFECTS.contains(&finding.cause())
-                    && bridge.as_ref().is_none_or(|bridge| *bridge == group.bridge)
-            };
-            findings.extract_if(.., is_effect).count() > 0
-        };
-
         let flaps: u64 = self.losses.iter().map(|(_, losses)| losses).sum();
         let interfaces = names(self.links.keys());
         let check_cable =
             format!("check the cable, the transceiver and the switch port of {interfaces}");
         let (what, advice, figures) = match self.state {
             _ if flaps >= MIN_FLAPS => {
-                hide_effects();
+                remove_symptoms(group, findings);
                 let seconds = FLAP_MS / 1_000;
                 let figures = Figures {
                     seconds: Some(seconds),
@@ -164,7 +154,7 @@ impl Carrier {
                 )
             }
             Some(State::Down(since)) => {
-                hide_effects();
+                remove_symptoms(group, findings);
                 if now.since(since) < MIN_DOWN_MS {
                     return;
                 }
@@ -175,7 +165,7 @@ impl Carrier {
                     Figures::new(self.links.len(), "interfaces"),
                 )
             }
-            Some(State::Back(_)) if hide_effects() => (
+            Some(State::AwaitingFrames(_)) if remove_symptoms(group, findings) => (
                 "has a carrier again, but no answer has come in since".to_owned(),
                 "if the switch runs spanning tree, make its port an edge port (portfast): \
                  otherwise it forwards only after 30 s"
@@ -185,7 +175,7 @@ impl Carrier {
             Some(State::Working(since))
                 if !sees_requests && now.since(since) <= BUFFER_TIMEOUT_MS =>
             {
-                hide_effects();
+                remove_symptoms(group, findings);
                 return;
             }
             // BFD needs a handshake to come up again.
@@ -217,4 +207,15 @@ impl Carrier {
         };
         findings.push(diagnosis.with(figures));
     }
+}
+
+/// Removes the findings that a carrier loss on `group` would explain. Returns whether there were
+/// any.
+fn remove_symptoms(group: &BridgeGroup, findings: &mut Vec<Finding>) -> bool {
+    let is_symptom = |finding: &mut Finding| {
+        let bridge = &finding.diagnosis.bridge;
+        SYMPTOMS.contains(&finding.cause())
+            && bridge.as_ref().is_none_or(|bridge| *bridge == group.bridge)
+    };
+    findings.extract_if(.., is_symptom).count() > 0
 }

@@ -30,7 +30,7 @@ impl Inspection<'_> {
     pub(super) fn check_identity(&self, found: &mut Vec<Finding>) {
         let group = self.evidence.group;
         for mac in group.other_mac.into_iter().chain([group.bridge_mac]) {
-            let clones = self.clones(mac);
+            let clones = self.find_clones(mac);
             if clones.addresses.is_empty() {
                 continue;
             }
@@ -41,12 +41,12 @@ impl Inspection<'_> {
                         .address()
                         .is_some_and(|ip| clones.addresses.contains(&ip))
             });
-            found.push(self.mac_taken(mac, &clones));
+            found.push(self.mac_taken_finding(mac, &clones));
         }
-        found.extend(self.disagreement());
+        found.extend(self.check_disagreement());
     }
 
-    fn clones(&self, mac: Mac) -> Clones {
+    fn find_clones(&self, mac: Mac) -> Clones {
         let mut clones = Clones::default();
         let is_foreign = |ip: IpAddr| {
             let role = self.gateway.role(ip);
@@ -95,7 +95,7 @@ impl Inspection<'_> {
         clones
     }
 
-    fn mac_taken(&self, mac: Mac, clones: &Clones) -> Finding {
+    fn mac_taken_finding(&self, mac: Mac, clones: &Clones) -> Finding {
         let addresses = names(&clones.addresses);
         let (what, stale_node_hint) = if clones.nodes.is_empty() {
             (format!("it sends ARP or NDP as {addresses}"), "")
@@ -129,7 +129,7 @@ impl Inspection<'_> {
         })
     }
 
-    fn disagreement(&self) -> Option<Finding> {
+    fn check_disagreement(&self) -> Option<Finding> {
         let group = self.evidence.group;
         let since = self.own.disagreed_since?;
         // Skip the grace period once the host has used its new MAC, since external hosts will have

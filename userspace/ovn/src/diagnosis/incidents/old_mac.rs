@@ -20,7 +20,7 @@ const HOST: &str = "the host";
 impl Inspection<'_> {
     /// Returns an `old-mac` finding if the routers, the host or the neighbour's Node object have
     /// not picked up its new MAC.
-    pub(super) fn old_mac(
+    pub(super) fn check_old_mac(
         &self,
         address: IpAddr,
         neighbour: &Neighbour,
@@ -73,7 +73,7 @@ impl Inspection<'_> {
         }
 
         if routers.iter().any(|(_, known)| is_old(*known)) {
-            self.add_shared(address, &mut routers);
+            self.add_shared_bindings(address, &mut routers);
         }
         let routers_with_mac = routers.len();
         routers.retain(|(port, known)| is_old(*known) && !self.gateway.is_bypassed(port));

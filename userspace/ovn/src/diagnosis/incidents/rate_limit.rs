@@ -16,7 +16,7 @@ use crate::{
 
 /// A meter's drop count resets after this many ms without drops. Incidents stay open for the same
 /// period.
-const PAUSE_MS: u64 = 10_000;
+const RESET_AFTER_MS: u64 = 10_000;
 /// Minimum number of drops for an incident. Smaller numbers are normal on a busy node and cost at
 /// most one retry.
 const MIN_DROPS: u64 = 5;
@@ -29,7 +29,7 @@ const ASSESS_MS: u64 = 6_000;
 /// Time allowed for creating a row from a reply, in ms.
 const LEARN_MS: u64 = 500;
 /// Time allowed for a new MAC to propagate to all rows, in ms.
-const CORRECT_MS: u64 = 3_000;
+const PROPAGATION_MS: u64 = 3_000;
 
 /// The packets dropped by an ovn-controller meter since it was last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl MeterHistory {
     pub fn read(&mut self, drops: &[MeterDrops], rates: &BTreeMap<String, u32>, now: Millis) {
         let since = self.read_at.replace(now).unwrap_or(now);
         self.meters
-            .retain(|_, known| known.is_new || now.since(known.last) < PAUSE_MS);
+            .retain(|_, known| known.is_new || now.since(known.last) < RESET_AFTER_MS);
         for MeterDrops { meter, packets } in drops {
             // Skip `nd-ra-opts`. It limits router solicitations, which routers do not learn
             // neighbours from.
@@ -173,7 +173,7 @@ impl MeterHistory {
             let by_bridge: Option<Vec<_>> = if is_for_learning {
                 bridges
                     .iter()
-                    .map(|bridge| bridge.unlearnt(meter, drops.since))
+                    .map(|bridge| bridge.unlearnt_addresses(meter, drops.since))
                     .collect()
             } else {
                 None
@@ -195,7 +195,7 @@ impl Inspection<'_> {
     /// Returns the neighbours in the meter's address family that replied or moved after `since`,
     /// but whose MAC some router has not learnt. Returns `None` if frame or row data is
     /// unavailable.
-    fn unlearnt(&self, meter: &str, since: Millis) -> Option<Vec<IpAddr>> {
+    fn unlearnt_addresses(&self, meter: &str, since: Millis) -> Option<Vec<IpAddr>> {
         let bindings = self.requests.and(self.bindings)?;
         let now = self.now.at;
         let rows = bindings.index();
@@ -220,7 +220,7 @@ impl Inspection<'_> {
 
         let unlearnt = self.evidence.book.neighbours().filter(|(at, neighbour)| {
             let address = at.address;
-            if neighbour.last() < since
+            if neighbour.last_seen() < since
                 || !limits_family_of(meter, address)
                 || self.gateway.accepts(at.vlan, address).is_err()
             {
@@ -237,7 +237,7 @@ impl Inspection<'_> {
             let has_moved = neighbour
                 .changed
                 .or_else(|| Some(neighbour.holder()?.first))
-                .is_some_and(|at| self.has_lasted(at, CORRECT_MS));
+                .is_some_and(|at| self.has_lasted(at, PROPAGATION_MS));
             has_replied && (macs.len() < receivers || waiting.contains(&address))
                 || has_moved && macs.iter().any(|(_, mac)| !current.contains(mac))
         });
@@ -288,7 +288,7 @@ fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
 
 /// Returns advice for a meter that limits the frames routers learn from.
 fn advice_for_learning(remedy: &str, busiest: Option<&NeighborTable>) -> String {
-    let is_own = busiest.is_some_and(|table| table.solicited() * 2 > table.rate().frames);
+    let is_own = busiest.is_some_and(|table| table.solicited_rate() * 2 > table.rate().frames);
     let own = if is_own {
         "most frames are replies to this node's own requests; "
     } else {

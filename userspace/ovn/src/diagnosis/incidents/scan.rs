@@ -53,7 +53,7 @@ impl Inspection<'_> {
         let is_unknown = |address: &IpAddr| {
             self.neighbour(*address).is_none()
                 && !self.is_next_hop(*address)
-                && self.other_vlan(*address).is_none()
+                && self.describe_other_vlan(*address).is_none()
                 && self.gateway.routes.get(*address).is_none()
                 && !self.gateway.is_service(*address)
         };

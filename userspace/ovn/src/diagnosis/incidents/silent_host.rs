@@ -66,7 +66,7 @@ impl Inspection<'_> {
     /// already in `found`.
     pub(super) fn check_silent_hosts(&self, found: &mut Vec<Finding>) {
         let is_persistent = |series: &Series| series.is_persistent(self.stalled);
-        let mut persistent = self.series().filter(is_persistent).peekable();
+        let mut persistent = self.recent_series().filter(is_persistent).peekable();
         if persistent.peek().is_none() {
             return;
         }
@@ -97,14 +97,14 @@ impl Inspection<'_> {
                 .any(|finding| finding.diagnosis.subject.address() == Some(*address))
         });
         for (address, series) in &silent {
-            found.push(self.silent_host(*address, series, rows.as_ref()));
+            found.push(self.silent_host_finding(*address, series, rows.as_ref()));
         }
     }
 
     /// Yields recent unanswered attempts, first aggregated by next hop MAC and then per
     /// destination. Aggregating catches clients that cycle through remote addresses without waiting
     /// long for any of them.
-    fn series(&self) -> impl Iterator<Item = Series> {
+    fn recent_series(&self) -> impl Iterator<Item = Series> {
         let recent = self
             .attempts
             .iter()
@@ -224,7 +224,7 @@ impl Inspection<'_> {
             .find(|name| *name == port)
     }
 
-    fn silent_host(
+    fn silent_host_finding(
         &self,
         address: IpAddr,
         series: &Series,
@@ -235,7 +235,7 @@ impl Inspection<'_> {
         let destination = attempts.address;
         let seconds = attempts.last.since(attempts.first).div_ceil(1_000);
         let mut routers = rows.map(|rows| rows.macs(address)).unwrap_or_default();
-        self.add_shared(address, &mut routers);
+        self.add_shared_bindings(address, &mut routers);
         routers.retain(|(_, row_mac)| *row_mac == mac);
         let known = match routers.len() {
             0 => String::new(),

@@ -67,7 +67,7 @@ impl Unrepaired {
                 .is_some_and(|mac| !destinations.has_answered(address, *mac, since))
                 && inspection
                     .neighbour(address)
-                    .is_none_or(|known| known.last() <= since);
+                    .is_none_or(|known| known.last_seen() <= since);
             let has_same_role = inspection.gateway.role(address).is_neighbor()
                 && !inspection.gateway.is_service(address)
                 && inspection.is_next_hop(address) == figures.is_next_hop;

@@ -114,7 +114,7 @@ impl Daemon {
         let effect = match self {
             Self::Switch => "new connections of pods and of the host can fail",
             Self::SwitchDatabase => {
-                "new pods get no port, and gateway routers may learn no new neighbour"
+                "new pods get no port, and gateway routers may fail to learn new neighbours"
             }
             Self::Controller | Self::Southbound => {
                 "gateway routers learn no new neighbour and no changed MAC"

@@ -50,7 +50,7 @@ struct Entry {
     fault: Fault,
     /// When each network or neighbour was first affected. These are timed separately because, while
     /// networks are being created, some are always waiting for flows.
-    parts: BTreeMap<String, Millis>,
+    affected_since: BTreeMap<String, Millis>,
     since: Millis,
     /// Start time of the latest check that detected the fault.
     last_checked: Millis,
@@ -63,13 +63,13 @@ struct Entry {
 impl Entry {
     /// Returns when the network backlog last made progress, taking the latest `fault` into account.
     /// Progress is ignored once an incident has opened.
-    fn progress(&self, fault: &Fault, now: Millis) -> Option<Millis> {
+    fn latest_progress_at(&self, fault: &Fault, now: Millis) -> Option<Millis> {
         if self.is_confirmed || fault.networks.is_empty() || !fault.neighbours.is_empty() {
             return None;
         }
         let waiting: BTreeSet<_> = fault.networks.iter().collect();
         let has_progressed = self
-            .parts
+            .affected_since
             .iter()
             .any(|(part, since)| *since < self.last_checked && !waiting.contains(part));
         if has_progressed {
@@ -156,8 +156,10 @@ impl FaultHistory {
                 vec![String::new()]
             };
 
-            let since = |part: &String| old.as_ref()?.parts.get(part).copied();
-            let last_progress = old.as_ref().and_then(|old| old.progress(&fault, ended));
+            let since = |part: &String| old.as_ref()?.affected_since.get(part).copied();
+            let last_progress = old
+                .as_ref()
+                .and_then(|old| old.latest_progress_at(&fault, ended));
             let grace = match last_progress {
                 Some(at) if ended.since(at) < GRACE_MS => BACKLOG_GRACE_MS,
                 _ if fault.nature == Nature::Startup => BACKLOG_GRACE_MS,
@@ -170,7 +172,7 @@ impl FaultHistory {
 
             let entry = Entry {
                 is_confirmed: has_lasted || fault.nature == Nature::Certain,
-                parts: parts
+                affected_since: parts
                     .iter()
                     .map(|part| (part.clone(), since(part).unwrap_or(began)))
                     .collect(),

@@ -45,6 +45,7 @@ pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
 struct RequestCopy {
     lookups: usize,
     is_for_router: bool,
+    /// Whether the trace hit the resubmit limit while processing this copy.
     is_cut_off: bool,
 }
 

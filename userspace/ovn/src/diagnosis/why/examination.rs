@@ -44,7 +44,7 @@ impl Evidence<'_> {
             checks.push(Part::Answer.note(flags.to_string()));
         }
         checks.extend(self.lease_note());
-        checks.extend(self.changes());
+        checks.extend(self.probe_changes_note());
         checks
     }
 
@@ -122,7 +122,7 @@ impl Evidence<'_> {
                 "check the MAC in that node's Node object, and `neighsteer status`".to_owned()
             }
             (Some(_), Agent::Paused) => {
-                "run `neighsteer resume`: a paused agent corrects no row".to_owned()
+                "run `neighsteer resume`: a paused agent does not correct rows".to_owned()
             }
             (Some(_), Agent::Observing) => {
                 "the agent only observes: start it with --steer, or delete its rows with \
@@ -362,20 +362,20 @@ impl Evidence<'_> {
                 "the agent gives it up without the southbound database or its lock: see \
                  `neighsteer status`"
             }
-            Agent::Absent => "no agent answers, and these flows may be those of one that has ended",
+            Agent::Absent => "no agent answers, and these flows may belong to one that has exited",
             Agent::Observing | Agent::Paused => {
                 "the agent does not steer, and these flows are left over"
             }
         };
         Some(Part::Answer.note(format!(
             "no agent holds the resolver's lease on {}, so the request of {} goes out unmerged, \
-             and of routers that resolve an address together some may have to repeat it; {cause}",
+             and routers that resolve an address together may have to repeat it; {cause}",
             self.group.bridge, self.router
         )))
     }
 
     /// Describes any rows or FDB entry that the probe reply created or changed.
-    fn changes(&self) -> Option<Check> {
+    fn probe_changes_note(&self) -> Option<Check> {
         let routers = [&self.router, &self.group.source.name];
         let changes = routers
             .into_iter()
@@ -389,6 +389,6 @@ impl Evidence<'_> {
                 Some(RowChange { router, old, new })
             });
         let changes: Vec<_> = changes.chain(self.changed_rows.iter().cloned()).collect();
-        changes_note(&changes, self.changed_entry())
+        changes_note(&changes, self.describe_fdb_move())
     }
 }

@@ -13,8 +13,9 @@ impl Evidence<'_> {
             return Part::Forwarding.wrong(format!("{bridge}: {trouble}"), advice);
         }
         let Some(mac) = self.mac().or(self.bound_mac().map(|(mac, _)| mac)) else {
-            return Part::Forwarding
-                .note(format!("no MAC of {ip} is known to look up on {bridge}"));
+            return Part::Forwarding.note(format!(
+                "the MAC of {ip} is unknown, so it cannot be looked up on {bridge}"
+            ));
         };
         if let Some(check) = self.stale_entry(mac) {
             return check;
@@ -126,7 +127,7 @@ impl Evidence<'_> {
     }
 
     /// Returns a message fragment if the probe reply moved the FDB entry.
-    pub(super) fn changed_entry(&self) -> Option<String> {
+    pub(super) fn describe_fdb_move(&self) -> Option<String> {
         let (before, current) = self
             .port_change()
             .filter(|(_, current)| self.port.as_ref() == Some(current))?;

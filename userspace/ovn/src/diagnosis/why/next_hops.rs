@@ -7,18 +7,18 @@ use super::{Check, Part};
 use crate::{
     base::text::names,
     model::{
-        gateway::{Northbound, Unused},
+        gateway::{Northbound, UnusedNextHop},
         topology::GatewayRouter,
     },
 };
 
 /// Returns a failed check if BFD has disabled every next hop for a route or policy. `fallback`
 /// describes the path that packets take instead.
-pub(super) fn check_outage(unused: &[Unused], fallback: &str) -> Option<Check> {
+pub(super) fn check_outage(unused: &[UnusedNextHop], fallback: &str) -> Option<Check> {
     let lost = unused
         .iter()
         .filter(|hop| hop.is_bfd_down && !hop.is_replaced);
-    let Unused { router, rule, .. } = lost.clone().next()?;
+    let UnusedNextHop { router, rule, .. } = lost.clone().next()?;
     let hops = names(lost.filter(|hop| hop.rule == *rule).map(|hop| hop.next_hop));
     Some(Part::Route.wrong(
         format!(
@@ -32,7 +32,7 @@ pub(super) fn check_outage(unused: &[Unused], fallback: &str) -> Option<Check> {
 
 /// Builds a suffix for the route check's message. It lists next hops whose BFD session is down, and
 /// the first one that is unreachable from any router port.
-pub(super) fn describe(unused: &[Unused]) -> String {
+pub(super) fn describe(unused: &[UnusedNextHop]) -> String {
     let down = unused.iter().filter(|hop| hop.is_bfd_down);
     let down = names(down.map(|hop| hop.next_hop));
     let mut clauses = Vec::new();
@@ -42,7 +42,7 @@ pub(super) fn describe(unused: &[Unused]) -> String {
         ));
     }
     if let Some(hop) = unused.iter().find(|hop| !hop.is_bfd_down) {
-        let Unused {
+        let UnusedNextHop {
             router,
             rule,
             next_hop,
@@ -76,7 +76,7 @@ pub fn explain_dead_next_hop(
     let session = northbound.routes.session(&router.external_port, dead);
     if session.is_some_and(|session| !session.is_down) {
         clauses.push(format!(
-            "the BFD row of {dead} does not say `down`: if it stays so, check that \
+            "the BFD row of {dead} does not say `down`: if this persists, check that \
              ovn-controller and northd run"
         ));
     } else if !others.is_empty() {

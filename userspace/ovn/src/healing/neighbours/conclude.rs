@@ -47,22 +47,23 @@ impl Neighbours {
         if owner != previous_owner.unwrap_or(entry.replies.old_mac) {
             output.outcomes.push(Outcome::Resolved(ip, owner));
         }
-        if entry.replies.take_conflict() {
+        if entry.replies.take_host_correction() {
             output.frames.push(Frame::ReplyToHost(ip, owner));
         }
 
-        let corrections = entry
-            .replies
-            .corrections(owner, || node.rows(ip), !node.is_mirrored());
+        let corrections =
+            entry
+                .replies
+                .corrections(owner, || node.row_macs(ip), !node.is_mirrored());
         if corrections.is_empty() {
             entry.replies.healed_at.get_or_insert(now);
             return true;
         }
 
-        if now < self.next_correction {
+        if now < self.next_correction_at {
             return false;
         }
-        self.next_correction = now.after(CORRECTION_MS);
+        self.next_correction_at = now.after(CORRECTION_MS);
         if node.is_mirrored() {
             output.outcomes.push(Outcome::Resolved(ip, owner));
             return false;
@@ -95,11 +96,11 @@ impl Neighbours {
             return;
         };
 
-        let old = entry.replies.old_mac;
+        let old_mac = entry.replies.old_mac;
         let last_result = |mac| self.history.get(&(ip, mac)).map(|last| last.kind);
         let is_answered = node
             .traffic(entry.path)
-            .answered
+            .answered_at
             .is_some_and(|at| at >= entry.silent_since);
         let failed = |successor| {
             ResultKind::failed(
@@ -115,11 +116,11 @@ impl Neighbours {
         let results = match entry.owner {
             // Traffic resumed before any probe was answered.
             None if is_answered && entry.failed_since.is_none() => {
-                vec![(old, ResultKind::Healthy(entry.path))]
+                vec![(old_mac, ResultKind::Healthy(entry.path))]
             }
             // The probe went to a replaced MAC, but its successor still owns the address.
-            Some(owner) if owner == old && old != entry.replies.probed_mac => {
-                vec![(entry.replies.probed_mac, failed(Some(old)))]
+            Some(owner) if owner == old_mac && old_mac != entry.replies.probed_mac => {
+                vec![(entry.replies.probed_mac, failed(Some(old_mac)))]
             }
             // Nobody replied.
             None if entry.has_timed_out => {
@@ -127,7 +128,11 @@ impl Neighbours {
                     .outcomes
                     .push(Outcome::Unreachable(ip, entry.replies.probed_mac));
                 let probed_mac = entry.replies.probed_mac;
-                let successor = if old == probed_mac { None } else { Some(old) };
+                let successor = if old_mac == probed_mac {
+                    None
+                } else {
+                    Some(old_mac)
+                };
                 vec![(probed_mac, failed(successor))]
             }
             // A reply may have carried a different MAC, for example with load sharing. Avoid
@@ -138,26 +143,27 @@ impl Neighbours {
                 .map(|mac| (mac, recovered))
                 .collect(),
             // The MAC in use is still correct.
-            Some(owner) if owner == old => {
-                let was_answered = node
-                    .traffic(entry.path)
-                    .answered
-                    .is_some_and(|at| self.history.get(&(ip, old)).is_none_or(|last| at > last.at));
-                let kind = match last_result(old) {
+            Some(owner) if owner == old_mac => {
+                let was_answered = node.traffic(entry.path).answered_at.is_some_and(|at| {
+                    self.history
+                        .get(&(ip, old_mac))
+                        .is_none_or(|last| at > last.at)
+                });
+                let kind = match last_result(old_mac) {
                     Some(kind @ ResultKind::Recovered { .. }) if !was_answered => kind,
                     _ if entry.failed_since.is_some() => recovered,
                     _ => ResultKind::Healthy(entry.path),
                 };
                 node.macs_in_use(ip)
                     .into_iter()
-                    .filter(|mac| are_forwarders(*mac, old))
-                    .chain([old])
+                    .filter(|mac| are_forwarders(*mac, old_mac))
+                    .chain([old_mac])
                     .map(|mac| (mac, kind))
                     .collect()
             }
             // The address has moved to another MAC.
             Some(owner) => {
-                let last_successor = match last_result(old) {
+                let last_successor = match last_result(old_mac) {
                     Some(ResultKind::Failed { successor, .. }) => successor,
                     _ => None,
                 };
@@ -170,7 +176,7 @@ impl Neighbours {
                     output.outcomes.push(Outcome::Repaired(Repair {
                         address: ip,
                         is_egress_ip: false,
-                        old_mac: Some(old),
+                        old_mac: Some(old_mac),
                         new_mac: owner,
                         duration_ms: healed.since(entry.silent_since),
                     }));
@@ -179,9 +185,9 @@ impl Neighbours {
                 let may_return = entry.has_timed_out
                     && owner != entry.replies.probed_mac
                     && entry.replies.announcer.is_none();
-                let replaced = if may_return { Some(old) } else { None };
+                let replaced = if may_return { Some(old_mac) } else { None };
                 vec![
-                    (old, failed(entry.replies.healed_at.and(Some(owner)))),
+                    (old_mac, failed(entry.replies.healed_at.and(Some(owner)))),
                     (owner, ResultKind::Recovered { replaced }),
                 ]
             }

@@ -25,7 +25,7 @@ use std::{
 };
 
 use super::{
-    Node, Outcome, Output, Path,
+    Node, Outcome, Output, Path, ReplyKind,
     history::{HISTORY_MS, LastResult, REACHABLE_TIME_MS, ResultKind},
     inputs::end_of_delay,
     prober::{Class, FRAME_GAP_MS, MAX_UNICAST_SOLICIT, Probe, Prober, Target, Turn},
@@ -61,6 +61,15 @@ const MAX_ENTRIES: usize = 8_192;
 const ROUTINE_IDLE_MS: u64 = 2_500;
 /// How long next-hop MACs are cached.
 const NEXT_HOPS_MS: u64 = 500;
+
+/// Whether a probe must respect the neighbour's last result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// Probe only if the last result allows it.
+    Normal,
+    /// Probe regardless of the last result, at most once a minute.
+    Forced,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
@@ -99,15 +108,16 @@ pub(super) struct Neighbours {
     /// Next hops, indexed by the MACs that routers use to reach them.
     next_hops: BTreeMap<Mac, BTreeSet<IpAddr>>,
     next_hops_expiry: Millis,
-    next_correction: Millis,
+    /// The earliest time for the next round of row corrections.
+    next_correction_at: Millis,
     /// The earliest time at which an EgressIP may force a probe of its next hop again.
-    next_forced: Millis,
+    next_forced_probe_at: Millis,
 }
 
 impl Neighbours {
     /// Returns the neighbours whose binding supplied the path's destination MAC. The result is
     /// empty for traffic from the host itself.
-    pub(super) fn on_path(
+    pub(super) fn resolve_path(
         &mut self,
         (ip, mac): Path,
         node: &impl Node,
@@ -139,13 +149,12 @@ impl Neighbours {
         }
     }
 
-    /// Handles a report that a path through neighbour `ip` is silent. `is_forced` probes regardless
-    /// of the last result, at most once a minute.
-    pub(super) fn suspect(
+    /// Handles a report that a path through neighbour `ip` is silent.
+    pub(super) fn mark_suspect(
         &mut self,
         ip: IpAddr,
         path: Path,
-        is_forced: bool,
+        urgency: Urgency,
         node: &impl Node,
         now: Millis,
     ) {
@@ -161,13 +170,13 @@ impl Neighbours {
         // Decide whether a probe is allowed, and which MAC to send it to.
         let last = self.history.get(&(ip, mac));
         let has_new_answers = traffic
-            .answered
+            .answered_at
             .is_some_and(|at| last.is_none_or(|last| at > last.at));
         let is_due =
             last.is_none_or(|last| last.allows_probe((ip, mac), path, &traffic, node, now));
-        let is_forced = is_forced && !is_due && now >= self.next_forced;
+        let is_forced = urgency == Urgency::Forced && !is_due && now >= self.next_forced_probe_at;
         if is_forced {
-            self.next_forced = now.after(REACHABLE_TIME_MS);
+            self.next_forced_probe_at = now.after(REACHABLE_TIME_MS);
         }
 
         let may_be_back = |replaced| {
@@ -259,7 +268,7 @@ impl Neighbours {
 
     /// Returns whether the next frame for this target should still be sent. Finishes the entry if
     /// the neighbour is no longer suspect.
-    pub(super) fn needs_frame(
+    pub(super) fn prepare_frame(
         &mut self,
         (ip, mac): Target,
         node: &impl Node,
@@ -273,7 +282,7 @@ impl Neighbours {
             entry
                 .replies
                 .rows_before
-                .get_or_insert_with(|| node.rows(ip));
+                .get_or_insert_with(|| node.row_macs(ip));
             return true;
         }
         self.finish(ip, node, output, now);
@@ -288,10 +297,10 @@ impl Neighbours {
     }
 
     /// Handles a reply or announcement that maps `ip` to `mac`.
-    pub(super) fn reply(
+    pub(super) fn on_reply(
         &mut self,
         (ip, mac): Target,
-        is_announcement: bool,
+        kind: ReplyKind,
         prober: &mut Prober,
         now: Millis,
     ) {
@@ -309,6 +318,7 @@ impl Neighbours {
         } else {
             mac
         };
+        let is_announcement = kind == ReplyKind::Announcement;
         if is_announcement || Some(mac) == entry.owner {
             entry.is_verifying_owner = false;
         }
@@ -348,7 +358,7 @@ impl Neighbours {
 
     /// Handles a probe timeout. Returns `true` if the outcome is deferred until the requests to all
     /// hosts complete.
-    pub(super) fn timeout(
+    pub(super) fn on_timeout(
         &mut self,
         (ip, mac): Target,
         prober: &mut Prober,
@@ -373,7 +383,7 @@ impl Neighbours {
             entry
                 .replies
                 .rows_before
-                .get_or_insert_with(|| node.rows(ip));
+                .get_or_insert_with(|| node.row_macs(ip));
             let requests = Probe {
                 class: entry.probe.class,
                 turn: Turn::Started(entry.silent_since),
@@ -463,7 +473,7 @@ impl Neighbours {
     }
 
     /// The neighbours that are being healed, or were healed after `since`.
-    pub(super) fn healing(&self, since: Millis) -> impl Iterator<Item = IpAddr> {
+    pub(super) fn addresses_under_repair(&self, since: Millis) -> impl Iterator<Item = IpAddr> {
         let running = self.table.iter().filter(|(_, entry)| match entry.owner {
             Some(owner) => owner != entry.replies.old_mac,
             None => entry.failed_since.is_none(),
@@ -477,7 +487,7 @@ impl Neighbours {
     }
 
     /// The addresses whose replies are needed, each with its probed MAC.
-    pub(super) fn probed(&self) -> impl Iterator<Item = Target> {
+    pub(super) fn awaited_replies(&self) -> impl Iterator<Item = Target> {
         self.table
             .iter()
             .filter(|(_, entry)| entry.replies.rows_before.is_some())
@@ -526,7 +536,7 @@ impl Entry {
         let traffic = node.traffic(self.path);
         let has_not_started =
             self.probe.class == Class::Routine && self.replies.rows_before.is_none();
-        let has_moved_on = has_not_started && now.since(traffic.sent) > ROUTINE_IDLE_MS;
+        let has_moved_on = has_not_started && now.since(traffic.sent_at) > ROUTINE_IDLE_MS;
         !has_moved_on
             && traffic.is_still_silent(self.silent_since, now)
             && node.macs_in_use(ip).contains(&self.replies.old_mac)

@@ -106,7 +106,7 @@ fn ineffective_announcements_back_off() {
 #[test]
 fn observer_reports_silent_address_without_sending() {
     let mut world = misdirected();
-    world.healer.set_healing(false);
+    world.healer.set_enabled(false);
     world.advance(10_000);
     assert_eq!(world.frames(), []);
     assert_eq!(

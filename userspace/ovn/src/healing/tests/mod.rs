@@ -97,7 +97,7 @@ impl Node for FakeNode {
         false
     }
 
-    fn fans_out(&self) -> bool {
+    fn fans_out_replies(&self) -> bool {
         true
     }
 
@@ -113,10 +113,10 @@ impl Node for FakeNode {
     }
 
     fn macs_in_use(&self, ip: IpAddr) -> BTreeSet<Mac> {
-        self.rows(ip).into_values().collect()
+        self.row_macs(ip).into_values().collect()
     }
 
-    fn rows(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac> {
+    fn row_macs(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac> {
         self.rows.get(&ip).cloned().unwrap_or_default()
     }
 
@@ -131,7 +131,7 @@ impl Node for FakeNode {
             .filter(|claim| claim.mac != mac)
     }
 
-    fn awaits(&self, ip: IpAddr, mac: Mac) -> bool {
+    fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool {
         self.awaited.contains(&(ip, mac))
     }
 }
@@ -159,7 +159,7 @@ impl World {
         let mut group = Recorded::EGRESS_IP.topology().groups.remove(0);
         group.followers.truncate(3);
         let mut healer = Healer::default();
-        healer.set_healing(true);
+        healer.set_enabled(true);
         Self {
             healer,
             node: FakeNode {
@@ -273,8 +273,8 @@ impl World {
         let replies: Vec<_> = self.replies.extract_if(.., |(at, ..)| *at <= now).collect();
         for &(_, ip, mac) in &replies {
             self.learn(ip, mac);
-            if self.healer.probed().contains_key(&ip) {
-                self.healer.reply(ip, mac, false, now);
+            if self.healer.awaited_replies().contains_key(&ip) {
+                self.healer.on_reply(ip, mac, ReplyKind::Solicited, now);
             }
         }
 
@@ -292,7 +292,7 @@ impl World {
             for frame in std::mem::take(&mut self.unsent) {
                 self.send_frame(frame);
             }
-            self.healer.confirm(true, now);
+            self.healer.on_send_result(SendResult::Sent, now);
         }
     }
 
@@ -306,13 +306,13 @@ impl World {
                 .is_none_or(|source| !self.misdirected.contains(&source));
         let path = (stream.destination, mac);
         if self.note_packet(path, is_answered) {
-            self.healer.unanswered(path, &self.node, self.now);
+            self.healer.on_unanswered_path(path, &self.node, self.now);
         }
         if let Some(source) = stream.source
             && self.note_packet((source, self.node.group.bridge_mac), is_answered)
         {
             self.healer
-                .unanswered_source(source, path, &self.node, self.now);
+                .on_unanswered_source(source, path, &self.node, self.now);
         }
     }
 

@@ -80,7 +80,7 @@ fn unanswered_packets_to_gateway_do_not_delay_healing() {
         if world.note_packet((GATEWAY, OLD), false) {
             world
                 .healer
-                .unanswered((GATEWAY, OLD), &world.node, world.now);
+                .on_unanswered_path((GATEWAY, OLD), &world.node, world.now);
         }
         world.advance(500);
     }
@@ -152,10 +152,10 @@ fn healthy_reply_preserves_rows_with_other_macs() {
         .get_mut(&HOST)
         .unwrap()
         .insert(follower, NEW);
-    let before = world.node.rows(HOST);
+    let before = world.node.row_macs(HOST);
     world.advance(3_000);
     assert_eq!(world.frames().len(), 1);
-    assert_eq!(world.node.rows(HOST), before);
+    assert_eq!(world.node.row_macs(HOST), before);
 }
 
 #[test]
@@ -170,7 +170,9 @@ fn late_reply_from_old_owner_does_not_undo_announcement() {
         .or_default()
         .push(Host::two_way(NEW));
     world.learn(HOST, NEW);
-    world.healer.reply(HOST, NEW, true, world.now);
+    world
+        .healer
+        .on_reply(HOST, NEW, ReplyKind::Announcement, world.now);
     world.advance(5_000);
     assert!(world.all_rows_have(HOST, NEW));
     assert_eq!(world.repairs(), []);
@@ -185,11 +187,11 @@ fn rapid_moves_settle_on_last_mac() {
         world.step();
     }
     let last = Mac([2, 0, 0, 0, 9, 9]);
-    for (mac, is_announcement) in [(OLD, true), (last, false)] {
+    for (mac, kind) in [(OLD, ReplyKind::Announcement), (last, ReplyKind::Solicited)] {
         world.advance(200);
         world.hosts.insert(HOST, vec![Host::two_way(mac)]);
         world.learn(HOST, mac);
-        world.healer.reply(HOST, mac, is_announcement, world.now);
+        world.healer.on_reply(HOST, mac, kind, world.now);
     }
     for _ in 0..30 {
         world.advance(100);
@@ -232,7 +234,9 @@ fn host_traffic_does_not_trigger_probes() {
     let mut world = World::new();
     for path in [(HOST, OLD), (OFF_LINK, OLD)].repeat(10) {
         world.note_packet(path, false);
-        world.healer.unanswered(path, &world.node, world.now);
+        world
+            .healer
+            .on_unanswered_path(path, &world.node, world.now);
         world.advance(500);
     }
     assert_eq!(world.frames(), []);
@@ -245,7 +249,7 @@ fn disabling_healing_cancels_running_probe() {
     while world.wire.is_empty() {
         world.step();
     }
-    world.healer.set_healing(false);
+    world.healer.set_enabled(false);
     world.advance(70_000);
     assert_eq!(world.frames().len(), 1);
     assert_eq!(world.healer.next_deadline(), None);
@@ -295,7 +299,9 @@ fn move_right_after_repair_is_not_undone() {
         world.hosts.insert(HOST, vec![Host::two_way(mac)]);
         world.learn(HOST, mac);
         if is_reply {
-            world.healer.reply(HOST, mac, false, world.now);
+            world
+                .healer
+                .on_reply(HOST, mac, ReplyKind::Solicited, world.now);
         }
         for _ in 0..300 {
             world.step();

@@ -111,11 +111,11 @@ fn uplink_outage_leaves_no_changed_rows_or_running_probes() {
 #[test]
 fn requesters_use_unicast_probes_while_healing_is_off() {
     let mut world = World::with_neighbour(HOST, Host::two_way(NEW));
-    world.healer.set_healing(false);
+    world.healer.set_enabled(false);
     for mac in [OLD, NEW] {
         world.node.awaited.insert((HOST, mac));
         for requester in [Requester::Mirror, Requester::StaticBindings] {
-            world.healer.probe(HOST, mac, requester, world.now);
+            world.healer.start_probe(HOST, mac, requester, world.now);
         }
         world.advance(350);
     }
@@ -139,7 +139,7 @@ fn stray_frame_flood_does_not_starve_healing() {
         world.node.awaited.insert((ip(host), mac(host)));
         world
             .healer
-            .probe(ip(host), mac(host), Requester::Mirror, world.now);
+            .start_probe(ip(host), mac(host), Requester::Mirror, world.now);
     }
     world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
     world.advance(4_000);
@@ -150,11 +150,23 @@ fn stray_frame_flood_does_not_starve_healing() {
 fn unanswered_probes_to_old_mac_do_not_raise_incident() {
     let mut world = World::new();
     world.node.awaited.insert((HOST, OLD));
-    world.healer.probe(HOST, OLD, Requester::Mirror, world.now);
+    world
+        .healer
+        .start_probe(HOST, OLD, Requester::Mirror, world.now);
     world.advance(10_000);
-    assert_eq!(world.healer.healing(&world.node, world.now), [HOST].into());
+    assert_eq!(
+        world
+            .healer
+            .refresh_expected_silence(&world.node, world.now),
+        [HOST].into()
+    );
     world.advance(20_000);
-    assert_eq!(world.healer.healing(&world.node, world.now), [].into());
+    assert_eq!(
+        world
+            .healer
+            .refresh_expected_silence(&world.node, world.now),
+        [].into()
+    );
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub(super) struct Admission {
     /// The limit for admitted neighbours. Next hops are admitted beyond it.
     pub(super) max: usize,
     admitted: BTreeMap<IpAddr, Admitted>,
-    by_mac: BTreeMap<Mac, usize>,
+    address_count_by_mac: BTreeMap<Mac, usize>,
     waiting: BTreeMap<IpAddr, Mac>,
     /// The next hops among `admitted`.
     next_hops: BTreeSet<IpAddr>,
@@ -39,7 +39,7 @@ pub(super) struct Admission {
 
 impl Admission {
     /// Returns whether `ip` is admitted and may be mirrored to every follower.
-    pub(super) fn has(&self, ip: IpAddr) -> bool {
+    pub(super) fn is_admitted(&self, ip: IpAddr) -> bool {
         self.admitted.contains_key(&ip)
     }
 
@@ -59,14 +59,14 @@ impl Admission {
     }
 
     /// How many neighbours are not mirrored because of the limit `max`.
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn waiting_count(&self) -> usize {
         self.waiting.len()
     }
 
     /// Admits a neighbour if there is room, and puts it on the waiting list otherwise. Returns
     /// `true` if it was admitted. Next hops always are.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool) -> bool {
-        let is_admitted = is_next_hop || self.has(ip) || self.has_room_for(mac);
+        let is_admitted = is_next_hop || self.is_admitted(ip) || self.has_room_for(mac);
         if is_admitted {
             self.insert(ip, mac);
             if is_next_hop {
@@ -80,7 +80,7 @@ impl Admission {
 
     /// Records that the source has lost its row for a neighbour. A waiting one is removed. An
     /// admitted one counts against the limit until `until`, which a repeated call does not extend.
-    pub(super) fn forget(&mut self, ip: IpAddr, until: Millis) {
+    pub(super) fn on_source_row_gone(&mut self, ip: IpAddr, until: Millis) {
         self.waiting.remove(&ip);
         if let Some(entry) = self.admitted.get_mut(&ip) {
             entry.until.get_or_insert(until);
@@ -122,7 +122,7 @@ impl Admission {
     /// Whether the total limit allows one more address with this MAC. The last quarter of `max` is
     /// reserved for MACs that have few addresses.
     fn has_room_for(&self, mac: Mac) -> bool {
-        let address_count = self.by_mac.get(&mac).copied().unwrap_or(0);
+        let address_count = self.address_count_by_mac.get(&mac).copied().unwrap_or(0);
         let has_few_addresses = address_count < (self.max / 32).max(8);
         let max = if has_few_addresses {
             self.max
@@ -136,7 +136,7 @@ impl Admission {
         self.waiting.remove(&ip);
         self.remove(ip);
         self.admitted.insert(ip, Admitted { mac, until: None });
-        *self.by_mac.entry(mac).or_default() += 1;
+        *self.address_count_by_mac.entry(mac).or_default() += 1;
     }
 
     fn remove(&mut self, ip: IpAddr) {
@@ -144,10 +144,10 @@ impl Admission {
         let Some(Admitted { mac, .. }) = self.admitted.remove(&ip) else {
             return;
         };
-        if let Some(address_count) = self.by_mac.get_mut(&mac) {
+        if let Some(address_count) = self.address_count_by_mac.get_mut(&mac) {
             *address_count -= 1;
             if *address_count == 0 {
-                self.by_mac.remove(&mac);
+                self.address_count_by_mac.remove(&mac);
             }
         }
     }
@@ -202,7 +202,7 @@ mod tests {
                 .expire_and_admit(|ip| next_hop == Some(ip), self.now);
             let limit = if next_hop.is_some() { 101 } else { 100 };
             assert!(self.admission.admitted.len() <= limit);
-            let total: usize = self.admission.by_mac.values().sum();
+            let total: usize = self.admission.address_count_by_mac.values().sum();
             assert_eq!(total, self.admission.admitted.len());
             admitted
         }
@@ -213,7 +213,7 @@ mod tests {
         let mut fixture = Fixture::new();
         let flood = (1_000..16_000).filter(|number| fixture.admit(ip(*number), mac(0)));
         assert_eq!(flood.count(), 75);
-        assert_eq!(fixture.admission.waiting(), 14_925);
+        assert_eq!(fixture.admission.waiting_count(), 14_925);
         assert!((1..=25).all(|number| fixture.admit(ip(number), mac(number))));
         assert!(!fixture.admit(ip(26), mac(26)));
     }
@@ -227,7 +227,7 @@ mod tests {
                 fixture.admit(ip(number), mac(number));
             }
             assert_eq!(fixture.advance_one_minute(), [] as [IpAddr; 0]);
-            assert!((1..=50).all(|number| fixture.admission.has(ip(number))));
+            assert!((1..=50).all(|number| fixture.admission.is_admitted(ip(number))));
         }
     }
 
@@ -241,7 +241,7 @@ mod tests {
         assert!(fixture.admit(ip(500), mac(500)));
         for _ in 0..20 {
             fixture.advance_one_minute();
-            assert!(fixture.admission.has(ip(500)));
+            assert!(fixture.admission.is_admitted(ip(500)));
         }
     }
 
@@ -251,7 +251,7 @@ mod tests {
         fixture.admit(ip(1), mac(1));
         fixture
             .admission
-            .forget(ip(1), fixture.now.after(ROW_LIFETIME_MS));
+            .on_source_row_gone(ip(1), fixture.now.after(ROW_LIFETIME_MS));
         for number in 100..300 {
             fixture.admit(ip(number), mac(number));
         }
@@ -259,11 +259,11 @@ mod tests {
         assert!(fixture.admit(ip(1), mac(1)));
         fixture
             .admission
-            .forget(ip(1), fixture.now.after(ROW_LIFETIME_MS));
+            .on_source_row_gone(ip(1), fixture.now.after(ROW_LIFETIME_MS));
         for _ in 0..5 {
             fixture.advance_one_minute();
         }
-        assert!(!fixture.admission.has(ip(1)));
+        assert!(!fixture.admission.is_admitted(ip(1)));
     }
 
     #[test]

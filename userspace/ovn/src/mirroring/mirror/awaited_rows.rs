@@ -27,8 +27,8 @@ const TOKENS_PER_REQUEST: u64 = 1_000;
 struct Budget {
     /// The tokens left, in thousandths of a request.
     tokens: u64,
-    at: Millis,
-    excess: u64,
+    refilled_at: Millis,
+    untracked_requests: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ struct Request {
     first_sent: Millis,
     last_sent: Millis,
     /// Deadline for OVN to create the row.
-    learns_until: Millis,
+    learning_deadline: Millis,
 }
 
 /// Follower requests that have not produced a row yet.
@@ -45,34 +45,36 @@ pub(super) struct Requests {
     waiting: BTreeMap<Key, Request>,
     budgets: BTreeMap<Slot, Budget>,
     /// When OVN last created a requested row for each neighbour.
-    answered: BTreeMap<IpAddr, Millis>,
+    answered_at: BTreeMap<IpAddr, Millis>,
 }
 
 impl Requests {
     /// Records a router's ARP request or NS and returns the deadline for OVN to create the row.
     /// Retries do not extend it. Returns `None` if the router has requested too many new addresses.
-    pub(super) fn request(&mut self, key: Key, now: Millis) -> Option<Millis> {
+    pub(super) fn record_request(&mut self, key: Key, now: Millis) -> Option<Millis> {
         if let Some(request) = self.waiting.get_mut(&key)
             && now.since(request.last_sent) < BUFFER_TIMEOUT_MS
         {
             request.last_sent = now;
-            return Some(request.learns_until);
+            return Some(request.learning_deadline);
         }
 
         let full = Budget {
             tokens: REQUEST_BURST * TOKENS_PER_REQUEST,
-            at: now,
-            excess: 0,
+            refilled_at: now,
+            untracked_requests: 0,
         };
         let budget = self.budgets.entry(key.slot).or_insert(full);
-        let refill = now.since(budget.at).saturating_mul(REQUESTS_PER_SECOND);
+        let refill = now
+            .since(budget.refilled_at)
+            .saturating_mul(REQUESTS_PER_SECOND);
         budget.tokens = budget
             .tokens
             .saturating_add(refill)
             .min(REQUEST_BURST * TOKENS_PER_REQUEST);
-        budget.at = now;
+        budget.refilled_at = now;
         let Some(tokens) = budget.tokens.checked_sub(TOKENS_PER_REQUEST) else {
-            budget.excess += 1;
+            budget.untracked_requests += 1;
             return None;
         };
         budget.tokens = tokens;
@@ -80,28 +82,28 @@ impl Requests {
         let request = Request {
             first_sent: now,
             last_sent: now,
-            learns_until: now.after(LEARNING_MS),
+            learning_deadline: now.after(LEARNING_MS),
         };
         self.waiting.insert(key, request);
-        Some(request.learns_until)
+        Some(request.learning_deadline)
     }
 
     /// Records that the source has learnt a neighbour. OVN may now be creating rows for every
     /// router waiting for it.
     pub(super) fn record_source_row(&mut self, ip: IpAddr, now: Millis) {
         for (_, request) in self.waiting.range_mut(keys_for(ip)) {
-            request.learns_until = now.after(LEARNING_MS);
+            request.learning_deadline = now.after(LEARNING_MS);
         }
     }
 
     /// Returns the deadline for OVN to create this row, which may have passed, or `None` if the
     /// router is not waiting. Inserting a duplicate would fail ovn-controller's transaction and
     /// force a full recompute.
-    pub(super) fn learns_until(&self, key: Key, now: Millis) -> Option<Millis> {
+    pub(super) fn learning_deadline(&self, key: Key, now: Millis) -> Option<Millis> {
         let request = self.waiting.get(&key)?;
         let is_waiting = now.since(request.last_sent) < BUFFER_TIMEOUT_MS;
         if is_waiting {
-            Some(request.learns_until)
+            Some(request.learning_deadline)
         } else {
             None
         }
@@ -112,13 +114,13 @@ impl Requests {
     /// would fail ovn-controller's transaction.
     pub(super) fn copies_delayed_until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
         let is_learning = self.waiting.range(keys_for(ip)).any(|(_, request)| {
-            request.learns_until.since(now) > LEARNING_MS - OTHERS_WAIT_MS
+            request.learning_deadline.since(now) > LEARNING_MS - OTHERS_WAIT_MS
                 && now.since(request.last_sent) < BUFFER_TIMEOUT_MS
         });
         let last = if is_learning {
             now
         } else {
-            *self.answered.get(&ip)?
+            *self.answered_at.get(&ip)?
         };
         let until = last.after(QUIET_MS);
         if now < until { Some(until) } else { None }
@@ -135,7 +137,7 @@ impl Requests {
     /// waiting.
     pub(super) fn record_answer(&mut self, key: Key, now: Millis) -> Option<u64> {
         let request = self.waiting.remove(&key)?;
-        self.answered.insert(key.ip, now);
+        self.answered_at.insert(key.ip, now);
         let is_waiting = now.since(request.last_sent) < BUFFER_TIMEOUT_MS;
         is_waiting.then(|| now.since(request.first_sent))
     }
@@ -155,11 +157,11 @@ impl Requests {
 
     /// The routers that have run out of tokens, each with its number of untracked requests since
     /// `purge` last removed its token bucket.
-    pub(super) fn excess(&self) -> impl Iterator<Item = (Slot, u64)> {
+    pub(super) fn untracked_counts(&self) -> impl Iterator<Item = (Slot, u64)> {
         self.budgets
             .iter()
-            .map(|(slot, budget)| (*slot, budget.excess))
-            .filter(|(_, excess)| *excess > 0)
+            .map(|(slot, budget)| (*slot, budget.untracked_requests))
+            .filter(|(_, untracked_requests)| *untracked_requests > 0)
     }
 
     /// Forgets a router.
@@ -170,11 +172,11 @@ impl Requests {
 
     /// Drops requests whose packets OVN no longer buffers, and buckets that have refilled.
     pub(super) fn purge(&mut self, now: Millis) {
-        self.answered.retain(|_, at| now.since(*at) < QUIET_MS);
+        self.answered_at.retain(|_, at| now.since(*at) < QUIET_MS);
         self.waiting
             .retain(|_, request| now.since(request.last_sent) < BUFFER_TIMEOUT_MS);
         self.budgets.retain(|_, budget| {
-            now.since(budget.at) < REQUEST_BURST * TOKENS_PER_REQUEST / REQUESTS_PER_SECOND
+            now.since(budget.refilled_at) < REQUEST_BURST * TOKENS_PER_REQUEST / REQUESTS_PER_SECOND
         });
     }
 }
@@ -197,7 +199,7 @@ mod tests {
         let mut tracked = 0;
         for number in 0..100_000 {
             now = Millis(1 + u64::from(number) / 10);
-            if requests.request(key(number, scanner), now).is_some() {
+            if requests.record_request(key(number, scanner), now).is_some() {
                 tracked += 1;
             }
         }
@@ -205,19 +207,25 @@ mod tests {
         assert_eq!(tracked, 200 + 10 * 20 - 1);
         assert_eq!(requests.len(), tracked);
         assert_eq!(
-            requests.excess().collect::<Vec<_>>(),
+            requests.untracked_counts().collect::<Vec<_>>(),
             [(scanner, 100_000 - tracked as u64)]
         );
-        assert!(requests.request(key(7, other), now).is_some());
+        assert!(requests.record_request(key(7, other), now).is_some());
         requests.purge(now.after(BUFFER_TIMEOUT_MS));
-        assert_eq!((requests.len(), requests.excess().count()), (0, 0));
+        assert_eq!(
+            (requests.len(), requests.untracked_counts().count()),
+            (0, 0)
+        );
     }
 
     #[test]
     fn repeated_requests_share_one_entry() {
         let mut requests = Requests::default();
-        let accepted =
-            (0..100_000).all(|ms| requests.request(key(1, Slot::FIRST), Millis(ms)).is_some());
+        let accepted = (0..100_000).all(|ms| {
+            requests
+                .record_request(key(1, Slot::FIRST), Millis(ms))
+                .is_some()
+        });
         assert!(accepted && requests.len() == 1);
     }
 }

@@ -47,7 +47,7 @@ impl Deletions {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     rows: writer::Table<Slot, StoredRow>,
-    /// Maps router port names to slots. `tidy` removes ports that are no longer needed.
+    /// Maps router port names to slots. Pruned by `remove_unused_ports`.
     ports: HashMap<Arc<str>, Slot>,
     next_slot: Slot,
     /// The original `ip` string for rows where it is not in canonical form, keyed by row UUID.
@@ -59,7 +59,7 @@ pub(crate) struct Table {
 
 impl Table {
     /// Returns the slot for a router port, allocating one if needed.
-    pub(super) fn slot(&mut self, port: &Arc<str>) -> Slot {
+    pub(super) fn intern_port(&mut self, port: &Arc<str>) -> Slot {
         if let Some(slot) = self.slot_of(port) {
             return slot;
         }
@@ -75,7 +75,7 @@ impl Table {
     }
 
     /// Forgets the ports without rows, except those for which `is_member` is true.
-    pub(super) fn tidy(&mut self, is_member: impl Fn(Slot) -> bool) {
+    pub(super) fn remove_unused_ports(&mut self, is_member: impl Fn(Slot) -> bool) {
         let with_rows: BTreeSet<Slot> = self.slots().collect();
         self.ports
             .retain(|_, slot| with_rows.contains(slot) || is_member(*slot));
@@ -201,7 +201,7 @@ impl Table {
     }
 
     /// The number of the source's bindings.
-    pub(super) fn source_bindings(&self) -> usize {
+    pub(super) fn source_binding_count(&self) -> usize {
         self.ips()
             .filter(|ip| self.source_binding(*ip).is_some())
             .count()
@@ -227,9 +227,9 @@ impl Table {
     pub(crate) fn upsert(&mut self, row: &BindingRow) {
         // The pass over all rows is amortised over at least as many removed ports.
         if self.ports.len() > 2 * self.len() {
-            self.tidy(|_| false);
+            self.remove_unused_ports(|_| false);
         }
-        let slot = self.slot(&row.port);
+        let slot = self.intern_port(&row.port);
         self.put(slot, row);
     }
 

@@ -83,16 +83,16 @@ impl GroupMembers {
     /// all routers share, are added to `node_ips`.
     #[must_use]
     pub fn of(group: &BridgeGroup, node_ips: Arc<BTreeSet<IpAddr>>) -> Self {
-        let own: BTreeSet<IpAddr> = group
+        let local_ips: BTreeSet<IpAddr> = group
             .node_addresses
             .iter()
             .copied()
             .filter(|ip| !node_ips.contains(ip))
             .collect();
-        let node_ips = if own.is_empty() {
+        let node_ips = if local_ips.is_empty() {
             node_ips
         } else {
-            Arc::new(&*node_ips | &own)
+            Arc::new(&*node_ips | &local_ips)
         };
         Self {
             source: Member::of(&group.source),

@@ -61,7 +61,7 @@ const MAX_ROWS: usize = 250_000;
 
 impl Settings {
     /// Returns the neighbour limit for the given number of followers.
-    pub(super) fn neighbours(&self, followers: usize) -> usize {
+    pub(super) fn neighbour_limit(&self, followers: usize) -> usize {
         let max = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);
         self.neighbours.unwrap_or(max)
     }

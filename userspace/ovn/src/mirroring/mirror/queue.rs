@@ -219,9 +219,9 @@ impl Queue {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Turns {
     /// The number of consecutive transactions for the urgent lane.
-    urgent: u8,
+    urgent_streak: u8,
     /// The number of turns that the other lanes have had.
-    others: u8,
+    other_turns: u8,
 }
 
 impl Turns {
@@ -229,24 +229,24 @@ impl Turns {
 
     /// Returns whether to serve the urgent lane next. It has priority, but yields one transaction
     /// in sixteen if other lanes have work.
-    pub(super) const fn is_urgent_next(
+    pub(super) const fn take_urgent_turn(
         &mut self,
         has_urgent_work: bool,
         has_other_work: bool,
     ) -> bool {
-        if !has_urgent_work || (has_other_work && self.urgent >= Self::MAX_URGENT_STREAK) {
-            self.urgent = 0;
+        if !has_urgent_work || (has_other_work && self.urgent_streak >= Self::MAX_URGENT_STREAK) {
+            self.urgent_streak = 0;
             return false;
         }
-        self.urgent = self.urgent.saturating_add(1);
+        self.urgent_streak = self.urgent_streak.saturating_add(1);
         true
     }
 
     /// Returns the order in which to try the non-urgent lanes. Backfill leads half of the time, and
     /// repair and refresh a quarter each.
     pub(super) const fn next_order(&mut self) -> [Lane; 3] {
-        self.others = self.others.wrapping_add(1);
-        match self.others % 4 {
+        self.other_turns = self.other_turns.wrapping_add(1);
+        match self.other_turns % 4 {
             2 => [Lane::Repair, Lane::Refresh, Lane::Backfill],
             0 => [Lane::Refresh, Lane::Backfill, Lane::Repair],
             _ => [Lane::Backfill, Lane::Repair, Lane::Refresh],

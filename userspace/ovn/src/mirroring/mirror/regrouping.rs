@@ -33,7 +33,7 @@ pub(super) struct Regrouping {
     /// bindings have changed.
     pub(super) affects_all_rows: bool,
     /// The addresses that were added to or removed from `GroupMembers::node_ips`.
-    pub(super) nodes: Vec<IpAddr>,
+    pub(super) changed_node_ips: Vec<IpAddr>,
 }
 
 impl Group {
@@ -60,7 +60,7 @@ impl Group {
             return None;
         }
 
-        let nodes = members
+        let changed_node_ips = members
             .node_ips
             .symmetric_difference(&self.members.node_ips);
         let mut change = Regrouping {
@@ -68,15 +68,15 @@ impl Group {
                 || members.on_link != self.members.on_link
                 || members.recipients != self.members.recipients
                 || members.nodes != self.members.nodes,
-            nodes: nodes.copied().collect(),
+            changed_node_ips: changed_node_ips.copied().collect(),
             ..Regrouping::default()
         };
         let source = members.source.as_ref();
-        self.source = source.map(|source| table.slot(&source.port));
+        self.source = source.map(|source| table.intern_port(&source.port));
 
         let mut old_followers = std::mem::take(&mut self.followers);
         for member in &members.followers {
-            let slot = table.slot(&member.port);
+            let slot = table.intern_port(&member.port);
             match old_followers.remove(&slot) {
                 Some(existing) if existing.datapath == member.datapath => {
                     if existing.age != member.age {

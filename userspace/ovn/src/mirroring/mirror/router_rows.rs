@@ -81,7 +81,7 @@ impl<'a> RouterRows<'a> {
     }
 
     /// The MAC and the timestamp (ms since the epoch) of the source's row for an address.
-    pub(crate) fn of_source(&self, ip: IpAddr) -> Option<(Mac, i64)> {
+    pub(crate) fn source_mac_and_timestamp(&self, ip: IpAddr) -> Option<(Mac, i64)> {
         let (_, mac, timestamp) = self
             .bindings(ip)
             .find(|(router, ..)| router.position == 0)?;

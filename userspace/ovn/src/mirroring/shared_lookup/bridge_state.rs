@@ -10,7 +10,7 @@ use super::{
     lookup_flows::{
         self, COOKIE, FOLLOWER_TABLE, LEASE_TABLE, REPORT_TABLE, SOURCE_TABLE, miss_fields,
     },
-    ovn_flows::{DYNAMIC_PRIORITY, PortKeys, address, lookup_fields, next_hop},
+    ovn_flows::{DYNAMIC_PRIORITY, PortKeys, lookup_fields, matched_next_hop, packet_next_hop},
     used_pairs::{MeterCounts, UsedPairs},
     wanted::Groups,
 };
@@ -51,7 +51,7 @@ pub enum LookupError {
 struct Bindings {
     dynamic: BTreeSet<IpAddr>,
     /// Static and EVPN bindings, with their priorities. These only apply to the source.
-    others: BTreeSet<(IpAddr, u16)>,
+    source_only: BTreeSet<(IpAddr, u16)>,
 }
 
 /// The tunnel keys that identify a group's routers on the integration bridge.
@@ -64,12 +64,17 @@ struct Routers {
 /// The state of the integration bridge, as reported by the flow monitors on one connection.
 #[derive(Debug, Default)]
 pub struct Lookup {
+    /// OVN's logical-to-physical table.
     port_table: u8,
+    /// OVN's MAC binding table.
     binding_table: u8,
+    /// The first of the four registers that hold an IPv6 next hop.
     ipv6_register: u8,
+    /// The table and match of each monitor that `next_monitor` has returned.
     monitors: BTreeSet<(u8, Fields)>,
-    ports: BTreeMap<PortKeys, Cookie>,
+    port_cookies: BTreeMap<PortKeys, Cookie>,
     bindings: BTreeMap<PortKeys, Bindings>,
+    /// The routers on each external bridge, by bridge name.
     routers: BTreeMap<Arc<str>, Routers>,
     used: UsedPairs,
     meter_counts: MeterCounts,
@@ -92,7 +97,7 @@ impl Lookup {
     /// Resolves the routers' tunnel keys. Routers are skipped until their port has a flow.
     pub fn set_groups(&mut self, groups: &Groups) {
         let mut by_cookie = HashMap::new();
-        for (keys, cookie) in &self.ports {
+        for (keys, cookie) in &self.port_cookies {
             // Ignore colliding cookies, since the wrong key would read another router's table.
             by_cookie
                 .entry(cookie)
@@ -151,9 +156,9 @@ impl Lookup {
             (COOKIE | LEASE_COOKIE, _) => Err(LookupError::FlowsDeleted),
             _ if flow.table == self.port_table => Ok(match PortKeys::from_output_flow(&flow) {
                 Some(keys) if is_present => {
-                    self.ports.insert(keys, flow.cookie) != Some(flow.cookie)
+                    self.port_cookies.insert(keys, flow.cookie) != Some(flow.cookie)
                 }
-                Some(keys) => self.ports.remove(&keys).is_some(),
+                Some(keys) => self.port_cookies.remove(&keys).is_some(),
                 None => false,
             }),
             (_, Some(source)) if flow.table == self.binding_table => {
@@ -166,34 +171,37 @@ impl Lookup {
     fn apply_packet_in(&mut self, fields: &Fields, now: Millis) {
         let (Some(follower), Some(ip)) = (
             PortKeys::from_fields(fields),
-            next_hop(fields, self.ipv6_register),
+            packet_next_hop(fields, self.ipv6_register),
         ) else {
             return;
         };
-        self.meter_counts.packet_in(follower, now);
+        self.meter_counts.record_packet_in(follower, now);
         let mut sources = self.bindings.values();
         if sources.any(|source| source.dynamic.contains(&ip)) {
-            self.used.packet_in(follower, ip, now);
+            self.used.record_packet_in(follower, ip, now);
         }
     }
 
     /// Returns whether packet-ins have exceeded the meter rate since the last call. On startup,
     /// ovn-controller deletes all meters a few seconds before it deletes the flows.
-    pub fn take_excess(&mut self) -> bool {
+    pub fn take_meter_exceeded(&mut self) -> bool {
         std::mem::take(&mut self.meter_counts.is_exceeded)
     }
 
     /// Returns whether the exceptions have changed.
     fn apply_binding(&mut self, source: PortKeys, flow: &PipelineFlow, is_present: bool) -> bool {
-        let Some((ip, register)) = address(&flow.fields) else {
+        let Some((ip, register)) = matched_next_hop(&flow.fields) else {
             return false;
         };
-        let Bindings { dynamic, others } = self.bindings.entry(source).or_default();
+        let Bindings {
+            dynamic,
+            source_only,
+        } = self.bindings.entry(source).or_default();
         match (flow.priority, is_present) {
             (DYNAMIC_PRIORITY, true) => dynamic.insert(ip),
             (DYNAMIC_PRIORITY, false) => dynamic.remove(&ip),
-            (priority, true) => others.insert((ip, priority)),
-            (priority, false) => others.remove(&(ip, priority)),
+            (priority, true) => source_only.insert((ip, priority)),
+            (priority, false) => source_only.remove(&(ip, priority)),
         };
         if ip.is_ipv6() && self.ipv6_register != register {
             self.ipv6_register = register;
@@ -226,7 +234,7 @@ impl Lookup {
 
             let mut exceptions = group.exceptions.clone();
             if let Some(bindings) = self.bindings.get(source) {
-                exceptions.extend(bindings.others.iter().map(|(ip, _)| (*ip, None)));
+                exceptions.extend(bindings.source_only.iter().map(|(ip, _)| (*ip, None)));
             }
             for (ip, mac) in exceptions {
                 let lookup = lookup_fields(*source, ip, self.ipv6_register);

@@ -70,7 +70,7 @@ pub fn binding_table(flows: &[PipelineFlow]) -> Option<u8> {
 }
 
 /// Returns the next hop matched by an OVN flow, and the first register that holds it.
-pub(super) fn address(fields: &Fields) -> Option<(IpAddr, u8)> {
+pub(super) fn matched_next_hop(fields: &Fields) -> Option<(IpAddr, u8)> {
     let register = |number| u32::try_from(*fields.get(&Field::Reg(number))?).ok();
     let ipv6 = IPV6_REGISTERS.into_iter().find_map(|first| {
         let append = |bits: u128, number| Some(bits << 32 | u128::from(register(number)?));
@@ -89,7 +89,7 @@ pub(super) fn address(fields: &Fields) -> Option<(IpAddr, u8)> {
 }
 
 /// Extracts the next hop from a packet-in. Packet-ins omit registers that are zero.
-pub(super) fn next_hop(fields: &Fields, ipv6_register: u8) -> Option<IpAddr> {
+pub(super) fn packet_next_hop(fields: &Fields, ipv6_register: u8) -> Option<IpAddr> {
     let register = |number| {
         fields
             .get(&Field::Reg(number))

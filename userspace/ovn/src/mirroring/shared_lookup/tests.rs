@@ -156,11 +156,11 @@ fn stream_at_meter_rate_qualifies_after_two_seconds() {
         lookup.apply(packet.clone(), Millis(at)).unwrap();
     }
     assert_eq!(lookup.used_pairs(Millis(2_000)).len(), 1);
-    assert!(!lookup.take_excess());
+    assert!(!lookup.take_meter_exceeded());
     for _ in 0..50 {
         lookup.apply(packet.clone(), Millis(2_001)).unwrap();
     }
-    assert!(lookup.take_excess());
+    assert!(lookup.take_meter_exceeded());
 }
 
 #[test]

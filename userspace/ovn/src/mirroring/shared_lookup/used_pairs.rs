@@ -38,7 +38,7 @@ pub(super) struct UsedPairs {
 }
 
 impl UsedPairs {
-    pub(super) fn packet_in(&mut self, follower: PortKeys, ip: IpAddr, now: Millis) {
+    pub(super) fn record_packet_in(&mut self, follower: PortKeys, ip: IpAddr, now: Millis) {
         let neighbours = self.neighbours.entry(follower).or_default();
         if neighbours.len() >= MAX_NEIGHBOURS && !neighbours.contains_key(&ip) {
             neighbours.pop_first();
@@ -73,7 +73,7 @@ pub(super) struct MeterCounts {
 }
 
 impl MeterCounts {
-    pub(super) fn packet_in(&mut self, follower: PortKeys, now: Millis) {
+    pub(super) fn record_packet_in(&mut self, follower: PortKeys, now: Millis) {
         if now.since(self.window_start) >= SECOND_MS {
             self.window_start = now;
             self.counts.clear();

@@ -53,7 +53,10 @@ impl Claims {
 
     /// Resolves the claims into bindings. Conflicting MACs produce a warning and leave the rows
     /// unchanged. Nodes that agree on the MAC do not conflict.
-    pub(super) fn settle(self, warnings: &mut BTreeSet<Warning>) -> BTreeMap<IpAddr, Wanted> {
+    pub(super) fn into_bindings(
+        self,
+        warnings: &mut BTreeSet<Warning>,
+    ) -> BTreeMap<IpAddr, Wanted> {
         let bindings = self.0.into_iter().map(|(ip, claim)| {
             if claim.macs.len() > 1 {
                 let nodes = claim.claimants.into_iter().collect();

@@ -70,15 +70,15 @@ pub(super) enum Rule {
     Remove(Reason),
 }
 
-/// Selects the rule for one port and address. `node` is the result of `wanted_for`, and
+/// Selects the rule for one port and address. `wanted_binding` is the result of `wanted_for`, and
 /// `nodes_known` is false until a Node object has been read.
 pub(super) const fn rule(
     treatment: Treatment,
     mode: Mode,
-    node: Option<Wanted>,
+    wanted_binding: Option<Wanted>,
     nodes_known: bool,
 ) -> Rule {
-    match (treatment, mode, node) {
+    match (treatment, mode, wanted_binding) {
         (Treatment::Leaving, ..) => Rule::Remove(Reason::Leaving),
         (Treatment::Gone | Treatment::Recreated, ..) => Rule::Remove(Reason::Gone),
         (Treatment::Paused, ..) => Rule::Leave,

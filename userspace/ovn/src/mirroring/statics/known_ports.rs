@@ -22,11 +22,11 @@ pub(super) struct Key {
 pub(super) struct Port {
     pub(super) name: Arc<str>,
     /// The port's bridge and treatment, or `None` if the agent does not manage this port.
-    pub(super) role: Option<Target>,
+    pub(super) target: Option<Target>,
     /// Rows that neighsteer wrote for this port.
-    pub(super) ours: usize,
+    pub(super) our_rows: usize,
     /// Rows that other programs wrote for this port, excluding masquerade addresses.
-    pub(super) foreign: usize,
+    pub(super) foreign_rows: usize,
     /// Total number of rows for this port.
     pub(super) rows: usize,
     /// Inserts are suspended until this time because a transaction found the `Logical_Router_Port`
@@ -38,16 +38,16 @@ pub(super) struct Port {
 
 impl Port {
     /// Returns the row counter for `owner`, if any. Rows from earlier releases are counted under
-    /// `ours`.
+    /// `our_rows`.
     pub(super) fn counter_for(&mut self, owner: Option<Owner>) -> Option<&mut usize> {
         Some(match owner? {
-            Owner::Ours | Owner::Earlier => &mut self.ours,
-            Owner::Foreign => &mut self.foreign,
+            Owner::Ours | Owner::Earlier => &mut self.our_rows,
+            Owner::Foreign => &mut self.foreign_rows,
         })
     }
 
     pub(super) fn treatment(&self) -> Option<Treatment> {
-        Some(self.role.as_ref()?.treatment)
+        Some(self.target.as_ref()?.treatment)
     }
 
     pub(super) fn is_urgent(&self) -> bool {
@@ -60,7 +60,7 @@ impl Port {
 pub(super) struct Ports {
     pub(super) by_id: BTreeMap<PortId, Port>,
     by_name: BTreeMap<Arc<str>, PortId>,
-    next: u32,
+    next_id: u32,
 }
 
 impl Ports {
@@ -69,8 +69,8 @@ impl Ports {
         if let Some(id) = self.by_name.get(name) {
             return *id;
         }
-        let id = PortId(self.next);
-        self.next = self.next.saturating_add(1);
+        let id = PortId(self.next_id);
+        self.next_id = self.next_id.saturating_add(1);
         self.by_name.insert(Arc::clone(name), id);
         let port = Port {
             name: Arc::clone(name),
@@ -81,8 +81,8 @@ impl Ports {
     }
 
     /// Removes the port if it is unmanaged and empty.
-    pub(super) fn tidy(&mut self, id: PortId) {
-        let idle = |port: &Port| port.role.is_none() && port.rows == 0;
+    pub(super) fn remove_if_unused(&mut self, id: PortId) {
+        let idle = |port: &Port| port.target.is_none() && port.rows == 0;
         if self.by_id.get(&id).is_some_and(idle)
             && let Some(port) = self.by_id.remove(&id)
         {

@@ -30,10 +30,10 @@ type Key = (Arc<str>, IpAddr);
 #[derive(Clone, Debug)]
 struct Address {
     /// The MAC in the Node object.
-    node: Mac,
-    /// The MAC to use instead of `node`, if the address has failed over.
-    wire: Option<Mac>,
-    /// Whether `wire` was inherited from an earlier run's static bindings and has yet to be probed.
+    node_mac: Mac,
+    /// The MAC to use instead of `node_mac`, if the address has failed over.
+    failover_mac: Option<Mac>,
+    /// Whether `failover_mac` comes from an earlier run's static bindings and has yet to be probed.
     is_inherited: bool,
     /// The latest competing MAC to claim the address. Cleared when its probe starts.
     claimant: Option<Mac>,
@@ -50,7 +50,13 @@ struct Address {
 impl Address {
     /// Schedules a probe at time `at` for `mac`, which has claimed the address. An earlier
     /// scheduled time is kept.
-    fn queue(&mut self, key: Key, mac: Mac, at: Millis, waiting: &mut BTreeSet<(Millis, Key)>) {
+    fn schedule_probe(
+        &mut self,
+        key: Key,
+        mac: Mac,
+        at: Millis,
+        waiting: &mut BTreeSet<(Millis, Key)>,
+    ) {
         let due = self.due.map_or(at, |due| due.min(at));
         if let Some(previous) = self.due.replace(due) {
             waiting.remove(&(previous, key.clone()));
@@ -99,7 +105,7 @@ pub struct Failovers {
     addresses: BTreeMap<Key, Address>,
     /// Claimed addresses, ordered by when their probe may start.
     waiting: BTreeSet<(Millis, Key)>,
-    probing: usize,
+    running_probes: usize,
     /// New addresses whose existing rows [`inherit`](Self::inherit) has not checked yet.
     unchecked: BTreeSet<Key>,
 }
@@ -128,10 +134,10 @@ impl Failovers {
                     self.unchecked.insert(key.clone());
                 }
                 let address = match previous.remove(&key) {
-                    Some(address) if address.node == *mac => address,
+                    Some(address) if address.node_mac == *mac => address,
                     known => Address {
-                        node: *mac,
-                        wire: None,
+                        node_mac: *mac,
+                        failover_mac: None,
                         is_inherited: false,
                         claimant: None,
                         // A change to the Node object supersedes all earlier claims.
@@ -141,7 +147,7 @@ impl Failovers {
                         retries: 0,
                     },
                 };
-                *mac = address.wire.unwrap_or(address.node);
+                *mac = address.failover_mac.unwrap_or(address.node_mac);
                 self.addresses.insert(key, address);
             }
         }
@@ -168,13 +174,13 @@ impl Failovers {
         for key in std::mem::take(&mut self.unchecked) {
             let (bridge, ip) = &key;
             let address = self.addresses.get_mut(&key);
-            if let Some(address) = address.filter(|address| address.wire.is_none())
-                && let Some(mac) = other_mac(bridge, *ip, address.node)
+            if let Some(address) = address.filter(|address| address.failover_mac.is_none())
+                && let Some(mac) = other_mac(bridge, *ip, address.node_mac)
             {
-                address.wire = Some(mac);
+                address.failover_mac = Some(mac);
                 address.is_inherited = true;
                 let claimant = address.claimant.unwrap_or(mac);
-                address.queue(key, claimant, address.next_probe, &mut self.waiting);
+                address.schedule_probe(key, claimant, address.next_probe, &mut self.waiting);
                 is_changed = true;
             }
         }
@@ -186,7 +192,7 @@ impl Failovers {
     #[must_use]
     pub fn mac(&self, bridge: &Arc<str>, ip: IpAddr) -> Option<Mac> {
         let address = self.addresses.get(&(Arc::clone(bridge), ip))?;
-        Some(address.wire.unwrap_or(address.node))
+        Some(address.failover_mac.unwrap_or(address.node_mac))
     }
 
     /// The addresses that are watched, with their bridges.
@@ -204,19 +210,19 @@ impl Failovers {
         let Some(address) = self.addresses.get_mut(&key) else {
             return;
         };
-        let is_new = mac != address.wire.unwrap_or(address.node)
+        let is_new = mac != address.failover_mac.unwrap_or(address.node_mac)
             && address.last_change.is_none_or(|changed_at| at > changed_at);
         if is_new && !mac.is_multicast() && !mac.is_zero() {
             address.retries = 0;
             address.last_change = Some(at);
-            address.queue(key, mac, address.next_probe, &mut self.waiting);
+            address.schedule_probe(key, mac, address.next_probe, &mut self.waiting);
         }
     }
 
     /// Returns when the next probe is due, or `None` if none is queued or too many are running.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
-        if self.probing >= MAX_PROBES {
+        if self.running_probes >= MAX_PROBES {
             return None;
         }
         self.waiting.first().map(|(at, _)| *at)
@@ -229,13 +235,15 @@ impl Failovers {
         }
         let (_, key) = self.waiting.pop_first()?;
         let address = self.addresses.get_mut(&key)?;
-        let mut macs: Vec<_> = std::iter::once(address.node).chain(address.wire).collect();
+        let mut macs: Vec<_> = std::iter::once(address.node_mac)
+            .chain(address.failover_mac)
+            .collect();
         let holders = macs.len();
         let claimant = address.claimant.take();
         macs.extend(claimant.filter(|mac| !macs.contains(mac)));
         address.due = None;
         address.next_probe = now.after(HOLD_OFF_MS);
-        self.probing += 1;
+        self.running_probes += 1;
         let (bridge, ip) = key;
         Some(Probe {
             bridge,
@@ -252,13 +260,13 @@ impl Failovers {
     ///
     /// Unanswered probes are retried with backoff up to five times.
     pub fn settle(&mut self, probe: &Probe, winner: Option<Mac>) -> bool {
-        self.probing = self.probing.saturating_sub(1);
+        self.running_probes = self.running_probes.saturating_sub(1);
         let key = (Arc::clone(&probe.bridge), probe.ip);
         // The Node object may have changed meanwhile.
         let address = self
             .addresses
             .get_mut(&key)
-            .filter(|address| probe.macs.first() == Some(&address.node));
+            .filter(|address| probe.macs.first() == Some(&address.node_mac));
         let Some(address) = address else {
             return false;
         };
@@ -272,11 +280,11 @@ impl Failovers {
             {
                 let ended = probe.started.after(PROBE_MS);
                 address.retries += 1;
-                address.queue(key, mac, ended.after(*pause), &mut self.waiting);
+                address.schedule_probe(key, mac, ended.after(*pause), &mut self.waiting);
             }
             // Without a reply, the Node object's MAC replaces the one inherited from an earlier
             // run's rows.
-            return is_inherited && address.wire.take().is_some();
+            return is_inherited && address.failover_mac.take().is_some();
         };
 
         // The winner's reply may itself have been recorded as a claim. There is no need to probe it
@@ -288,12 +296,12 @@ impl Failovers {
             }
         }
 
-        let wire = if winner == address.node {
+        let wire = if winner == address.node_mac {
             None
         } else {
             Some(winner)
         };
-        std::mem::replace(&mut address.wire, wire) != wire
+        std::mem::replace(&mut address.failover_mac, wire) != wire
     }
 
     /// Returns the failovers that a probe has confirmed.
@@ -305,8 +313,8 @@ impl Failovers {
             Some(Failover {
                 bridge: Arc::clone(bridge),
                 ip: *ip,
-                node: address.node,
-                wire: address.wire?,
+                node: address.node_mac,
+                wire: address.failover_mac?,
             })
         })
     }

@@ -49,8 +49,8 @@ pub fn recompute<'a>(
                 continue;
             }
             rows.sort();
-            let node = wanted_for(bindings, ip);
-            let rule = rule(target.treatment, mode, node, wanted.is_some());
+            let wanted_binding = wanted_for(bindings, ip);
+            let rule = rule(target.treatment, mode, wanted_binding, wanted.is_some());
             for (write, reason) in decide(rule, rows.iter()) {
                 operations.push(RowOperation::new(&target.port, ip, write, reason));
             }

@@ -218,7 +218,7 @@ struct ExternalNetwork {
     /// Whether this is the default network's bridge, and not an uplink's.
     is_default: bool,
     subnets: Vec<Prefix>,
-    own: BTreeSet<IpAddr>,
+    local_ips: BTreeSet<IpAddr>,
     bridge_mac: Option<Mac>,
 }
 
@@ -249,7 +249,7 @@ impl ExternalNetwork {
             .filter(defines_subnets)
             .flat_map(|local| &local.networks);
         // A host prefix is either a masquerade address, or among the group's `node_addresses`.
-        let own = routers()
+        let router_ips = routers()
             .flat_map(|local| &local.networks)
             .filter(|network| !network.is_host())
             .map(|network| network.address);
@@ -260,7 +260,7 @@ impl ExternalNetwork {
                 .filter(|network| !network.is_host())
                 .copied()
                 .collect(),
-            own: own.chain(node_addresses.copied()).collect(),
+            local_ips: router_ips.chain(node_addresses.copied()).collect(),
             bridge_mac: group.map(|group| group.bridge_mac),
         })
     }
@@ -338,7 +338,7 @@ impl<'a> Planner<'a> {
 
     fn bindings(&mut self, network: ExternalNetwork, nodes: Vec<Claimant<'_>>) -> BridgeBindings {
         let mut claims = Claims::default();
-        let mut own = Vec::new();
+        let mut local_claimants = Vec::new();
         for claimant in nodes {
             let name = || Arc::clone(&claimant.name);
             let problems = claimant.problems.iter().cloned();
@@ -352,7 +352,7 @@ impl<'a> Planner<'a> {
                 // neighbour.
                 Err(Problem::GatewayDisabled) => continue,
                 _ if Some(claimant.node) == self.own_name => {
-                    own.push(claimant);
+                    local_claimants.push(claimant);
                     continue;
                 }
                 Err(problem) => {
@@ -380,14 +380,14 @@ impl<'a> Planner<'a> {
 
         // Only the addresses on our routers are certainly local. Anything else that this node
         // reports may belong to another node.
-        for claimant in own {
+        for claimant in local_claimants {
             for ip in claimant.ips {
                 claims.contest(ip, claimant.node);
             }
         }
         BridgeBindings {
-            bindings: claims.settle(&mut self.warnings),
-            own: network.own,
+            bindings: claims.into_bindings(&mut self.warnings),
+            own: network.local_ips,
         }
     }
 
@@ -400,7 +400,7 @@ impl<'a> Planner<'a> {
         network: &ExternalNetwork,
     ) -> Option<Warning> {
         let node = Arc::clone(node);
-        let unusable = network.own.contains(&ip)
+        let unusable = network.local_ips.contains(&ip)
             || network.subnets.iter().any(|subnet| subnet.is_reserved(ip))
             || (mac.is_some() && network.bridge_mac == mac);
         if unusable {

@@ -67,7 +67,7 @@ pub enum Warning {
     },
     /// Several nodes report this node's chassis.
     #[error(
-        "nodes {} report the chassis of this node, which is taken to be {chosen}",
+        "nodes {} report the chassis of this node; assuming that this node is {chosen}",
         crate::base::text::names(nodes)
     )]
     SameChassis {
@@ -77,10 +77,14 @@ pub enum Warning {
         chosen: Arc<str>,
     },
     /// The local node was not found in the inventory.
-    #[error("no node has this chassis in k8s.ovn.org/node-chassis-id, and --node-name names none")]
+    #[error(
+        "no node has this chassis in k8s.ovn.org/node-chassis-id, and --node-name does not match any node"
+    )]
     OwnNodeUnknown,
     /// The local UplinkState objects do not identify exactly one uplink for a bridge.
-    #[error("{count} uplinks of this node name bridge {bridge}: the nodes behind it are not known")]
+    #[error(
+        "{count} uplinks on this node refer to bridge {bridge}: the nodes behind it are not known"
+    )]
     UplinkUnknown {
         /// The bridge.
         bridge: Arc<str>,

@@ -69,7 +69,7 @@ impl<K: Ord> Holds<K> {
     }
 
     /// How many rows are in backoff now.
-    pub(crate) fn held(&self, now: Millis) -> usize {
+    pub(crate) fn active_count(&self, now: Millis) -> usize {
         self.0.values().filter(|hold| now < hold.until).count()
     }
 

@@ -18,22 +18,31 @@ const MAX_PAUSE_MS: u64 = 30_000;
 /// adjacent.
 type Row<K, W, R> = (K, RowOperation<W, R>);
 
+/// Whether a transaction contains writes that must not wait behind routine work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    #[default]
+    Normal,
+    Urgent,
+}
+
 #[derive(Clone, Debug)]
 struct Sent<K, W, R> {
-    urgent: bool,
+    urgency: Urgency,
     built_at: Millis,
-    guards: usize,
+    guard_count: usize,
     /// One entry for each operation; empty once the transaction is committed.
     rows: Vec<Row<K, W, R>>,
     /// The committed changes that the OVSDB monitor has not reported yet, by row.
     unseen: BTreeMap<K, Vec<W>>,
+    /// The deadline for the monitor to report `unseen`; `None` until the transaction commits.
     unseen_until: Option<Millis>,
 }
 
 /// The result of a committed transaction.
 #[derive(Debug)]
 pub(crate) struct Committed<K, W, R> {
-    pub(crate) urgent: bool,
+    pub(crate) urgency: Urgency,
     /// The time from building the transaction to its commit.
     pub(crate) took_ms: u64,
     /// The operations that took effect, i.e. excluding any that did not match a row.
@@ -78,7 +87,7 @@ pub(crate) struct Writer<K, W, R> {
     /// Backoff state for rejected rows.
     pub(crate) refused: Holds<K>,
     /// The number of consecutive failures that were not caused by a particular row.
-    refusals: u32,
+    server_failures: u32,
     /// No transaction is sent before this time.
     pub(crate) pause_until: Millis,
 }
@@ -91,7 +100,7 @@ impl<K, W, R> Default for Writer<K, W, R> {
             busy: BTreeMap::new(),
             halves: VecDeque::new(),
             refused: Holds::default(),
-            refusals: 0,
+            server_failures: 0,
             pause_until: Millis::default(),
         }
     }
@@ -103,17 +112,17 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         self.sent.is_empty()
     }
 
-    /// Yields the `urgent` flag of each transaction that is still awaiting a response.
-    pub(crate) fn in_flight(&self) -> impl Iterator<Item = bool> {
+    /// Yields the urgency of each transaction that is still awaiting a response.
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = Urgency> {
         self.sent
             .values()
             .filter(|sent| sent.unseen_until.is_none())
-            .map(|sent| sent.urgent)
+            .map(|sent| sent.urgency)
     }
 
     /// Whether any transaction with the given urgency is awaiting a response or a monitor update.
-    pub(crate) fn has_pending(&self, urgent: bool) -> bool {
-        self.sent.values().any(|sent| sent.urgent == urgent)
+    pub(crate) fn has_pending(&self, urgency: Urgency) -> bool {
+        self.sent.values().any(|sent| sent.urgency == urgency)
     }
 
     /// Whether a write to this row is in flight or still awaiting its monitor update.
@@ -157,7 +166,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     }
 
     /// Pops the next half to retry. Its rows must be sent in a transaction of their own.
-    pub(crate) fn next_half(&mut self) -> Option<Vec<(K, R)>> {
+    pub(crate) fn pop_half(&mut self) -> Option<Vec<(K, R)>> {
         self.halves.pop_front()
     }
 
@@ -168,9 +177,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
 
     /// Builds a transaction for the caller to send and marks it as in flight. Returns `None` if
     /// `rows` is empty.
-    pub(crate) fn send(
+    pub(crate) fn start_batch(
         &mut self,
-        urgent: bool,
+        urgency: Urgency,
         guards: Vec<Guard>,
         rows: Vec<Row<K, W, R>>,
         now: Millis,
@@ -187,9 +196,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             .map(|(_, operation)| operation.clone())
             .collect();
         let sent = Sent {
-            urgent,
+            urgency,
             built_at: now,
-            guards: guards.len(),
+            guard_count: guards.len(),
             rows,
             unseen: BTreeMap::new(),
             unseen_until: None,
@@ -209,7 +218,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
 
     /// Maps the indices of operations that matched nothing to the UUIDs they targeted. Each such
     /// row was either deleted or is a static binding that another program has taken over.
-    pub(crate) fn missed(&self, id: BatchId, missed: &[usize]) -> Vec<Uuid> {
+    pub(crate) fn missed_rows(&self, id: BatchId, missed: &[usize]) -> Vec<Uuid> {
         let rows = self.rows(id);
         missed
             .iter()
@@ -222,7 +231,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     ///
     /// `is_applied` checks whether the cached rows already reflect a write. `until` computes the
     /// deadline for the monitor update from the number of rows still outstanding.
-    pub(crate) fn committed(
+    pub(crate) fn on_commit(
         &mut self,
         id: BatchId,
         missed: &[usize],
@@ -234,7 +243,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         if sent.unseen_until.is_some() {
             return None;
         }
-        self.refusals = 0;
+        self.server_failures = 0;
 
         let mut settled: BTreeSet<K> = sent.rows.iter().map(|(key, _)| *key).collect();
         let rows: Vec<_> = std::mem::take(&mut sent.rows)
@@ -255,7 +264,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         }
 
         let committed = Committed {
-            urgent: sent.urgent,
+            urgency: sent.urgency,
             took_ms: now.since(sent.built_at),
             written: rows,
             settled,
@@ -272,7 +281,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
 
     /// Determines whether a monitor update was caused by our own write, and stops tracking the
     /// write once it is fully visible. `is_applied` checks whether the row now reflects a write.
-    pub(crate) fn observed(&mut self, key: K, is_applied: impl Fn(&W) -> bool) -> Origin {
+    pub(crate) fn on_row_update(&mut self, key: K, is_applied: impl Fn(&W) -> bool) -> Origin {
         let Some(id) = self.busy.get(&key).copied() else {
             return Origin::Others;
         };
@@ -313,7 +322,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     /// Handles a rejected transaction. Depending on the failure, this backs off the offending rows,
     /// bisects the transaction to find them, or pauses all writes if the problem is on the server.
     /// Returns `None` if `id` is not in flight.
-    pub(crate) fn failed(
+    pub(crate) fn on_failure(
         &mut self,
         id: BatchId,
         failure: &Failure,
@@ -325,7 +334,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         if is_committed {
             return None;
         }
-        let Sent { rows, guards, .. } = self.sent.remove(&id)?;
+        let Sent {
+            rows, guard_count, ..
+        } = self.sent.remove(&id)?;
         errors.count(failure.kind);
 
         let at_fault: BTreeSet<K> = failure
@@ -350,13 +361,13 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         match failure.kind {
             // No row is to blame, so pause all writes.
             FailureKind::Unavailable | FailureKind::Refused => {
-                self.refusals = self.refusals.saturating_add(1);
-                let pause = retry.pause(self.refusals, id.0);
+                self.server_failures = self.server_failures.saturating_add(1);
+                let pause = retry.pause(self.server_failures, id.0);
                 self.pause_until = now.after(pause.min(MAX_PAUSE_MS));
                 refused.others = rows;
             }
             // The failed guard is known, and the caller backs off its port.
-            FailureKind::GuardFailed if guards == 1 || !failure.at_fault.is_empty() => {
+            FailureKind::GuardFailed if guard_count == 1 || !failure.at_fault.is_empty() => {
                 refused.others = rows;
             }
             // The culprit is unknown, so bisect.
@@ -382,14 +393,14 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     }
 
     /// Resumes writes immediately after a reconnect.
-    pub(crate) const fn connected(&mut self, now: Millis) {
+    pub(crate) const fn on_connect(&mut self, now: Millis) {
         self.pause_until = now;
-        self.refusals = 0;
+        self.server_failures = 0;
     }
 
     /// Drops all transactions after a disconnect. Returns the rows whose writes may not have
     /// committed.
-    pub(crate) fn disconnected(&mut self, errors: &mut Errors) -> Vec<(K, R)> {
+    pub(crate) fn on_disconnect(&mut self, errors: &mut Errors) -> Vec<(K, R)> {
         let mut rows = Vec::new();
         for sent in std::mem::take(&mut self.sent).into_values() {
             if sent.unseen_until.is_none() {

@@ -16,7 +16,7 @@ mod wakes;
 
 pub use backoff::Retry;
 pub(crate) use backoff::{Holds, MEMORY_MS};
-pub(crate) use in_flight::{Origin, Writer};
+pub(crate) use in_flight::{Origin, Urgency, Writer};
 pub(crate) use row_index::{Identified, Table};
 pub use transaction::{
     Batch, BatchId, Errors, Failure, FailureKind, Guard, RowChange, RowOperation,

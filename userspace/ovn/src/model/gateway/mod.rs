@@ -16,7 +16,7 @@ mod role;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-pub(crate) use self::pod_path::Unused;
+pub(crate) use self::pod_path::UnusedNextHop;
 pub use self::{
     learning::{Form, Learning, Received, Rejection},
     network_names::{is_network_named, network_name, network_of_router},

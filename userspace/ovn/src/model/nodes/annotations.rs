@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::{
     Gateway, Node, ObjectError, Problem, UplinkState,
     json_fields::{
-        MAX_ENTRIES, address, entries, first_entries, json, mac, name, name_at, ok_or_report,
-        prefix, quoted, shorten, text, unreadable,
+        MAX_ENTRIES, entries, first_entries, name_at, ok_or_report, parse_address, parse_json,
+        parse_mac, parse_name, parse_prefix, parse_text, quoted, shorten, unreadable,
     },
 };
 use crate::model::prefix::Prefix;
@@ -33,15 +33,15 @@ impl Node {
     /// # Errors
     /// Fails if the object's name is missing.
     pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
-        let name = name(object)?;
+        let name = parse_name(object)?;
         let mut problems = Vec::new();
-        let config = json(annotation(object, GATEWAY), GATEWAY)
+        let config = parse_json(annotation(object, GATEWAY), GATEWAY)
             .and_then(|config| config.ok_or(Problem::Missing(GATEWAY)));
-        let next_hops = next_hops(config.as_ref().ok(), &mut problems);
-        let gateway = config.and_then(|config| gateway(&config, &mut problems));
+        let next_hops = parse_next_hops(config.as_ref().ok(), &mut problems);
+        let gateway = config.and_then(|config| parse_gateway(&config, &mut problems));
         let internal_ips = internal_ips(object, gateway.as_ref().ok(), &mut problems);
 
-        let chassis = text(annotation(object, CHASSIS), CHASSIS);
+        let chassis = parse_text(annotation(object, CHASSIS), CHASSIS);
         let chassis = chassis.and_then(|chassis| match chassis.filter(|text| !text.is_empty()) {
             // The chassis ID is only required on nodes with a gateway.
             None if gateway.is_ok() => Err(Problem::Missing(CHASSIS)),
@@ -50,8 +50,8 @@ impl Node {
         let chassis = ok_or_report(chassis, &mut problems).flatten();
 
         let dpu_host =
-            ok_or_report(dpu_host(annotation(object, DPU_HOST)), &mut problems).flatten();
-        let masquerade = masquerade(annotation(object, MASQUERADE), &mut problems);
+            ok_or_report(parse_dpu_host(annotation(object, DPU_HOST)), &mut problems).flatten();
+        let masquerade = parse_masquerade(annotation(object, MASQUERADE), &mut problems);
         let node = Self {
             chassis,
             internal_ips,
@@ -72,7 +72,7 @@ impl UplinkState {
     /// # Errors
     /// Fails if the object name, uplink name or node name is missing.
     pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
-        let name = name(object)?;
+        let name = parse_name(object)?;
         let missing = |field| ObjectError::Missing {
             name: Arc::clone(&name),
             field,
@@ -85,13 +85,13 @@ impl UplinkState {
             status("defaultGateways"),
             "status.defaultGateways",
             &mut problems,
-            address,
+            parse_address,
         );
         let mut addresses = first_entries(
             status("ipAddresses"),
             "status.ipAddresses",
             &mut problems,
-            prefix,
+            parse_prefix,
         );
         addresses.sort();
         addresses.dedup();
@@ -104,7 +104,7 @@ impl UplinkState {
             uplink: uplink.ok_or_else(|| missing("spec.uplinkName"))?,
             node: node.ok_or_else(|| missing("spec.nodeName"))?,
             bridge: bridge.map(Arc::from),
-            mac: mac(status("macAddress"), "status.macAddress"),
+            mac: parse_mac(status("macAddress"), "status.macAddress"),
             addresses,
             next_hops: next_hops.into_iter().collect(),
             problems,
@@ -132,7 +132,7 @@ fn internal_ips(
         .filter(|entry| entry.get("type").and_then(Value::as_str) == Some("InternalIP"));
     let mut invalid = Vec::new();
     let status_ips: Vec<_> = entries
-        .map(|entry| address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES))
+        .map(|entry| parse_address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES))
         .filter_map(|parsed| ok_or_report(parsed, &mut invalid))
         .collect();
     if status_ips.is_empty() && invalid.is_empty() {
@@ -176,14 +176,14 @@ fn egress_ips(object: &Value) -> BTreeSet<IpAddr> {
 
 /// Parses the DPU host address, such as `{"ipv4":"10.1.1.10/24"}`. Returns `None` if the annotation
 /// is absent.
-fn dpu_host(annotation: Option<&Value>) -> Result<Option<Prefix>, Problem> {
-    let Some(value) = json(annotation, DPU_HOST)? else {
+fn parse_dpu_host(annotation: Option<&Value>) -> Result<Option<Prefix>, Problem> {
+    let Some(value) = parse_json(annotation, DPU_HOST)? else {
         return Ok(None);
     };
     let host = value.get("ipv4").ok_or(Problem::Missing(
         "ipv4 of k8s.ovn.org/primary-dpu-host-addr",
     ))?;
-    let host = prefix(host, DPU_HOST)?;
+    let host = parse_prefix(host, DPU_HOST)?;
     if host.address.is_ipv6() {
         let problem = format!("{} is no IPv4 address", host.address);
         return Err(unreadable(DPU_HOST, problem));
@@ -193,19 +193,19 @@ fn dpu_host(annotation: Option<&Value>) -> Result<Option<Prefix>, Problem> {
 
 /// Parses the masquerade subnets, such as `{"ipv4":"169.254.0.0/17","ipv6":"fd69::/112"}`. A family
 /// may be missing.
-fn masquerade(annotation: Option<&Value>, problems: &mut Vec<Problem>) -> Vec<Prefix> {
-    let value = ok_or_report(json(annotation, MASQUERADE), problems).flatten();
+fn parse_masquerade(annotation: Option<&Value>, problems: &mut Vec<Problem>) -> Vec<Prefix> {
+    let value = ok_or_report(parse_json(annotation, MASQUERADE), problems).flatten();
     ["ipv4", "ipv6"]
         .map(|family| value.as_ref()?.get(family))
         .into_iter()
         .flatten()
         .filter(|subnet| *subnet != "")
-        .filter_map(|subnet| ok_or_report(prefix(subnet, MASQUERADE), problems))
+        .filter_map(|subnet| ok_or_report(parse_prefix(subnet, MASQUERADE), problems))
         .collect()
 }
 
 /// Collects next hops from `k8s.ovn.org/l3-gateway-config` for up to `MAX_ENTRIES` networks.
-fn next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTreeSet<IpAddr> {
+fn parse_next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTreeSet<IpAddr> {
     const NEXT_HOPS: &str = "next-hops of k8s.ovn.org/l3-gateway-config";
     let networks = config
         .and_then(Value::as_object)
@@ -217,24 +217,24 @@ fn next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTreeSet<Ip
     let mut next_hops = BTreeSet::new();
     for network in config.into_iter().chain(networks) {
         let list = network.get("next-hops");
-        next_hops.extend(first_entries(list, NEXT_HOPS, problems, address));
+        next_hops.extend(first_entries(list, NEXT_HOPS, problems, parse_address));
         // ovnkube also writes `next-hop` when the list has a single entry. Older versions omit the
         // list.
         let single = network.get("next-hop");
-        next_hops.extend(single.and_then(|hop| address(hop, NEXT_HOPS).ok()));
+        next_hops.extend(single.and_then(|hop| parse_address(hop, NEXT_HOPS).ok()));
     }
     next_hops
 }
 
 /// Parses the default network's gateway. The annotation is normally keyed by network, but if
 /// `default` is absent the top-level object is used. All scalars are encoded as strings.
-fn gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Problem> {
+fn parse_gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Problem> {
     let config = config.get("default").unwrap_or(config);
     if !config.is_object() {
         let problem = format!("{} is no configuration", quoted(config));
         return Err(unreadable(GATEWAY, problem));
     }
-    match text(config.get("mode"), MODE)? {
+    match parse_text(config.get("mode"), MODE)? {
         None | Some("") => return Err(Problem::GatewayDisabled),
         Some("shared" | "local") => {}
         Some(other) => {
@@ -242,19 +242,19 @@ fn gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Probl
             return Err(unreadable(MODE, problem));
         }
     }
-    let mac = mac(
+    let mac = parse_mac(
         config.get("mac-address"),
         "mac-address of k8s.ovn.org/l3-gateway-config",
     )?;
 
-    let mut networks = first_entries(config.get("ip-addresses"), NETWORKS, problems, prefix);
+    let mut networks = first_entries(config.get("ip-addresses"), NETWORKS, problems, parse_prefix);
     // ovnkube only writes `ip-address` when there is a single address. Older versions omit the
     // list.
     let single = config.get("ip-address").filter(|entry| !entry.is_null());
     if networks.is_empty()
         && let Some(entry) = single
     {
-        networks.extend(ok_or_report(prefix(entry, NETWORKS), problems));
+        networks.extend(ok_or_report(parse_prefix(entry, NETWORKS), problems));
     }
     networks.sort();
     networks.dedup();

@@ -31,7 +31,7 @@ pub enum ObjectError {
 }
 
 /// Reads an object's `metadata.name`.
-pub(super) fn name(object: &Value) -> Result<Arc<str>, ObjectError> {
+pub(super) fn parse_name(object: &Value) -> Result<Arc<str>, ObjectError> {
     name_at(object, "/metadata/name").ok_or(ObjectError::NoName)
 }
 
@@ -46,7 +46,7 @@ pub(super) fn name_at(object: &Value, pointer: &str) -> Option<Arc<str>> {
 
 /// Reads a string field, returning `None` if it is missing or null. `what` identifies the field in
 /// errors.
-pub(super) fn text<'a>(
+pub(super) fn parse_text<'a>(
     value: Option<&'a Value>,
     what: &'static str,
 ) -> Result<Option<&'a str>, Problem> {
@@ -61,12 +61,15 @@ pub(super) fn text<'a>(
 }
 
 /// Parses the JSON in an annotation; `None` if the annotation is missing.
-pub(super) fn json(value: Option<&Value>, what: &'static str) -> Result<Option<Value>, Problem> {
+pub(super) fn parse_json(
+    value: Option<&Value>,
+    what: &'static str,
+) -> Result<Option<Value>, Problem> {
     let parse = |text| {
         serde_json::from_str(text)
             .map_err(|error| unreadable(what, format!("{} is not JSON: {error}", shorten(text))))
     };
-    text(value, what)?.map(parse).transpose()
+    parse_text(value, what)?.map(parse).transpose()
 }
 
 /// Returns the entries in a list field. Like OVN-Kubernetes, we treat a missing list as empty.
@@ -119,8 +122,8 @@ pub(super) fn ok_or_report<T>(read: Result<T, Problem>, problems: &mut Vec<Probl
 }
 
 /// Parses a node's MAC, which must be a nonzero unicast address.
-pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Problem> {
-    let text = text(value, what)?
+pub(super) fn parse_mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Problem> {
+    let text = parse_text(value, what)?
         .filter(|text| !text.is_empty())
         .ok_or(Problem::Missing(what))?;
     let mac: Mac = text
@@ -134,7 +137,7 @@ pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Prob
 }
 
 /// Parses a node's address with its prefix length, such as `172.18.0.3/16`.
-pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Problem> {
+pub(super) fn parse_prefix(entry: &Value, what: &'static str) -> Result<Prefix, Problem> {
     // Require an explicit length, since `Prefix` would otherwise default to a host prefix.
     let text = entry.as_str().filter(|text| text.contains('/'));
     let problem = || {
@@ -149,7 +152,7 @@ pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Proble
 }
 
 /// Parses a node's IP address, rejecting loopback and non-unicast addresses.
-pub(super) fn address(entry: &Value, what: &'static str) -> Result<IpAddr, Problem> {
+pub(super) fn parse_address(entry: &Value, what: &'static str) -> Result<IpAddr, Problem> {
     entry
         .as_str()
         .and_then(|text| text.trim().parse::<IpAddr>().ok())

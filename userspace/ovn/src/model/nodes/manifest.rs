@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::{Node, ObjectError, UplinkState, json_fields::name};
+use super::{Node, ObjectError, UplinkState, json_fields::parse_name};
 
 /// The group and version of `UplinkState`.
 pub const UPLINK_STATE_VERSION: &str = "k8s.ovn.org/v1alpha1";
@@ -98,7 +98,7 @@ impl Manifest {
             },
             (Some(version), Some(kind), _) => match Kind::detect_typo(version, kind) {
                 Some((kind, field)) => {
-                    let error = match name(object) {
+                    let error = match parse_name(object) {
                         Ok(name) => ObjectError::Missing { name, field },
                         Err(error) => error,
                     };

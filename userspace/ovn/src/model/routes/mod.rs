@@ -68,17 +68,21 @@ impl Routes {
     /// changed.
     pub(crate) fn apply(&mut self, table: &str, uuid: Uuid, row: Option<&Row>) -> bool {
         match table {
-            ROUTER => put(&mut self.routers, uuid, row.map(Router::read)),
-            PORT => put(&mut self.ports, uuid, row.map(RouterPort::read)),
-            ROUTE => put(&mut self.routes, uuid, row.and_then(Route::read)),
-            POLICY => put(&mut self.policies, uuid, row.map(Policy::read)),
-            NAT => put(&mut self.snat, uuid, row.and_then(Snat::read)),
-            BFD => put(&mut self.sessions, uuid, row.and_then(Session::read)),
-            ADDRESS_SET => put(&mut self.nodes, uuid, row.and_then(route_rows::node_set)),
+            ROUTER => put(&mut self.routers, uuid, row.map(Router::from_row)),
+            PORT => put(&mut self.ports, uuid, row.map(RouterPort::from_row)),
+            ROUTE => put(&mut self.routes, uuid, row.and_then(Route::from_row)),
+            POLICY => put(&mut self.policies, uuid, row.map(Policy::from_row)),
+            NAT => put(&mut self.snat, uuid, row.and_then(Snat::from_row)),
+            BFD => put(&mut self.sessions, uuid, row.and_then(Session::from_row)),
+            ADDRESS_SET => put(
+                &mut self.nodes,
+                uuid,
+                row.and_then(route_rows::parse_node_set),
+            ),
             ENCAP => put(
                 &mut self.nodes,
                 uuid,
-                row.and_then(route_rows::tunnel_endpoint),
+                row.and_then(route_rows::parse_tunnel_endpoint),
             ),
             _ => false,
         }

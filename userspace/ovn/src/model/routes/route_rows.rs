@@ -57,7 +57,7 @@ pub(crate) struct Session {
 }
 
 impl Router {
-    pub(super) fn read(row: &Row) -> Self {
+    pub(super) fn from_row(row: &Row) -> Self {
         let ids = row.string_map("external_ids").unwrap_or_default();
         Self {
             name: text(row, "name"),
@@ -72,20 +72,20 @@ impl Router {
 }
 
 impl RouterPort {
-    pub(super) fn read(row: &Row) -> Self {
+    pub(super) fn from_row(row: &Row) -> Self {
         Self {
             name: text(row, "name"),
             networks: parse_column(row, "networks"),
         }
     }
 
-    pub(crate) fn has(&self, ip: IpAddr) -> bool {
+    pub(crate) fn has_address(&self, ip: IpAddr) -> bool {
         self.networks.iter().any(|network| network.address == ip)
     }
 }
 
 impl Route {
-    pub(super) fn read(row: &Row) -> Option<Self> {
+    pub(super) fn from_row(row: &Row) -> Option<Self> {
         let route = Self::parse(&StaticRoute {
             prefix: text(row, "ip_prefix"),
             is_by_source: &*text(row, "policy") == "src-ip",
@@ -101,7 +101,7 @@ impl Route {
 }
 
 impl Policy {
-    pub(super) fn read(row: &Row) -> Self {
+    pub(super) fn from_row(row: &Row) -> Self {
         let action = text(row, "action");
         let next_hops = if &*action == "reroute" {
             [parse_column(row, "nexthops"), parse_column(row, "nexthop")].concat()
@@ -132,7 +132,7 @@ impl Policy {
 }
 
 impl Snat {
-    pub(super) fn read(row: &Row) -> Option<Self> {
+    pub(super) fn from_row(row: &Row) -> Option<Self> {
         if &*text(row, "type") == "dnat" {
             return None;
         }
@@ -145,7 +145,7 @@ impl Snat {
 }
 
 impl Session {
-    pub(super) fn read(row: &Row) -> Option<Self> {
+    pub(super) fn from_row(row: &Row) -> Option<Self> {
         Some(Self {
             port: text(row, "logical_port"),
             peer: parse_column(row, "dst_ip").pop()?,
@@ -155,7 +155,7 @@ impl Session {
 }
 
 /// Returns the addresses in an `Address_Set` row if it is the OVN-Kubernetes node IP set.
-pub(super) fn node_set(row: &Row) -> Option<Vec<IpAddr>> {
+pub(super) fn parse_node_set(row: &Row) -> Option<Vec<IpAddr>> {
     let ids = row.string_map("external_ids").ok()?;
     let has = |(key, value): &(&str, &str)| ids.get(*key).is_some_and(|found| **found == **value);
     let is_node_set = NODE_SETS
@@ -167,7 +167,7 @@ pub(super) fn node_set(row: &Row) -> Option<Vec<IpAddr>> {
     Some(parse_column(row, "addresses"))
 }
 
-pub(super) fn tunnel_endpoint(row: &Row) -> Option<Vec<IpAddr>> {
+pub(super) fn parse_tunnel_endpoint(row: &Row) -> Option<Vec<IpAddr>> {
     Some(parse_column(row, "ip")).filter(|addresses| !addresses.is_empty())
 }
 

@@ -61,35 +61,51 @@ impl Rows {
     /// Stores a new or changed row, or removes it if `row` is `None`.
     pub fn apply(&mut self, table: Table, uuid: Uuid, row: Option<&Row>) -> Applied {
         let result = match table {
-            Table::OpenVSwitch => put(&mut self.open_vswitch, uuid, row, typed_rows::open_vswitch),
-            Table::Bridge => put(&mut self.bridges, uuid, row, typed_rows::bridge),
-            Table::Port => put(&mut self.ports, uuid, row, typed_rows::port),
-            Table::Interface => put(&mut self.interfaces, uuid, row, typed_rows::interface),
-            Table::NbGlobal => put(&mut self.nb_global, uuid, row, typed_rows::nb_global),
-            Table::LogicalRouter => put(&mut self.routers, uuid, row, typed_rows::router),
-            Table::LogicalRouterPort => {
-                put(&mut self.router_ports, uuid, row, typed_rows::router_port)
-            }
-            Table::StaticRoute => put(&mut self.routes, uuid, row, typed_rows::route),
-            Table::LogicalSwitch => put(&mut self.switches, uuid, row, typed_rows::switch),
-            Table::LogicalSwitchPort => {
-                put(&mut self.switch_ports, uuid, row, typed_rows::switch_port)
-            }
+            Table::OpenVSwitch => put(
+                &mut self.open_vswitch,
+                uuid,
+                row,
+                typed_rows::parse_open_vswitch,
+            ),
+            Table::Bridge => put(&mut self.bridges, uuid, row, typed_rows::parse_bridge),
+            Table::Port => put(&mut self.ports, uuid, row, typed_rows::parse_port),
+            Table::Interface => put(&mut self.interfaces, uuid, row, typed_rows::parse_interface),
+            Table::NbGlobal => put(&mut self.nb_global, uuid, row, typed_rows::parse_nb_global),
+            Table::LogicalRouter => put(&mut self.routers, uuid, row, typed_rows::parse_router),
+            Table::LogicalRouterPort => put(
+                &mut self.router_ports,
+                uuid,
+                row,
+                typed_rows::parse_router_port,
+            ),
+            Table::StaticRoute => put(&mut self.routes, uuid, row, typed_rows::parse_route),
+            Table::LogicalSwitch => put(&mut self.switches, uuid, row, typed_rows::parse_switch),
+            Table::LogicalSwitchPort => put(
+                &mut self.switch_ports,
+                uuid,
+                row,
+                typed_rows::parse_switch_port,
+            ),
             Table::PortBinding => {
-                let addresses = row.map(typed_rows::nat_addresses).unwrap_or_default();
+                let addresses = row.map(typed_rows::parse_nat_addresses).unwrap_or_default();
                 let previous = self.nat_addresses.remove(&uuid).unwrap_or_default();
                 let nat_changed = previous != addresses;
                 if !addresses.is_empty() {
                     self.nat_addresses.insert(uuid, addresses);
                 }
-                put(&mut self.port_bindings, uuid, row, typed_rows::port_binding)
-                    .map(|changed| changed || nat_changed)
+                put(
+                    &mut self.port_bindings,
+                    uuid,
+                    row,
+                    typed_rows::parse_port_binding,
+                )
+                .map(|changed| changed || nat_changed)
             }
             Table::DatapathBinding => put(
                 &mut self.datapath_bindings,
                 uuid,
                 row,
-                typed_rows::datapath_binding,
+                typed_rows::parse_datapath_binding,
             ),
         };
         match result {

@@ -157,14 +157,14 @@ pub struct DatapathBinding {
     pub router: Option<Uuid>,
 }
 
-pub(super) fn open_vswitch(row: &Row) -> Result<OpenVSwitch, RowError> {
+pub(super) fn parse_open_vswitch(row: &Row) -> Result<OpenVSwitch, RowError> {
     Ok(OpenVSwitch {
         external_ids: row.string_map("external_ids")?,
         other_config: row.string_map("other_config")?,
     })
 }
 
-pub(super) fn bridge(row: &Row) -> Result<Bridge, RowError> {
+pub(super) fn parse_bridge(row: &Row) -> Result<Bridge, RowError> {
     Ok(Bridge {
         name: row.string("name")?,
         ports: row.uuids("ports")?,
@@ -174,19 +174,19 @@ pub(super) fn bridge(row: &Row) -> Result<Bridge, RowError> {
     })
 }
 
-pub(super) fn port(row: &Row) -> Result<Port, RowError> {
+pub(super) fn parse_port(row: &Row) -> Result<Port, RowError> {
     let active_member = row.optional_string("bond_active_slave").ok().flatten();
     Ok(Port {
         name: row.string("name")?,
         interfaces: row.uuids("interfaces")?,
         is_tagged: row.optional_integer("tag")?.is_some_and(|tag| tag != 0),
-        vlans: PortVlans::read(row),
+        vlans: PortVlans::from_row(row),
         active_member: active_member.and_then(|text| Mac::from_column(&text).ok()),
         external_ids: row.string_map("external_ids")?,
     })
 }
 
-pub(super) fn interface(row: &Row) -> Result<Interface, RowError> {
+pub(super) fn parse_interface(row: &Row) -> Result<Interface, RowError> {
     let mac_in_use = row.optional_string("mac_in_use")?;
     let mac_in_use = mac_in_use.map(|text| Mac::from_column(&text)).transpose();
     let link_state = row.optional_string("link_state").ok().flatten();
@@ -203,13 +203,13 @@ pub(super) fn interface(row: &Row) -> Result<Interface, RowError> {
     })
 }
 
-pub(super) fn nb_global(row: &Row) -> Result<NbGlobal, RowError> {
+pub(super) fn parse_nb_global(row: &Row) -> Result<NbGlobal, RowError> {
     Ok(NbGlobal {
         options: row.string_map("options")?,
     })
 }
 
-pub(super) fn router(row: &Row) -> Result<LogicalRouter, RowError> {
+pub(super) fn parse_router(row: &Row) -> Result<LogicalRouter, RowError> {
     Ok(LogicalRouter {
         name: row.string("name")?,
         ports: row.uuids("ports")?,
@@ -218,7 +218,7 @@ pub(super) fn router(row: &Row) -> Result<LogicalRouter, RowError> {
     })
 }
 
-pub(super) fn router_port(row: &Row) -> Result<LogicalRouterPort, RowError> {
+pub(super) fn parse_router_port(row: &Row) -> Result<LogicalRouterPort, RowError> {
     Ok(LogicalRouterPort {
         name: row.string("name")?,
         mac: row.string("mac")?,
@@ -226,7 +226,7 @@ pub(super) fn router_port(row: &Row) -> Result<LogicalRouterPort, RowError> {
     })
 }
 
-pub(super) fn route(row: &Row) -> Result<StaticRoute, RowError> {
+pub(super) fn parse_route(row: &Row) -> Result<StaticRoute, RowError> {
     Ok(StaticRoute {
         prefix: row.string("ip_prefix")?,
         is_by_source: row.optional_string("policy")?.as_deref() == Some("src-ip"),
@@ -235,7 +235,7 @@ pub(super) fn route(row: &Row) -> Result<StaticRoute, RowError> {
     })
 }
 
-pub(super) fn switch(row: &Row) -> Result<LogicalSwitch, RowError> {
+pub(super) fn parse_switch(row: &Row) -> Result<LogicalSwitch, RowError> {
     Ok(LogicalSwitch {
         name: row.string("name")?,
         ports: row.uuids("ports")?,
@@ -243,7 +243,7 @@ pub(super) fn switch(row: &Row) -> Result<LogicalSwitch, RowError> {
     })
 }
 
-pub(super) fn switch_port(row: &Row) -> Result<LogicalSwitchPort, RowError> {
+pub(super) fn parse_switch_port(row: &Row) -> Result<LogicalSwitchPort, RowError> {
     let tag = match row.optional_integer("tag")? {
         Some(tag) => Some(tag),
         None => row.optional_integer("tag_request")?,
@@ -260,7 +260,7 @@ pub(super) fn switch_port(row: &Row) -> Result<LogicalSwitchPort, RowError> {
     })
 }
 
-pub(super) fn port_binding(row: &Row) -> Result<PortBinding, RowError> {
+pub(super) fn parse_port_binding(row: &Row) -> Result<PortBinding, RowError> {
     Ok(PortBinding {
         logical_port: row.string("logical_port")?,
         datapath: row.uuid("datapath")?,
@@ -270,7 +270,7 @@ pub(super) fn port_binding(row: &Row) -> Result<PortBinding, RowError> {
 
 /// Parses `nat_addresses`. Each entry is a MAC followed by IP addresses. Distributed routers append
 /// a condition, which we ignore.
-pub(super) fn nat_addresses(row: &Row) -> Vec<(Mac, std::net::IpAddr)> {
+pub(super) fn parse_nat_addresses(row: &Row) -> Vec<(Mac, std::net::IpAddr)> {
     let entries = row.strings("nat_addresses").unwrap_or_default();
     entries
         .iter()
@@ -283,7 +283,7 @@ pub(super) fn nat_addresses(row: &Row) -> Vec<(Mac, std::net::IpAddr)> {
         .collect()
 }
 
-pub(super) fn datapath_binding(row: &Row) -> Result<DatapathBinding, RowError> {
+pub(super) fn parse_datapath_binding(row: &Row) -> Result<DatapathBinding, RowError> {
     let ids = row.string_map("external_ids")?;
     let router = ids.get("logical-router").map(|text| text.parse());
     Ok(DatapathBinding {

@@ -24,7 +24,7 @@ enum Mode {
 }
 
 impl PortVlans {
-    pub(super) fn read(row: &Row) -> Self {
+    pub(super) fn from_row(row: &Row) -> Self {
         let to_vlan_id = |number: i64| u16::try_from(number).ok();
         let tag = row
             .optional_integer("tag")

@@ -20,17 +20,18 @@ const MAX_OTHER_PORTS: usize = 16;
 /// A bridge with its ports and interfaces indexed by port name.
 pub(super) struct BridgeView<'a> {
     pub(super) bridge: &'a Bridge,
+    /// Each port's interfaces, keyed by port name.
     ports: BTreeMap<&'a str, Vec<&'a Interface>>,
-    rows: BTreeMap<&'a str, &'a Port>,
+    port_rows: BTreeMap<&'a str, &'a Port>,
     /// Patch port names, keyed by localnet port.
-    pub(super) by_localnet: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    pub(super) patches_by_localnet: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
 impl<'a> BridgeView<'a> {
     pub(super) fn new(rows: &'a Rows, bridge: &'a Bridge) -> Self {
         let mut ports = BTreeMap::new();
         let mut port_rows = BTreeMap::new();
-        let mut by_localnet: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        let mut patches_by_localnet: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for port in bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid)) {
             let mut interfaces: Vec<_> = port
                 .interfaces
@@ -41,20 +42,23 @@ impl<'a> BridgeView<'a> {
             ports.insert(&*port.name, interfaces);
             port_rows.insert(&*port.name, port);
             if let Some(localnet) = port.external_ids.get(LOCALNET_PORT_KEY) {
-                by_localnet.entry(localnet).or_default().insert(&port.name);
+                patches_by_localnet
+                    .entry(localnet)
+                    .or_default()
+                    .insert(&port.name);
             }
         }
         Self {
             bridge,
             ports,
-            rows: port_rows,
-            by_localnet,
+            port_rows,
+            patches_by_localnet,
         }
     }
 
     /// Finds the patch port that ovn-controller created for `localnet`.
     pub(super) fn patch_port(&self, localnet: &str) -> Result<IngressPort, SkipReason> {
-        let names = self.by_localnet.get(localnet).into_iter().flatten();
+        let names = self.patches_by_localnet.get(localnet).into_iter().flatten();
         let ports = match names.copied().collect::<Vec<_>>().as_slice() {
             [] => "no patch port".to_owned(),
             [name] => return self.ingress_port(name),
@@ -68,7 +72,7 @@ impl<'a> BridgeView<'a> {
 
     /// Returns a port along with its interfaces, sorted by name.
     pub(super) fn port(&self, name: &str) -> Option<(&'a Port, &[&'a Interface])> {
-        Some((self.rows.get(name)?, self.ports.get(name)?))
+        Some((self.port_rows.get(name)?, self.ports.get(name)?))
     }
 
     /// Finds the physical port on a bridge that sits behind a patch uplink. Uses that bridge's
@@ -140,7 +144,7 @@ impl<'a> BridgeView<'a> {
                 *name != uplink
                     && self.is_system(name)
                     && is_single(name)
-                    && self.rows.get(name).is_some_and(|port| !port.is_tagged)
+                    && self.port_rows.get(name).is_some_and(|port| !port.is_tagged)
             })
             .take(MAX_OTHER_PORTS)
             .map(Arc::from)
@@ -157,7 +161,7 @@ impl<'a> BridgeView<'a> {
         let name = if let Some(configured_name) = self.bridge.external_ids.get("bridge-uplink") {
             let message_prefix =
                 format!("external_ids:bridge-uplink names {configured_name}, which is");
-            match self.rows.get(&**configured_name) {
+            match self.port_rows.get(&**configured_name) {
                 None => return no_uplink(format!("{message_prefix} not a port of this bridge")),
                 Some(port)
                     if *configured_name == self.bridge.name
@@ -226,7 +230,7 @@ impl<'a> BridgeView<'a> {
         self.ports.iter().filter_map(|(name, interfaces)| {
             let patch = interfaces.first().filter(|first| &*first.kind == "patch")?;
             let is_localnet = self
-                .rows
+                .port_rows
                 .get(name)?
                 .external_ids
                 .contains_key(LOCALNET_PORT_KEY);

@@ -84,7 +84,7 @@ pub(super) struct Member {
     pub(super) vlan: Option<u16>,
     /// Whether the network uses a dedicated uplink rather than the default bridge. Such networks
     /// share a name with their physical network (OKEP-6019).
-    pub(super) has_uplink: bool,
+    pub(super) has_dedicated_uplink: bool,
     /// Whether this entry is for the router's second external port, on the egress-gateway bridge.
     pub(super) is_egress_gateway: bool,
     pub(super) networks: Vec<Prefix>,
@@ -102,11 +102,11 @@ pub(super) struct Builder<'a> {
     /// Logical switches, keyed by the attached router port's name.
     switches: HashMap<&'a str, &'a LogicalSwitch>,
     /// The localnet ports of secondary localnet networks.
-    pub(super) secondary: BTreeSet<&'a str>,
+    pub(super) secondary_localnets: BTreeSet<&'a str>,
     /// Maps each `logical_port` to its datapath and, if known, the owning router.
     datapaths: HashMap<&'a str, (Uuid, Option<Uuid>)>,
     /// Localnet ports used by local gateway routers, including routers that were skipped.
-    pub(super) claimed: BTreeSet<&'a str>,
+    pub(super) claimed_localnets: BTreeSet<&'a str>,
     /// The name of the default network's gateway router, if it exists but was skipped.
     pub(super) skipped_default_router: Option<Arc<str>>,
 }
@@ -114,7 +114,7 @@ pub(super) struct Builder<'a> {
 impl<'a> Builder<'a> {
     pub(super) fn new(rows: &'a Rows, dpu: Option<&'a Dpu>) -> Self {
         let mut switches = HashMap::new();
-        let mut secondary = BTreeSet::new();
+        let mut secondary_localnets = BTreeSet::new();
         for switch in rows.switches.values() {
             let topology = switch.external_ids.get("k8s.ovn.org/topology");
             let is_secondary = topology.is_some_and(|topology| &**topology == "localnet");
@@ -125,7 +125,7 @@ impl<'a> Builder<'a> {
                         switches.insert(&**peer, switch);
                     }
                     ("localnet", _) if is_secondary => {
-                        secondary.insert(&*port.name);
+                        secondary_localnets.insert(&*port.name);
                     }
                     _ => {}
                 }
@@ -144,9 +144,9 @@ impl<'a> Builder<'a> {
             mappings: BTreeMap::new(),
             bridges: BTreeMap::new(),
             switches,
-            secondary,
+            secondary_localnets,
             datapaths: datapaths.collect(),
-            claimed: BTreeSet::new(),
+            claimed_localnets: BTreeSet::new(),
             skipped_default_router: None,
         }
     }
@@ -159,8 +159,8 @@ impl<'a> Builder<'a> {
         let chassis = chassis(self.rows).cloned();
         let groups = if let Some(chassis) = &chassis {
             self.read_mappings();
-            let members = self.members(chassis);
-            self.groups(members, incumbents)
+            let members = self.collect_members_by_bridge(chassis);
+            self.build_groups(members, incumbents)
         } else {
             let reason =
                 "external_ids:system-id is not set: ovn-controller has no chassis name here";
@@ -208,7 +208,7 @@ impl<'a> Builder<'a> {
     }
 
     /// Collects the usable local gateway routers for each bridge, sorted by name.
-    fn members(&mut self, chassis: &str) -> BTreeMap<Arc<str>, Vec<Member>> {
+    fn collect_members_by_bridge(&mut self, chassis: &str) -> BTreeMap<Arc<str>, Vec<Member>> {
         let mut routers: Vec<(&Uuid, &LogicalRouter)> = self.rows.routers.iter().collect();
         routers.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name));
         let mut members: BTreeMap<Arc<str>, Vec<Member>> = BTreeMap::new();
@@ -223,8 +223,8 @@ impl<'a> Builder<'a> {
                 self.skip(&router.name, reason);
                 continue;
             }
-            egress_gateway.extend(self.egress_gateway_member(*row, router));
-            match self.member(*row, router, "") {
+            egress_gateway.extend(self.build_egress_gateway_member(*row, router));
+            match self.build_member(*row, router, "") {
                 Ok((bridge, member)) => members.entry(bridge).or_default().push(member),
                 Err(reason) => {
                     if router.name.starts_with(GATEWAY_ROUTER_PREFIX)
@@ -252,7 +252,7 @@ impl<'a> Builder<'a> {
 
     /// Like `member`, but for the egress-gateway port. Returns `None` if the router lacks a usable
     /// one, which is always the case on a DPU.
-    fn egress_gateway_member(
+    fn build_egress_gateway_member(
         &mut self,
         row: Uuid,
         router: &'a LogicalRouter,
@@ -261,7 +261,7 @@ impl<'a> Builder<'a> {
             return None;
         }
         let (_, port) = self.prefixed_port(router, EGRESS_GATEWAY_PREFIX).ok()?;
-        match self.member(row, router, EGRESS_GATEWAY_PREFIX) {
+        match self.build_member(row, router, EGRESS_GATEWAY_PREFIX) {
             Ok(member) => Some(member),
             Err(reason) => {
                 self.skip(&port.name, reason);
@@ -272,7 +272,7 @@ impl<'a> Builder<'a> {
 
     /// Follows the port `<prefix>rtoe-<router>` to its bridge. Returns the bridge's name and the
     /// router as a member of its group.
-    fn member(
+    fn build_member(
         &mut self,
         row: Uuid,
         router: &'a LogicalRouter,
@@ -301,7 +301,7 @@ impl<'a> Builder<'a> {
                 "its localnet port {localnet} has no options:network_name"
             ));
         };
-        self.claimed.insert(&localnet.name);
+        self.claimed_localnets.insert(&localnet.name);
         let Some(bridge) = self.mappings.get(&**physical) else {
             return skip_because(format!(
                 "ovn-bridge-mappings has no bridge for the physical network {physical}"
@@ -329,9 +329,9 @@ impl<'a> Builder<'a> {
                 ),
             },
             vlan: localnet.tag,
-            has_uplink: network.is_some_and(|network| network == physical),
+            has_dedicated_uplink: network.is_some_and(|network| network == physical),
             is_egress_gateway: prefix == EGRESS_GATEWAY_PREFIX,
-            networks: self.networks(external),
+            networks: self.parse_networks(external),
         };
         Ok((bridge, member))
     }
@@ -395,7 +395,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    pub(super) fn networks(&mut self, port: &LogicalRouterPort) -> Vec<Prefix> {
+    pub(super) fn parse_networks(&mut self, port: &LogicalRouterPort) -> Vec<Prefix> {
         let mut networks = Vec::new();
         for text in &port.networks {
             match text.parse() {

@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Builder<'_> {
-    pub(super) fn groups(
+    pub(super) fn build_groups(
         &mut self,
         members: BTreeMap<Arc<str>, Vec<Member>>,
         incumbents: &Incumbents,
@@ -45,7 +45,7 @@ impl Builder<'_> {
             }
             if let Some(default) = &self.skipped_default_router
                 && !is_default
-                && !source.has_uplink
+                && !source.has_dedicated_uplink
             {
                 // If we steered to a different router, the default router would never receive
                 // replies.
@@ -59,7 +59,7 @@ impl Builder<'_> {
             if is_default {
                 default_bridges.insert(Arc::clone(&bridge));
             }
-            match self.group(&bridge, source, members) {
+            match self.build_group(&bridge, source, members) {
                 Ok(group) => groups.push(group),
                 Err(reason) => self.skip(&bridge, reason),
             }
@@ -88,7 +88,7 @@ impl Builder<'_> {
         members
     }
 
-    fn group(
+    fn build_group(
         &mut self,
         bridge: &Arc<str>,
         source: Member,
@@ -118,8 +118,8 @@ impl Builder<'_> {
 
         // Secondary localnet ports only join the default network's group.
         let mut secondary = Vec::new();
-        for (localnet, names) in &view.by_localnet {
-            if is_default && self.secondary.contains(localnet) {
+        for (localnet, names) in &view.patches_by_localnet {
+            if is_default && self.secondary_localnets.contains(localnet) {
                 match view.patch_port(localnet) {
                     Ok(port) => secondary.push(port),
                     Err(reason) => {
@@ -210,10 +210,10 @@ impl Builder<'_> {
     /// Secondary localnet ports on `default_bridges` are exempt.
     fn skip_unclaimed_patch_ports(&mut self, default_bridges: &BTreeSet<Arc<str>>) {
         for (bridge, view) in &self.bridges {
-            for (localnet, names) in &view.by_localnet {
-                let reason = if self.claimed.contains(localnet) {
+            for (localnet, names) in &view.patches_by_localnet {
+                let reason = if self.claimed_localnets.contains(localnet) {
                     continue;
-                } else if !self.secondary.contains(localnet) {
+                } else if !self.secondary_localnets.contains(localnet) {
                     format!(
                         "it is the patch port of {localnet}, which belongs to no gateway router \
                          and no secondary localnet network"

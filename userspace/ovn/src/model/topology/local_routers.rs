@@ -60,7 +60,7 @@ pub fn local_routers(rows: &Rows) -> Vec<LocalRouter> {
             port: Arc::clone(&port.name),
             port_row,
             is_former_in_southbound: builder.datapath(*row, &port.name).is_err(),
-            networks: builder.networks(port),
+            networks: builder.parse_networks(port),
             bridge: physical.and_then(|physical| builder.mappings.get(&**physical).cloned()),
             has_uplink: physical.is_some() && network == physical,
         });

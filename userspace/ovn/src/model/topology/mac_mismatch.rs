@@ -16,7 +16,7 @@ impl BridgeGroup {
         );
         let advice = format!(
             "restart ovnkube-node, which gives the routers the bridge's address, or give the \
-             bridge {routers} back by other_config:hwaddr"
+             bridge the MAC {routers} again by setting other_config:hwaddr"
         );
         Some((description, advice))
     }

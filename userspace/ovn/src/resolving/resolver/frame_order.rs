@@ -60,7 +60,7 @@ pub(super) struct Order(BTreeMap<IpAddr, LastFrame>);
 impl Order {
     /// Records a frame's sender. Returns `false` if its MAC conflicts with a frame that is probably
     /// newer.
-    pub(super) fn admit(&mut self, (ip, mac): (IpAddr, Mac), origin: Origin, now: Millis) -> bool {
+    pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, origin: Origin, now: Millis) -> bool {
         if let Some(last) = self.0.get(&ip)
             && last.origin > origin
             && now < last.until

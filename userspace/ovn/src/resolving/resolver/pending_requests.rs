@@ -61,7 +61,7 @@ pub(super) struct Pending {
 impl Pending {
     /// Registers `port` as waiting for `ip`. Returns `true` if this evicted another of the port's
     /// pending addresses.
-    pub(super) fn wait(&mut self, port: OfPort, ip: IpAddr, now: Millis) -> bool {
+    pub(super) fn add_waiter(&mut self, port: OfPort, ip: IpAddr, now: Millis) -> bool {
         let waiter = Waiter {
             last_request: now,
             doubtful_replies: 0,
@@ -90,7 +90,13 @@ impl Pending {
     ///
     /// Frames must match byte for byte, because whether a neighbour answers can depend on the
     /// sender address or destination MAC.
-    pub(super) fn merge(&mut self, port: OfPort, ip: IpAddr, frame: &Frame, now: Millis) -> bool {
+    pub(super) fn try_merge(
+        &mut self,
+        port: OfPort,
+        ip: IpAddr,
+        frame: &Frame,
+        now: Millis,
+    ) -> bool {
         let Some(Address { sent, .. }) = self.addresses.get_mut(&ip) else {
             return false;
         };
@@ -138,7 +144,7 @@ impl Pending {
     }
 
     /// Marks an address as resolved and returns the ports that were waiting for it.
-    pub(super) fn answer(&mut self, ip: IpAddr, now: Millis) -> Vec<OfPort> {
+    pub(super) fn take_waiters(&mut self, ip: IpAddr, now: Millis) -> Vec<OfPort> {
         let waiters = self.addresses.remove(&ip).unwrap_or_default().waiters;
         waiters
             .into_iter()
@@ -149,7 +155,7 @@ impl Pending {
 
     /// Returns the ports that should receive a reply that OVN might discard. Their requests stay
     /// pending.
-    pub(super) fn answer_doubtfully(&mut self, ip: IpAddr, now: Millis) -> Vec<OfPort> {
+    pub(super) fn record_doubtful_reply(&mut self, ip: IpAddr, now: Millis) -> Vec<OfPort> {
         let Some(address) = self.addresses.get_mut(&ip) else {
             return Vec::new();
         };

@@ -141,16 +141,16 @@ impl Report {
         for claim in self.claims.values() {
             let (ip, mac) = claim.sender();
             if claim.is_unicast_reply() {
-                mirror.mac_event(ip, MacEvent::Reply(mac), now);
+                mirror.on_mac_event(ip, MacEvent::Reply(mac), now);
             } else {
-                mirror.mac_event(ip, MacEvent::Claim(mac), now);
+                mirror.on_mac_event(ip, MacEvent::Claim(mac), now);
             }
         }
         for (ip, (mac, frame)) in &self.strays {
-            mirror.mac_event(*ip, MacEvent::Stray(*mac, *frame), now);
+            mirror.on_mac_event(*ip, MacEvent::Stray(*mac, *frame), now);
         }
         for (ip, mac) in &self.solicitors {
-            mirror.mac_event(*ip, MacEvent::Solicitation(*mac), now);
+            mirror.on_mac_event(*ip, MacEvent::Solicitation(*mac), now);
         }
 
         let mut known = Vec::new();

@@ -179,7 +179,7 @@ impl Resolver {
                     self.counters.repeated += 1;
                     return None;
                 }
-                CacheLookup::Miss if self.pending.merge(port, ip, &frame, now) => {
+                CacheLookup::Miss if self.pending.try_merge(port, ip, &frame, now) => {
                     self.counters.merged += 1;
                     return None;
                 }
@@ -235,7 +235,7 @@ impl Resolver {
             }
         }
         self.reply_cache.remove(&ip);
-        let has_displaced = self.pending.wait(port, ip, now);
+        let has_displaced = self.pending.add_waiter(port, ip, now);
         if has_displaced {
             self.counters.displaced += 1;
         }
@@ -273,7 +273,7 @@ impl Resolver {
         let claim = Announcement::parse(&frame);
         let is_latest = claim.is_some_and(|claim| self.report_claim(claim, origin, now));
         let ports = if claim.is_some_and(|claim| claim.resolves(&self.group)) {
-            let ports = self.pending.answer(ip, now);
+            let ports = self.pending.take_waiters(ip, now);
             if is_latest {
                 self.cache_reply(ip, mac, &frame, &ports, now);
             }
@@ -281,7 +281,7 @@ impl Resolver {
         } else if is_request {
             Vec::new()
         } else {
-            self.pending.answer_doubtfully(ip, now)
+            self.pending.record_doubtful_reply(ip, now)
         };
         replies(ports, &frame)
     }
@@ -306,7 +306,7 @@ impl Resolver {
             return true;
         }
         let (ip, mac) = claim.sender();
-        if !self.order.admit((ip, mac), origin, now) {
+        if !self.order.admit(ip, mac, origin, now) {
             return false;
         }
 
@@ -387,12 +387,12 @@ impl Resolver {
                     return Vec::new();
                 };
                 let frame = frame.into();
-                let ports = self.pending.answer(ip, now);
+                let ports = self.pending.take_waiters(ip, now);
                 // The row update can arrive ahead of both the reply's packet-in and other queued
                 // requests, so cache the reply for those requests.
                 if matches!(event, RowEvent::Learnt(..))
                     && !ports.is_empty()
-                    && self.order.admit((ip, mac), Origin::Request, now)
+                    && self.order.admit(ip, mac, Origin::Request, now)
                 {
                     self.cache_reply(ip, mac, &frame, &ports, now);
                 }

@@ -42,7 +42,7 @@ const IDLE_READINGS: u8 = 3;
 #[derive(Debug)]
 struct ActiveRedirect {
     redirect: Redirect,
-    started: Millis,
+    started_at: Millis,
     announced_at: Millis,
     /// The neighbour's MAC in the source router's row at the last update.
     source_mac: Option<Mac>,
@@ -51,13 +51,15 @@ struct ActiveRedirect {
     /// Whether the source has learnt the new MAC. If the source does not have a row, any follower's
     /// row is used instead.
     is_confirmed: bool,
+    /// Whether any router's row still has an old MAC.
     has_old_rows: bool,
+    /// Consecutive counter readings with no traffic to an old MAC.
     idle_readings: u8,
 }
 
 impl ActiveRedirect {
     fn deadline(&self) -> Millis {
-        let latest = self.started.after(MAX_LIFE_MS);
+        let latest = self.started_at.after(MAX_LIFE_MS);
         if self.is_confirmed {
             latest
         } else {
@@ -177,7 +179,7 @@ impl Redirects {
             if is_next_hop(ip) {
                 self.next_hops.insert(ip, (mac, now));
             }
-            match self.announce(group, ip, mac, &rows, now) {
+            match self.on_announcement(group, ip, mac, &rows, now) {
                 Outcome::Unchanged => {}
                 Outcome::Started => {
                     started.insert(ip);
@@ -200,7 +202,7 @@ impl Redirects {
         events
     }
 
-    fn announce(
+    fn on_announcement(
         &mut self,
         group: &BridgeGroup,
         ip: IpAddr,
@@ -229,7 +231,7 @@ impl Redirects {
         }
 
         let is_next_hop = group.on_link.is_next_hop(ip);
-        if !self.count_move(ip, is_next_hop, now) {
+        if !self.admit_move(ip, is_next_hop, now) {
             return Outcome::Skipped(End::Flapping);
         }
         let is_host_mac =
@@ -251,7 +253,7 @@ impl Redirects {
                 to: mac,
                 routed: BTreeSet::new(),
             },
-            started: now,
+            started_at: now,
             announced_at: now,
             source_mac: rows.source,
             earlier_macs,
@@ -268,7 +270,7 @@ impl Redirects {
     /// Records a MAC change and returns whether it is within the `MAX_MOVES` and `MAX_MOVERS`
     /// limits. Rejected changes are recorded too, so a disputed address is not redirected until it
     /// stabilises.
-    fn count_move(&mut self, ip: IpAddr, is_next_hop: bool, now: Millis) -> bool {
+    fn admit_move(&mut self, ip: IpAddr, is_next_hop: bool, now: Millis) -> bool {
         if !self.moves.contains_key(&ip) {
             self.moves.retain(|_, moves| moves.count(now) > 0);
             if self.moves.len() >= MAX_MOVERS && !is_next_hop {

@@ -97,7 +97,7 @@ impl<'de> Visitor<'de> for DatumVisitor {
         };
         match (value, seq.next_element::<IgnoredAny>()?) {
             (Some(value), None) => Ok(value),
-            _ => Err(A::Error::custom("an array of other than two elements")),
+            _ => Err(A::Error::custom("an array without exactly two elements")),
         }
     }
 }

@@ -14,8 +14,8 @@ use super::{
     Status,
     channels::{Bridge, ResolverEvent, Setup},
     flood_bypasses::Bypasses,
-    leases::{Holder, MAX_BACKLOG, RENEW_INTERVAL, is_keeping_up},
-    mac_change_reader::Reader,
+    leases::{LeaseHolder, MAX_BACKLOG, RENEW_INTERVAL, is_keeping_up},
+    mac_change_reader::MacChangeReader,
 };
 use crate::{
     agent::{clock::Clock, errors::chain, process::watchdog, tasks::if_any},
@@ -30,7 +30,7 @@ use crate::{
 
 /// How long a bridge must be unreachable before it is reported as down. This is long enough to ride
 /// out an ovs-vswitchd restart.
-const OUTAGE: Duration = Duration::from_secs(15);
+const OUTAGE_THRESHOLD: Duration = Duration::from_secs(15);
 const RETRY: Backoff = Backoff {
     first: Duration::from_millis(20),
     longest: Duration::from_secs(1),
@@ -55,10 +55,10 @@ pub(super) struct Task {
     bridge: Arc<str>,
     clock: Clock,
     resolver: Resolver,
-    resolver_lease: Holder,
-    broadcast_lease: Holder,
+    resolver_lease: LeaseHolder,
+    broadcast_lease: LeaseHolder,
     bypasses: Bypasses,
-    mac_changes: Reader,
+    mac_changes: MacChangeReader,
     setup: watch::Receiver<Setup>,
     from_mirror: mpsc::Receiver<RowEvent>,
     events: mpsc::Sender<ResolverEvent>,
@@ -77,11 +77,11 @@ impl Task {
             switch: switch.clone(),
             bridge: Arc::clone(&group.bridge),
             clock: Clock::start(),
-            resolver_lease: Holder::new(RESOLVER_LEASE, switch, &group.bridge),
-            broadcast_lease: Holder::new(BROADCAST_LEASE, switch, &group.bridge),
+            resolver_lease: LeaseHolder::new(RESOLVER_LEASE, switch, &group.bridge),
+            broadcast_lease: LeaseHolder::new(BROADCAST_LEASE, switch, &group.bridge),
             bypasses: Bypasses::new(switch, &group.bridge),
             resolver: Resolver::new(group),
-            mac_changes: Reader::default(),
+            mac_changes: MacChangeReader::default(),
             setup: bridge.setup.subscribe(),
             from_mirror,
             events,
@@ -122,7 +122,7 @@ impl Task {
                     tracing::debug!(%bridge, error = %chain(&error), "the OpenFlow connection for packet-ins has ended");
                     last_connected = Instant::now();
                 }
-                Err(error) if last_connected.elapsed() >= OUTAGE && !is_down => {
+                Err(error) if last_connected.elapsed() >= OUTAGE_THRESHOLD && !is_down => {
                     tracing::warn!(%bridge, error = %chain(&error), "no OpenFlow connection for packet-ins: followers resolve neighbours without the agent");
                     self.report_down(true).await;
                 }
@@ -145,7 +145,7 @@ impl Task {
     async fn report_down(&self, is_down: bool) {
         self.status.send_modify(|status| status.is_down = is_down);
         // Sending only fails if the agent is shutting down.
-        drop(self.events.send(ResolverEvent::Connection).await);
+        drop(self.events.send(ResolverEvent::ConnectionChanged).await);
     }
 
     /// Runs until a connection closes or the driver drops the setup sender. Never blocks on the
@@ -158,7 +158,7 @@ impl Task {
                 .next_deadline()
                 .map(|at| self.clock.instant(at).into());
             let packet_outs = tokio::select! {
-                input = connections.next() => self.handle(input?),
+                packet_in = connections.next() => self.handle_packet_in(packet_in?),
                 changes = self.mac_changes.next() => {
                     self.apply_mac_changes(&changes);
                     Vec::new()
@@ -174,19 +174,19 @@ impl Task {
                     if changed.is_err() {
                         return Ok(());
                     }
-                    self.bypasses.forget();
+                    self.bypasses.clear();
                     renew_at = Instant::now();
                     Vec::new()
                 }
                 () = sleep_until(renew_at) => {
                     renew_at = Instant::now() + RENEW_INTERVAL;
-                    self.renew(&mut connections.requests)?;
+                    self.renew_leases(&mut connections.requests)?;
                     Vec::new()
                 }
             };
             self.send(packet_outs, &mut connections.requests)?;
             if !self.resolver_lease.is_held {
-                self.bypasses.forget();
+                self.bypasses.clear();
             } else if let Some(port) = self.resolver.flooding_port(self.clock.now().at) {
                 self.bypasses.add(port);
             }
@@ -199,8 +199,8 @@ impl Task {
     /// Releases both leases. The returned future completes once their flows are deleted.
     fn release_leases(&mut self) -> impl Future<Output = ()> + use<> {
         let deletions = [
-            self.resolver_lease.released(),
-            self.broadcast_lease.released(),
+            self.resolver_lease.release_and_wait(),
+            self.broadcast_lease.release_and_wait(),
         ];
         self.publish_status();
         async move {
@@ -221,7 +221,7 @@ impl Task {
 
     async fn linger(&mut self, connections: &mut Connections) -> Result<Infallible, SwitchError> {
         loop {
-            let packet_outs = self.handle(connections.next().await?);
+            let packet_outs = self.handle_packet_in(connections.next().await?);
             self.send(packet_outs, &mut connections.requests)?;
         }
     }
@@ -232,11 +232,12 @@ impl Task {
     ///
     /// The steering lease is also renewed as long as the main loop, which drives the mirror, is
     /// running. It is never released here, so that it survives a handover.
-    fn renew(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
+    fn renew_leases(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
         let setup = self.setup.borrow().clone();
         self.resolver.set_group(setup.group);
         self.resolver.set_filters_requests(setup.filters_requests);
-        self.mac_changes.follow(setup.reporting.as_ref());
+        self.mac_changes
+            .reopen_if_changed(setup.ring_source.as_ref());
         if self.switch.has_lasting_flows() && !watchdog::is_stalled() {
             let (table, frame) = steering_renewal();
             connection.resubmit(table, &frame)?;
@@ -249,22 +250,22 @@ impl Task {
             .renew_or_release(needs_broadcasts, connection)
     }
 
-    fn handle(&mut self, input: Input) -> Vec<PacketOut> {
+    fn handle_packet_in(&mut self, packet_in: PacketIn) -> Vec<PacketOut> {
         let resolver = &mut self.resolver;
         let now = self.clock.now().at;
-        match input {
-            Input::Request(port, frame) => resolver
+        match packet_in {
+            PacketIn::Request(port, frame) => resolver
                 .request(port, frame, now)
                 .into_iter()
                 .collect::<Vec<_>>(),
-            Input::Copy(port, frame) => resolver
+            PacketIn::Copy(port, frame) => resolver
                 .request_copy(port, &frame, now)
                 .into_iter()
                 .collect::<Vec<_>>(),
-            Input::Ingress(FrameCopy { in_port, bytes }) => {
+            PacketIn::Ingress(FrameCopy { in_port, bytes }) => {
                 // The eBPF program saw this frame before ovs-vswitchd did and its reports determine
                 // the ordering, so apply them first.
-                let changes = self.mac_changes.take();
+                let changes = self.mac_changes.take_batch();
                 self.apply_mac_changes(&changes);
                 self.resolver.ingress(in_port, bytes.into(), now)
             }
@@ -301,7 +302,7 @@ impl Task {
     fn publish_status(&self) {
         self.status.send_modify(|status| {
             status.counters = self.resolver.counters();
-            status.lost_mac_changes = self.mac_changes.lost;
+            status.lost_mac_changes = self.mac_changes.lost_reports;
             status.lease = self.resolver_lease.is_held;
             status.broadcast_packet_ins = self.broadcast_lease.is_held;
         });
@@ -309,7 +310,7 @@ impl Task {
 }
 
 /// A packet-in, tagged with the connection it arrived on.
-enum Input {
+enum PacketIn {
     Request(OfPort, Arc<[u8]>),
     Copy(OfPort, Arc<[u8]>),
     Ingress(FrameCopy),
@@ -317,17 +318,17 @@ enum Input {
 
 impl Connections {
     /// Waits for the next packet-in. Cancel-safe.
-    async fn next(&mut self) -> Result<Input, SwitchError> {
+    async fn next(&mut self) -> Result<PacketIn, SwitchError> {
         loop {
             let (FrameCopy { in_port, bytes }, is_copy) = tokio::select! {
                 request = self.requests.next() => (request?, false),
                 copy = self.copies.next() => (copy?, true),
-                frame = self.ingress.next() => return Ok(Input::Ingress(frame?)),
+                frame = self.ingress.next() => return Ok(PacketIn::Ingress(frame?)),
             };
             // The flows exclude the bridge's local port, so it can be ignored here.
             match in_port {
-                Port::Number(port) if is_copy => return Ok(Input::Copy(port, bytes.into())),
-                Port::Number(port) => return Ok(Input::Request(port, bytes.into())),
+                Port::Number(port) if is_copy => return Ok(PacketIn::Copy(port, bytes.into())),
+                Port::Number(port) => return Ok(PacketIn::Request(port, bytes.into())),
                 Port::Local => {}
             }
         }

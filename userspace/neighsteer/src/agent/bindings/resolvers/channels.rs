@@ -6,15 +6,16 @@ use neighsteer_ovn::resolver::{Report, RowEvent};
 use tokio::sync::{mpsc, watch};
 
 use super::resolver_status::Status;
-use crate::{agent::ebpf::attach::Reporting, topology::BridgeGroup};
+use crate::{agent::ebpf::attach::MacChangeRing, topology::BridgeGroup};
 
 /// An event sent from a resolver to the driver.
 #[derive(Debug)]
 pub(crate) enum ResolverEvent {
     /// Follower requests and neighbour MAC claims seen on the given bridge since the last report.
     Report(Arc<str>, Report),
-    /// A bridge's OpenFlow connections have been down for `OUTAGE`, or have since recovered.
-    Connection,
+    /// A bridge's OpenFlow connections have been down for `OUTAGE_THRESHOLD`, or have since
+    /// recovered.
+    ConnectionChanged,
 }
 
 /// Agent state that a resolver depends on. Any change triggers a lease renewal.
@@ -25,7 +26,7 @@ pub(super) struct Setup {
     pub(super) can_write: bool,
     /// Whether requests for the node would reach only the source without steering.
     pub(super) filters_requests: bool,
-    pub(super) reporting: Option<Reporting>,
+    pub(super) ring_source: Option<MacChangeRing>,
     /// Total number of flows the agent has added to the bridge. Leases disappear along with our
     /// flows, so a change here triggers an immediate renewal.
     pub(super) flows_added: u64,

@@ -60,7 +60,7 @@ impl Bypasses {
 
     /// Clears all bypass state. Called when the bypasses have disappeared along with the resolver
     /// lease or our other flows.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.last_write.clear();
         self.writes.abort_all();
     }

@@ -25,7 +25,7 @@ pub(super) fn is_keeping_up(connection: &FrameWatch) -> bool {
 /// Tracks whether this agent holds a lease. The lease flow is only deleted if this agent has
 /// renewed it.
 #[derive(Debug)]
-pub(super) struct Holder {
+pub(super) struct LeaseHolder {
     lease: Lease,
     switch: Switch,
     bridge: Arc<str>,
@@ -34,7 +34,7 @@ pub(super) struct Holder {
     deletion: JoinSet<()>,
 }
 
-impl Holder {
+impl LeaseHolder {
     pub(super) fn new(lease: Lease, switch: &Switch, bridge: &Arc<str>) -> Self {
         Self {
             lease,
@@ -87,7 +87,7 @@ impl Holder {
 
     /// Like [`release`](Self::release), but returns a future that completes when the deletion
     /// finishes.
-    pub(super) fn released(&mut self) -> impl Future<Output = ()> + use<> {
+    pub(super) fn release_and_wait(&mut self) -> impl Future<Output = ()> + use<> {
         self.release();
         let mut deletion = std::mem::take(&mut self.deletion);
         async move {

@@ -9,7 +9,7 @@ use std::{
 use tokio::io::{Interest, unix::AsyncFd};
 
 use crate::{
-    agent::{ebpf::attach::Reporting, errors::chain},
+    agent::{ebpf::attach::MacChangeRing, errors::chain},
     datapath::{MacChange, MacChanges},
 };
 
@@ -21,37 +21,37 @@ const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
 
 /// Reader for an uplink's eBPF ring buffer, if it has one.
 #[derive(Debug, Default)]
-pub(super) struct Reader {
-    reporting: Option<Reporting>,
+pub(super) struct MacChangeReader {
+    ring_source: Option<MacChangeRing>,
     ring: Option<AsyncFd<MacChanges>>,
     opened_at: Option<Instant>,
     /// Number of reports lost because the ring buffer was full or they were read too late.
-    pub(super) lost: u64,
+    pub(super) lost_reports: u64,
 }
 
-impl Reader {
-    /// Reopens the ring buffer if `reporting` has changed.
-    pub(super) fn follow(&mut self, reporting: Option<&Reporting>) {
-        if self.reporting.as_ref() == reporting {
+impl MacChangeReader {
+    /// Reopens the ring buffer if `ring_source` has changed.
+    pub(super) fn reopen_if_changed(&mut self, ring_source: Option<&MacChangeRing>) {
+        if self.ring_source.as_ref() == ring_source {
             return;
         }
-        self.reporting = reporting.cloned();
+        self.ring_source = ring_source.cloned();
         self.ring = None;
         self.opened_at = Some(Instant::now());
         #[expect(
             deprecated,
             reason = "the replacement is unsafe; `MacChanges` never changes its descriptor"
         )]
-        let open = |reporting: &Reporting| {
+        let open = |ring_source: &MacChangeRing| {
             anyhow::Ok(AsyncFd::with_interest(
-                reporting.open()?,
+                ring_source.open()?,
                 Interest::READABLE,
             )?)
         };
-        match reporting.map(open).transpose() {
+        match ring_source.map(open).transpose() {
             Ok(ring) => self.ring = ring,
             Err(error) => {
-                tracing::warn!(error = %chain(&*error), "cannot read changed MACs from the eBPF program; broadcast ARP requests make packet-ins instead");
+                tracing::warn!(error = %chain(&*error), "cannot read changed MACs from the eBPF program; broadcast ARP requests will trigger packet-ins instead");
             }
         }
     }
@@ -61,7 +61,7 @@ impl Reader {
     }
 
     /// Reads up to `MAX_BATCH` reports without blocking.
-    pub(super) fn take(&mut self) -> Vec<MacChange> {
+    pub(super) fn take_batch(&mut self) -> Vec<MacChange> {
         let changes = self
             .ring
             .as_mut()
@@ -90,7 +90,7 @@ impl Reader {
 
     /// Drops stale reports and updates the loss counter.
     fn discard_old(&mut self, mut changes: Vec<MacChange>) -> Vec<MacChange> {
-        self.lost += changes
+        self.lost_reports += changes
             .iter()
             .map(|change| u64::from(change.lost))
             .sum::<u64>();
@@ -98,7 +98,7 @@ impl Reader {
             // Don't count reports from before startup or `resume` as lost, since the agent wasn't
             // steering then.
             if self.opened_at.is_some_and(|at| old.age < at.elapsed()) {
-                self.lost += 1;
+                self.lost_reports += 1;
             }
             if let Some(ring) = &mut self.ring {
                 ring.get_mut().report_again(&old);

@@ -27,7 +27,7 @@ use self::{
 pub(crate) use self::{channels::ResolverEvent, resolver_status::Status};
 use crate::{
     agent::{
-        ebpf::attach::Reporting, process::task_thread::TaskThread, steering::Managers,
+        ebpf::attach::MacChangeRing, process::task_thread::TaskThread, steering::Managers,
         tasks::pass_on_panic,
     },
     openflow::Switch,
@@ -68,7 +68,7 @@ impl Resolvers {
     }
 
     /// Runs a resolver for each of these groups, and stops all others.
-    pub(crate) fn serve<'a>(&mut self, groups: impl Iterator<Item = &'a BridgeGroup>) {
+    pub(crate) fn set_groups<'a>(&mut self, groups: impl Iterator<Item = &'a BridgeGroup>) {
         let mut previous = std::mem::take(&mut self.bridges);
         for group in groups {
             let bridge = previous
@@ -92,7 +92,7 @@ impl Resolvers {
                 group: Arc::new(group.clone()),
                 can_write: false,
                 filters_requests: false,
-                reporting: None,
+                ring_source: None,
                 flows_added: 0,
             }),
             from_mirror,
@@ -108,20 +108,20 @@ impl Resolvers {
     pub(crate) fn update_leases(
         &self,
         can_write: impl Fn(&str) -> bool,
-        reporting: impl Fn(&BridgeGroup) -> Option<Reporting>,
+        ring_source: impl Fn(&BridgeGroup) -> Option<MacChangeRing>,
         flows_added: impl Fn(&str) -> u64,
     ) {
         for (name, bridge) in &self.bridges {
             bridge.setup.send_if_modified(|setup| {
                 let can_write = can_write(name);
-                let reporting = reporting(&setup.group);
+                let ring_source = ring_source(&setup.group);
                 let flows_added = flows_added(name);
                 let has_changed = setup.can_write != can_write
-                    || setup.reporting != reporting
+                    || setup.ring_source != ring_source
                     || setup.flows_added != flows_added;
 
                 setup.can_write = can_write;
-                setup.reporting = reporting;
+                setup.ring_source = ring_source;
                 setup.flows_added = flows_added;
                 has_changed
             });
@@ -130,7 +130,7 @@ impl Resolvers {
 
     /// Sends a row event to the resolver for `target`, or to all resolvers if it is `None`. If a
     /// queue is full, the event is counted as dropped.
-    pub(crate) fn row_event(&self, target: Option<&str>, event: RowEvent) {
+    pub(crate) fn send_row_event(&self, target: Option<&str>, event: RowEvent) {
         for (name, bridge) in &self.bridges {
             if target.is_some_and(|target| target != &**name) {
                 continue;
@@ -162,8 +162,8 @@ impl Resolvers {
         self.events.try_recv().ok()
     }
 
-    /// Returns `false` if the bridge's resolver has been disconnected for `OUTAGE`. Bridges without
-    /// a resolver are considered connected.
+    /// Returns `false` if the bridge's resolver has been disconnected for `OUTAGE_THRESHOLD`.
+    /// Bridges without a resolver are considered connected.
     pub(crate) fn is_connected(&self, bridge: &str) -> bool {
         self.bridges
             .get(bridge)

@@ -20,7 +20,7 @@ pub(crate) struct Status {
     pub(crate) dropped_packet_outs: u64,
     /// `MAC_Binding` events that were dropped because the resolver's queue was full.
     pub(crate) dropped_row_events: u64,
-    /// Whether the bridge has been unreachable over OpenFlow for at least `OUTAGE`.
+    /// Whether the bridge has been unreachable over OpenFlow for at least `OUTAGE_THRESHOLD`.
     #[serde(skip)]
     pub(super) is_down: bool,
 }

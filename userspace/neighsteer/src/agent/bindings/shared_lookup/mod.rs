@@ -25,11 +25,11 @@ type Wanted = Option<(Arc<str>, Groups)>;
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     /// The external bridges whose followers use the lookup.
-    pub(crate) active: BTreeSet<Arc<str>>,
+    pub(crate) active_bridges: BTreeSet<Arc<str>>,
     /// The status of all other bridges.
-    pub(crate) others: Status,
+    pub(crate) inactive_status: Status,
     /// `(follower external port, neighbour)` pairs that need a row.
-    pub(crate) used: Vec<(Arc<str>, IpAddr)>,
+    pub(crate) used_pairs: Vec<(Arc<str>, IpAddr)>,
     /// Whether the installed flows send packet-ins or override the source's MAC for followers.
     needs_mirror: bool,
 }
@@ -56,7 +56,7 @@ impl SharedLookup {
         }
     }
 
-    pub(crate) fn serve(&self, integration_bridge: Arc<str>, groups: Groups) {
+    pub(crate) fn set_groups(&self, integration_bridge: Arc<str>, groups: Groups) {
         let wanted = Some((integration_bridge, groups));
         if *self.wanted.borrow() != wanted {
             self.wanted.send_replace(wanted);

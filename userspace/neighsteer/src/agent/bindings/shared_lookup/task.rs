@@ -85,13 +85,13 @@ impl Task {
                         self.report_failure(&error);
                         // A slow ovs-vswitchd does not mean that the flows are wrong.
                         if !matches!(error, Error::Switch(SwitchError::Timeout { .. })) {
-                            self.remove(&bridge).await;
+                            self.uninstall(&bridge).await;
                         }
                         sleep(backoff(&error).wait(self.failures, fastrand::f64())).await;
                     }
                     continue;
                 }
-                Some((bridge, _)) => self.remove(&bridge).await,
+                Some((bridge, _)) => self.uninstall(&bridge).await,
                 None => {}
             }
             self.report.send_replace(Report::default());
@@ -112,22 +112,22 @@ impl Task {
         } else {
             State::Unavailable
         };
-        let others = Status {
+        let inactive_status = Status {
             state,
             reason: Some(reason),
         };
         self.report.send_replace(Report {
-            others,
+            inactive_status,
             ..Report::default()
         });
     }
 
     /// Deletes the lookup's flows and meters, if there are any.
-    async fn remove(&self, bridge: &str) {
+    async fn uninstall(&self, bridge: &str) {
         if let Ok(installed) = Parts::installed(&self.switch, bridge).await
             && let Err(error) = installed.delete(&self.switch, bridge).await
         {
-            tracing::warn!(error = %chain(&error), "cannot delete the shared lookup's flows; they end with their lease");
+            tracing::warn!(error = %chain(&error), "cannot delete the shared lookup's flows; they will be disabled when their lease expires");
         }
     }
 
@@ -156,7 +156,7 @@ impl Task {
             for event in connection.pipeline.take_events() {
                 is_outdated |= connection.lookup.apply(event, self.clock.now().at)?;
             }
-            if connection.lookup.take_excess() && next_meter_check <= Instant::now() {
+            if connection.lookup.take_meter_exceeded() && next_meter_check <= Instant::now() {
                 let installed = installed_meters(&self.switch, bridge).await?;
                 is_outdated |= installed != connection.meters;
                 connection.meters = installed;
@@ -175,7 +175,7 @@ impl Task {
             if renew_at <= Instant::now() {
                 renew_at = Instant::now() + RENEW_INTERVAL;
                 connection.pipeline.resubmit(LEASE_TABLE).await?;
-                self.check(bridge, &connection.lookup).await?;
+                self.verify_by_trace(bridge, &connection.lookup).await?;
             }
             if is_outdated {
                 is_outdated = false;
@@ -202,7 +202,7 @@ impl Task {
         }
     }
 
-    async fn check(&self, bridge: &str, lookup: &Lookup) -> Result<(), Error> {
+    async fn verify_by_trace(&self, bridge: &str, lookup: &Lookup) -> Result<(), Error> {
         let Some(check) = lookup.check(fastrand::u32(..)) else {
             return Ok(());
         };
@@ -210,7 +210,7 @@ impl Task {
         let arguments = [bridge, &check.flow, &check.actions];
         match control.call("ofproto/trace-packet-out", &arguments).await {
             Err(error @ UnixCtlError::Timeout { .. }) => {
-                tracing::warn!(%error, "the trace of the shared lookup has timed out; its flows stay");
+                tracing::warn!(%error, "the trace of the shared lookup has timed out; keeping its flows");
                 Ok(())
             }
             trace => Ok(check.judge(&trace?)?),
@@ -221,9 +221,10 @@ impl Task {
         let active: BTreeSet<_> = lookup.bridges().cloned().collect();
         let needs_mirror = groups.values().any(Group::needs_mirror);
         self.report.send_if_modified(|report| {
-            let has_changed = report.active != active || report.needs_mirror != needs_mirror;
-            report.active = active;
-            report.others = Status::default();
+            let has_changed =
+                report.active_bridges != active || report.needs_mirror != needs_mirror;
+            report.active_bridges = active;
+            report.inactive_status = Status::default();
             report.needs_mirror = needs_mirror;
             has_changed
         });
@@ -235,8 +236,8 @@ impl Task {
         // for rows again.
         let has_muted = groups.values().any(|group| !group.muted.is_empty());
         self.report.send_if_modified(|report| {
-            let has_changed = has_muted || !report.used.is_empty() || !used.is_empty();
-            report.used = used;
+            let has_changed = has_muted || !report.used_pairs.is_empty() || !used.is_empty();
+            report.used_pairs = used;
             has_changed
         });
     }

@@ -43,9 +43,9 @@ pub(crate) struct Inherited {
     pub(crate) ports: BTreeSet<Arc<str>>,
     /// Static bindings written by an earlier release that didn't mark its UUIDs, mapped to their
     /// MACs.
-    pub(crate) earlier: BTreeMap<Uuid, Option<Mac>>,
-    /// Whether the legacy port list in the state file can be cleared once the rows in `earlier` are
-    /// gone.
+    pub(crate) legacy_rows: BTreeMap<Uuid, Option<Mac>>,
+    /// Whether the legacy port list in the state file can be cleared once the rows in `legacy_rows`
+    /// are gone.
     pub(crate) may_clear_recorded_ports: bool,
     /// Bridges where we couldn't determine whether OVN-Kubernetes was steering. `None` until a
     /// survey succeeds.
@@ -57,7 +57,7 @@ impl From<Survey> for Inherited {
         let earlier = survey.rows.iter().filter(|row| row.owner == Owner::Earlier);
         Self {
             ports: survey.ports(),
-            earlier: earlier.map(|row| (row.uuid, row.mac)).collect(),
+            legacy_rows: earlier.map(|row| (row.uuid, row.mac)).collect(),
             may_clear_recorded_ports: survey.is_conclusive(),
             unknown_gates: Some(survey::inconclusive_bridges(&survey.gates)),
         }
@@ -72,15 +72,16 @@ pub struct StaticRows {
     clock: Clock,
     machine: StaticBindings,
     state: StateFile,
-    wanted: Vec<Target>,
+    wanted_targets: Vec<Target>,
     connected: bool,
+    /// Whether the state machine has received its first set of targets.
     has_targets: bool,
     /// The lock name, if it hasn't been requested yet. The request is deferred until a transaction
     /// may be needed, so an observe-only agent never takes the lock.
     lock_to_request: Option<String>,
     pub(crate) inherited: Inherited,
     /// The conflicting foreign rows that were last logged.
-    in_the_way: Vec<InTheWay>,
+    logged_conflicts: Vec<InTheWay>,
     /// Whether the rows or the plan have changed since the last check for conflicting and inherited
     /// rows.
     is_dirty: bool,
@@ -130,12 +131,12 @@ impl StaticRows {
             clock,
             machine: StaticBindings::new(settings),
             state,
-            wanted: Vec::new(),
+            wanted_targets: Vec::new(),
             connected: true,
             has_targets: false,
             lock_to_request: None,
             inherited: Inherited::default(),
-            in_the_way: Vec::new(),
+            logged_conflicts: Vec::new(),
             is_dirty: false,
             bad_rows: 0,
         }
@@ -151,14 +152,14 @@ impl StaticRows {
     /// Merges in the result of a later survey. The caller should replan afterwards, as new ports
     /// may have been found.
     pub(crate) fn inherit(&mut self, mut found: Inherited) {
-        for (row, mac) in &found.earlier {
+        for (row, mac) in &found.legacy_rows {
             self.machine.adopt(*row, *mac);
         }
         found.ports.append(&mut self.inherited.ports);
-        found.earlier.append(&mut self.inherited.earlier);
+        found.legacy_rows.append(&mut self.inherited.legacy_rows);
         // Another program may have written a row since the survey read it.
         found
-            .earlier
+            .legacy_rows
             .retain(|row, _| self.machine.owner(*row) != Some(Owner::Foreign));
         self.inherited = found;
         self.is_dirty = true;
@@ -171,11 +172,14 @@ impl StaticRows {
         self.machine.set_wanted(wanted, now);
         self.machine.set_mode(mode, now);
         self.is_dirty = true;
-        if targets == self.wanted && self.has_targets {
+        if targets == self.wanted_targets && self.has_targets {
             return;
         }
-        self.wanted = targets;
-        let ports = self.wanted.iter().map(|target| Arc::clone(&target.port));
+        self.wanted_targets = targets;
+        let ports = self
+            .wanted_targets
+            .iter()
+            .map(|target| Arc::clone(&target.port));
         if self.writing.cover(ports.collect()) {
             self.apply_targets();
         }
@@ -217,7 +221,7 @@ impl StaticRows {
 
     fn apply_targets(&mut self) {
         let now = self.now();
-        self.machine.set_targets(&self.wanted, now);
+        self.machine.set_targets(&self.wanted_targets, now);
         self.has_targets = true;
         self.inherited.ports.clear();
         self.is_dirty = true;
@@ -236,12 +240,12 @@ impl StaticRows {
             self.is_dirty = true;
             if change.old.is_some() {
                 // Another program has changed the row, or the row was deleted.
-                self.inherited.earlier.remove(&change.uuid);
+                self.inherited.legacy_rows.remove(&change.uuid);
             }
             let row = change.new.as_ref();
             match row.map(|row| StaticRow::parse(change.uuid, row)) {
                 Some(Ok(mut row)) => {
-                    if self.inherited.earlier.get(&row.uuid) == Some(&row.mac) {
+                    if self.inherited.legacy_rows.get(&row.uuid) == Some(&row.mac) {
                         row.owner = Owner::Earlier;
                     }
                     self.machine.upsert(&row, now);
@@ -324,10 +328,13 @@ impl StaticRows {
 
     fn log_conflicting_rows(&mut self) {
         let rows = self.in_the_way();
-        for row in rows.iter().filter(|row| !self.in_the_way.contains(row)) {
+        for row in rows
+            .iter()
+            .filter(|row| !self.logged_conflicts.contains(row))
+        {
             tracing::warn!(%row, "another program's static binding is in the way");
         }
-        self.in_the_way = rows;
+        self.logged_conflicts = rows;
     }
 
     /// Returns the first few foreign rows that prevent a follower from using a node's MAC.
@@ -339,7 +346,7 @@ impl StaticRows {
     /// Clears an earlier release's port list from the state file once all its rows are gone, so
     /// that future rows aren't attributed to that release.
     fn clear_recorded_ports(&mut self) {
-        let mut earlier = self.inherited.earlier.keys();
+        let mut earlier = self.inherited.legacy_rows.keys();
         if !self.inherited.may_clear_recorded_ports
             || earlier.any(|row| self.machine.owner(*row).is_some())
         {

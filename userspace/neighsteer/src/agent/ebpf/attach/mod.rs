@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use self::survey::Survey;
-pub(crate) use self::{path_maps::PathMaps, reporting::Reporting};
+pub(crate) use self::{path_maps::PathMaps, reporting::MacChangeRing};
 use crate::{
     agent::{config::Config, ebpf::datapath_status::DatapathStatus, errors::chain},
     datapath::{

@@ -12,14 +12,14 @@ use crate::{
 /// Identifies the ring buffer through which an uplink's programs report changed MACs. The value
 /// changes when the buffer is replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Reporting {
+pub(crate) struct MacChangeRing {
     /// One of the uplink's interfaces, which all share the same maps.
     interface: String,
     bpffs: PathBuf,
     ring: u32,
 }
 
-impl Reporting {
+impl MacChangeRing {
     /// Opens the ring buffer. Drop any previous reader first, or after a rename both would consume
     /// the same buffer.
     pub(crate) fn open(&self) -> Result<MacChanges, DatapathError> {
@@ -31,21 +31,21 @@ impl Attachments {
     /// Returns the MAC change ring buffer for a group's uplink, or `None` if changes could be
     /// missed. Every uplink interface must have an up-to-date program that sees all broadcast
     /// frames, including their VLAN tags.
-    pub(crate) fn reporting(&self, group: &BridgeGroup) -> Option<Reporting> {
-        self.reporting_of(group.counted_interfaces().map(|name| &**name))
+    pub(crate) fn mac_change_ring(&self, group: &BridgeGroup) -> Option<MacChangeRing> {
+        self.shared_ring_of(group.counted_interfaces().map(|name| &**name))
     }
 
-    pub(super) fn reporting_of<'a>(
+    pub(super) fn shared_ring_of<'a>(
         &self,
         mut interfaces: impl Iterator<Item = &'a str>,
-    ) -> Option<Reporting> {
+    ) -> Option<MacChangeRing> {
         if self.has_hardware_offload {
             return None;
         }
         let first = interfaces.next()?;
         let maps = self.reporting_maps(first)?;
         let is_shared = interfaces.all(|interface| self.reporting_maps(interface) == Some(maps));
-        is_shared.then(|| Reporting {
+        is_shared.then(|| MacChangeRing {
             interface: first.to_owned(),
             bpffs: self.bpffs.clone(),
             ring: maps.ring,

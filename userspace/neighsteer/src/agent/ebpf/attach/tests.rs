@@ -98,7 +98,7 @@ fn mark_attached(attachments: &mut Attachments, interface: &str, ring: u32, last
 #[test]
 fn reporting_requires_visibility_of_all_frames_and_tags() {
     let mut attachments = attachments("eth0");
-    let reporting = |attachments: &Attachments| attachments.reporting_of(["eth0"].into_iter());
+    let reporting = |attachments: &Attachments| attachments.shared_ring_of(["eth0"].into_iter());
     assert_eq!(reporting(&attachments), None);
     mark_attached(&mut attachments, "eth0", 1, 2);
     let first = reporting(&attachments).unwrap();
@@ -146,7 +146,10 @@ fn bond_reports_once_all_members_share_maps() {
     // Returns whether each member is due for an attach, and whether the bond reports MAC changes.
     let state = |attachments: &Attachments| {
         let due = members.map(|member| attachments.options_if_due(member).is_some());
-        (due, attachments.reporting_of(members.into_iter()).is_some())
+        (
+            due,
+            attachments.shared_ring_of(members.into_iter()).is_some(),
+        )
     };
     assert_eq!(state(&attachments), ([true, true], false));
     for last_macs in [3, 4] {

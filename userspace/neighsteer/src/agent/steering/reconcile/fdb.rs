@@ -13,7 +13,7 @@ use crate::{
 impl Bridge<'_> {
     /// Connects to ovs-vswitchd's control socket. The path is looked up each time, because it
     /// contains the daemon's pid.
-    async fn control(&self) -> Result<UnixCtlSession, UnixCtlError> {
+    async fn connect_unixctl(&self) -> Result<UnixCtlSession, UnixCtlError> {
         UnixCtl::of_vswitchd(self.switch.rundir())?.connect().await
     }
 
@@ -26,7 +26,7 @@ impl Bridge<'_> {
         if plan.static_fdb.is_none() && record.static_fdb.is_empty() {
             return Ok(());
         }
-        let present = self.control().await?.fdb_show(self.name).await?;
+        let present = self.connect_unixctl().await?.fdb_show(self.name).await?;
         let present: Vec<FdbEntry> = present
             .iter()
             .filter_map(|installed| self.to_state_entry(installed))
@@ -113,7 +113,7 @@ impl Bridge<'_> {
         if writes.is_empty() {
             return Ok(());
         }
-        let mut session = self.control().await?;
+        let mut session = self.connect_unixctl().await?;
         for write in writes {
             match write {
                 FdbWrite::Add(FdbEntry { mac, vlan, port }) => {

@@ -40,8 +40,8 @@ pub struct Managed {
 /// installs nothing there in the meantime; see [`awaits_manager`].
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "waiting for the flows of ovnkube-node, since ours would keep it from installing port security at its start. If they do not \
-     come, check ovnkube-node; on a bridge without a manager, use `--flows complete`"
+    "waiting for the flows of ovnkube-node, since ours would prevent it from installing port security at startup. If they do not \
+     appear, check ovnkube-node; on a bridge without a manager, use `--flows complete`"
 )]
 pub(crate) struct AwaitsManager;
 
@@ -113,15 +113,17 @@ impl Bridge<'_> {
 
     /// Like [`Self::compare`], but with an explicit `purpose`.
     pub(crate) async fn compare_for(&self, purpose: Purpose) -> anyhow::Result<Difference> {
-        self.difference(purpose)
+        self.compute_difference(purpose)
             .await
             .with_context(|| format!("cannot read bridge {}", self.name))
     }
 
-    async fn difference(&self, purpose: Purpose) -> anyhow::Result<Difference> {
+    async fn compute_difference(&self, purpose: Purpose) -> anyhow::Result<Difference> {
         let record = self.state.bridge(self.name);
-        let (ours, theirs) =
-            tokio::try_join!(self.own_flows(), self.other_flows(&record, purpose))?;
+        let (ours, theirs) = tokio::try_join!(
+            self.dump_own_flows(),
+            self.dump_foreign_flows(&record, purpose)
+        )?;
         let has_own_flows = !ours.is_empty();
         let all_planned = plan::diff(&[], &ours).delete;
         let installed: Vec<_> = ours.into_iter().chain(theirs).collect();
@@ -202,7 +204,7 @@ impl Bridge<'_> {
     }
 
     /// Our installed flows, except learnt flows and redirects.
-    async fn own_flows(&self) -> Result<Vec<InstalledFlow>, SwitchError> {
+    async fn dump_own_flows(&self) -> Result<Vec<InstalledFlow>, SwitchError> {
         let dump = |cookie| self.switch.dump_flows(self.name, Some(cookie));
         let (planned, fallback, overrides, lease) = tokio::try_join!(
             dump(COOKIE),
@@ -223,7 +225,7 @@ impl Bridge<'_> {
 
     /// Returns the relevant flows from other programs, possibly with duplicates. This avoids a full
     /// dump, which would cost more than the rest of the pass.
-    async fn other_flows(
+    async fn dump_foreign_flows(
         &self,
         record: &BridgeState,
         purpose: Purpose,

@@ -52,9 +52,9 @@ pub(super) struct BridgeTask {
     bridge: Arc<str>,
     desired: DesiredBridge,
     /// All our flows, as of the last comparison.
-    wanted: BTreeMap<FlowKey, Flow>,
+    wanted_flows: BTreeMap<FlowKey, Flow>,
     watches: Watches,
-    record: BridgeSteering,
+    status: BridgeSteering,
     /// The ovnkube-node behaviour detected by the last comparison.
     manager: ManagerSigns,
     managers: watch::Sender<Managers>,
@@ -62,13 +62,14 @@ pub(super) struct BridgeTask {
     comparison_time: Duration,
     /// Damage awaiting repair.
     damage: Damage,
-    repairs: WriteRate,
+    repair_rate: WriteRate,
     /// When to run a repair that was deferred by the rate limit.
     repair_at: Option<Instant>,
+    /// The bridge is reported as contended until this time.
     contended_until: Option<Instant>,
     /// Flows restored since the last comparison started. The comparison may still report them as
     /// missing.
-    restored: HashSet<Flow>,
+    restored_flows: HashSet<Flow>,
     /// Whether a pass has installed our flows, and no event was missed since.
     is_installed: bool,
     /// Until this time, flow deletions are attributed to steering lease expiry rather than to
@@ -78,9 +79,9 @@ pub(super) struct BridgeTask {
     failures: u32,
     /// Whether the last pass withdrew our flows. If so, the resulting deletion events are not
     /// blamed on another program.
-    withdrawn: bool,
+    is_withdrawn: bool,
     /// When the next full comparison is due; `None` if the bridge needs no periodic check.
-    due: Option<Instant>,
+    next_pass_at: Option<Instant>,
 }
 
 impl BridgeTask {
@@ -91,9 +92,9 @@ impl BridgeTask {
     ) -> Self {
         Self {
             desired: DesiredBridge::default(),
-            wanted: BTreeMap::new(),
+            wanted_flows: BTreeMap::new(),
             watches: Watches::new(&steering.switch, &bridge),
-            record: BridgeSteering {
+            status: BridgeSteering {
                 bridge: bridge.to_string(),
                 ..BridgeSteering::default()
             },
@@ -101,15 +102,15 @@ impl BridgeTask {
             managers,
             comparison_time: Duration::ZERO,
             damage: Damage::default(),
-            repairs: WriteRate::new(REPAIR_INTERVAL, REPAIR_BURST),
+            repair_rate: WriteRate::new(REPAIR_INTERVAL, REPAIR_BURST),
             repair_at: None,
             contended_until: None,
-            restored: HashSet::new(),
+            restored_flows: HashSet::new(),
             is_installed: false,
             expired_until: None,
             failures: 0,
-            withdrawn: false,
-            due: None,
+            is_withdrawn: false,
+            next_pass_at: None,
             steering,
             bridge,
         }
@@ -122,27 +123,27 @@ impl BridgeTask {
         let mut all_desired = self.steering.desired.clone();
         all_desired.mark_changed();
         loop {
-            let due = self.due;
+            let due = self.next_pass_at;
             tokio::select! {
                 biased;
                 changed = all_desired.changed() => match changed {
                     Ok(()) => self.update_desired(&all_desired.borrow_and_update()),
                     Err(_) => return,
                 },
-                () = if_any(due.map(sleep_until)) => self.pass().await,
-                wake = self.wake() => self.maintain(wake).await,
+                () = if_any(due.map(sleep_until)) => self.run_pass().await,
+                wake = self.next_wake() => self.on_wake(wake).await,
             }
-            self.publish();
+            self.publish_status();
         }
     }
 
-    fn publish(&mut self) {
-        self.record.set_contended(self.contended_until.is_some());
-        self.record.watched = self.watches.is_watching();
+    fn publish_status(&mut self) {
+        self.status.set_contended(self.contended_until.is_some());
+        self.status.watched = self.watches.is_watching();
         self.steering.statuses.send_if_modified(|statuses| {
-            let changed = statuses.get(&self.bridge) != Some(&self.record);
+            let changed = statuses.get(&self.bridge) != Some(&self.status);
             if changed {
-                statuses.insert(Arc::clone(&self.bridge), self.record.clone());
+                statuses.insert(Arc::clone(&self.bridge), self.status.clone());
             }
             changed
         });
@@ -158,31 +159,33 @@ impl BridgeTask {
         // Never restore flows from the old plan, even if the following passes fail.
         self.is_installed &= plan.flows == self.desired.plan.flows;
         self.watches
-            .want((!plan.flows.is_empty()).then(|| damage::covering_matches(plan)));
+            .set_matches((!plan.flows.is_empty()).then(|| damage::covering_matches(plan)));
         self.desired = desired.clone();
-        self.due = Some(Instant::now());
+        self.next_pass_at = Some(Instant::now());
     }
 
     fn schedule_pass_by(&mut self, time: Instant) {
-        self.due = Some(self.due.map_or(time, |due| due.min(time)));
+        self.next_pass_at = Some(self.next_pass_at.map_or(time, |due| due.min(time)));
     }
 
     /// Compares the bridge with its plan while continuing to handle repairs.
     async fn compare(&mut self, bridge: &Bridge<'_>) -> anyhow::Result<Difference> {
-        self.restored.clear();
+        self.restored_flows.clear();
         let start = Instant::now();
         let mut comparison = pin!(bridge.compare());
         let mut difference = loop {
             let may_write = self.may_write();
             tokio::select! {
                 difference = &mut comparison => break difference?,
-                wake = self.wake(), if may_write => self.maintain(wake).await,
+                wake = self.next_wake(), if may_write => self.on_wake(wake).await,
             }
-            self.publish();
+            self.publish_status();
         };
         self.comparison_time = start.elapsed();
         for changes in [&mut difference.flows, &mut difference.fallback] {
-            changes.add.retain(|flow| !self.restored.contains(flow));
+            changes
+                .add
+                .retain(|flow| !self.restored_flows.contains(flow));
         }
         Ok(difference)
     }
@@ -197,7 +200,7 @@ impl BridgeTask {
             state: &steering.state,
         };
         let difference = self.compare(&bridge).await?;
-        self.wanted = difference
+        self.wanted_flows = difference
             .wanted
             .iter()
             .map(|flow| (flow.key(), flow.clone()))
@@ -206,8 +209,8 @@ impl BridgeTask {
         self.managers.send_modify(|managers| {
             managers.insert(Arc::clone(&name), self.manager.clone());
         });
-        self.withdrawn = difference.withdraws();
-        let has_flows = !self.withdrawn && !self.wanted.is_empty();
+        self.is_withdrawn = difference.withdraws();
+        let has_flows = !self.is_withdrawn && !self.wanted_flows.is_empty();
         if !has_flows {
             self.is_installed = false;
         }
@@ -217,20 +220,20 @@ impl BridgeTask {
             if !self.desired.alone {
                 // Rewrite the flows, since a previous agent may have installed them in a different
                 // form or with a timeout.
-                self.write(&difference.wanted).await;
+                self.write_flows(&difference.wanted).await;
             }
         }
         Ok(difference)
     }
 
-    async fn pass(&mut self) {
+    async fn run_pass(&mut self) {
         if watchdog::is_stalled() {
             // Mirroring is stalled too, so don't restore flows that expired with the steering lease
             // yet.
-            self.due = Some(Instant::now() + STALL_POLL);
+            self.next_pass_at = Some(Instant::now() + STALL_POLL);
             return;
         }
-        self.due = None;
+        self.next_pass_at = None;
         let result = self.converge().await;
         let time = Instant::now();
         let longest = self.steering.check_interval;
@@ -243,7 +246,7 @@ impl BridgeTask {
                     && !self.desired.may_be_taken_over()
                     && !changes.stands_down();
                 // Without its flow monitor, a steered bridge is repaired only by comparisons.
-                let is_unwatched = !self.wanted.is_empty() && !self.watches.is_watching();
+                let is_unwatched = !self.wanted_flows.is_empty() && !self.watches.is_watching();
                 let interval = if is_unwatched {
                     longest
                 } else {
@@ -262,7 +265,7 @@ impl BridgeTask {
                 Some(time + wait)
             }
         };
-        self.due = self.due.into_iter().chain(next).min();
-        self.record.note(&self.desired, result);
+        self.next_pass_at = self.next_pass_at.into_iter().chain(next).min();
+        self.status.note(&self.desired, result);
     }
 }

@@ -32,8 +32,8 @@ pub(super) enum Wake {
 }
 
 impl BridgeTask {
-    /// Waits until [`Self::maintain`] is due. Cancel-safe.
-    pub(super) async fn wake(&mut self) -> Wake {
+    /// Waits until [`Self::on_wake`] is due. Cancel-safe.
+    pub(super) async fn next_wake(&mut self) -> Wake {
         let at = |time: Option<Instant>| if_any(time.map(sleep_until));
         tokio::select! {
             event = self.watches.next() => Wake::Event(Box::new(event)),
@@ -42,10 +42,10 @@ impl BridgeTask {
         }
     }
 
-    pub(super) async fn maintain(&mut self, wake: Wake) {
+    pub(super) async fn on_wake(&mut self, wake: Wake) {
         match wake {
             Wake::Event(event) => {
-                self.read_events(*event).await;
+                self.record_events(*event).await;
                 self.repair_rate_limited().await;
             }
             Wake::Repair => self.repair().await,
@@ -61,13 +61,13 @@ impl BridgeTask {
     }
 
     /// Schedules a pass, which writes all flows again if it succeeds.
-    fn write_after_pass(&mut self) {
+    fn schedule_full_rewrite(&mut self) {
         self.is_installed = false;
         self.schedule_pass_by(Instant::now());
     }
 
     /// Adds `first` and the queued flow and port events to `damage`.
-    async fn read_events(&mut self, first: Event) {
+    async fn record_events(&mut self, first: Event) {
         let mut first = Some(first);
         for _ in 0..MAX_EVENTS_AT_ONCE {
             let next = match first.take() {
@@ -76,28 +76,28 @@ impl BridgeTask {
             };
             let Some(event) = next else { break };
             match event {
-                Event::Flow(FlowEvent::Deleted(flow)) if self.withdrawn && flow.cookie.is_own() => {
-                }
+                Event::Flow(FlowEvent::Deleted(flow))
+                    if self.is_withdrawn && flow.cookie.is_own() => {}
                 Event::Flow(event) => {
                     // On expiry, the lease is deleted before its flows. By contrast, a program
                     // deleting all flows starts with table 0.
                     if self.damage.lost.is_empty()
                         && matches!(&event, FlowEvent::Deleted(flow) if flow.cookie == LEASE_COOKIE)
                     {
-                        self.note_expiry();
+                        self.on_lease_expired();
                     }
-                    self.damage.record_flow_event(&self.wanted, &event);
+                    self.damage.record_flow_event(&self.wanted_flows, &event);
                     self.damage
                         .check_dependencies(&self.desired.plan, &self.manager, &event);
                 }
                 Event::Port(event) => self.damage.record_port_event(&self.desired.plan, &event),
                 // Events may have been missed.
-                Event::Connected => self.write_after_pass(),
+                Event::Connected => self.schedule_full_rewrite(),
                 Event::Ended(error) => {
                     self.damage.losses = 0;
                     let bridge = &self.bridge;
                     let error = chain(&error);
-                    if self.record.watched {
+                    if self.status.watched {
                         tracing::warn!(%bridge, %error, "lost the flow monitor of a bridge; reconnecting");
                     } else {
                         tracing::debug!(%bridge, %error, "cannot start a bridge's flow monitor yet");
@@ -113,14 +113,14 @@ impl BridgeTask {
         }
         // If flows are still missing, `repair` counts the losses.
         if self.damage.lost.is_empty() {
-            self.record.flows_lost += mem::take(&mut self.damage.losses);
+            self.status.flows_lost += mem::take(&mut self.damage.losses);
         }
         if mem::take(&mut self.damage.dependencies_changed) {
             self.verify_soon();
         }
     }
 
-    fn note_expiry(&mut self) {
+    fn on_lease_expired(&mut self) {
         if self
             .expired_until
             .is_none_or(|until| until <= Instant::now())
@@ -136,7 +136,7 @@ impl BridgeTask {
             return;
         }
         let now = Instant::now();
-        match self.repairs.delay(now) {
+        match self.repair_rate.delay(now) {
             None => self.repair().await,
             Some(delay) => {
                 self.repair_at = Some(now + delay);
@@ -155,26 +155,26 @@ impl BridgeTask {
         let lost: Vec<Flow> = damage
             .lost
             .keys()
-            .filter_map(|key| self.wanted.get(key))
+            .filter_map(|key| self.wanted_flows.get(key))
             .cloned()
             .collect();
-        if !lost.is_empty() && self.may_write() && self.write(&lost).await {
+        if !lost.is_empty() && self.may_write() && self.write_flows(&lost).await {
             tracing::debug!(bridge = %self.bridge, flows = lost.len(), "restored flows that another program had removed");
             let planned = lost.iter().filter(|flow| flow.cookie == COOKIE);
-            self.record.flows_added += planned.count() as u64;
-            self.restored.extend(lost);
+            self.status.flows_added += planned.count() as u64;
+            self.restored_flows.extend(lost);
             self.verify_soon();
         }
         // On exit, ovs-vswitchd reports every flow as deleted and then disconnects. Don't count
         // those as losses.
         if self.watches.is_watching() {
-            self.record.flows_lost += damage.losses;
+            self.status.flows_lost += damage.losses;
         }
     }
 
     /// Writes `flows` and returns `true` on success. On failure, schedules a full pass.
-    pub(super) async fn write(&mut self, flows: &[Flow]) -> bool {
-        let bundles = schedule::bundles(flows, self.wanted.values());
+    pub(super) async fn write_flows(&mut self, flows: &[Flow]) -> bool {
+        let bundles = schedule::bundles(flows, self.wanted_flows.values());
         let result = async {
             for (index, bundle) in bundles.iter().enumerate() {
                 self.watches.write(bundle).await?;

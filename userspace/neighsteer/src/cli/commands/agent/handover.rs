@@ -63,18 +63,21 @@ pub(super) struct Handover {
     config: Config,
     /// The open [`REQUEST_FILE`]. If this is `None`, the agent can neither make nor detect
     /// requests.
-    requests: Option<File>,
+    request_file: Option<File>,
 }
 
 impl Handover {
     pub(super) fn new(config: &Config) -> Self {
         let directory = &config.state_directory;
         // Ignore errors here; a full or read-only directory is reported during startup.
-        let requests = lock::open(directory, &directory.join(REQUEST_FILE))
+        let request_file = lock::open(directory, &directory.join(REQUEST_FILE))
             .ok()
             .map(|file| inherited_request(&file).unwrap_or(file));
         let config = config.clone();
-        Self { config, requests }
+        Self {
+            config,
+            request_file,
+        }
     }
 
     /// Waits until the node lock is free, but does not hold on to it. If the lock is held, a new
@@ -97,7 +100,7 @@ impl Handover {
         tokio::select! {
             () = wait_while(|| self.is_taken()) => return Ok(()),
             checked = timeout(CHECK_TIMEOUT, check(config)) => checked
-                .context("the checks have taken too long")
+                .context("the checks timed out")
                 .flatten()
                 .context("this agent could not take the place of the running one, which stays")?,
         }
@@ -107,7 +110,7 @@ impl Handover {
         let released = wait_while(|| {
             // Retry on every poll, since the other agent briefly locks the file to check for
             // requests.
-            drop(self.requests.as_ref().map(File::try_lock));
+            drop(self.request_file.as_ref().map(File::try_lock));
             is_locked(config)
         });
         tokio::select! {
@@ -118,14 +121,14 @@ impl Handover {
 
     /// Returns once a new agent requests the node's lock. Poll this future while the agent starts
     /// and runs: it also withdraws this agent's own request.
-    pub(super) async fn requested(&self) {
-        let Some(requests) = &self.requests else {
+    pub(super) async fn wait_for_request(&self) {
+        let Some(request_file) = &self.request_file else {
             return pending().await;
         };
         // After this delay we hold the node lock, so the request is no longer needed to stop a
         // standby agent from taking it.
         sleep(REQUEST_INTERVAL).await;
-        drop(requests.unlock());
+        drop(request_file.unlock());
         while !self.is_requested() {
             sleep(REQUEST_INTERVAL).await;
         }
@@ -136,11 +139,11 @@ impl Handover {
     /// for an exit. Pass the returned file as standard input to keep the request alive across
     /// `exec`.
     pub(super) async fn request_for_reload(&self) -> Option<File> {
-        let requests = self.requests.as_ref()?;
+        let request_file = self.request_file.as_ref()?;
         // Retry, since another agent may have briefly locked the file to check for requests.
-        let locked = wait_while(|| requests.try_lock().is_err());
+        let locked = wait_while(|| request_file.try_lock().is_err());
         timeout(REQUEST_INTERVAL, locked).await.ok()?;
-        requests.try_clone().ok()
+        request_file.try_clone().ok()
     }
 
     /// Whether another agent holds the node's lock, or is about to take it.
@@ -152,9 +155,9 @@ impl Handover {
     /// Whether another agent has an exclusive lock on the request file. Also releases this agent's
     /// own lock on it.
     pub(super) fn is_requested(&self) -> bool {
-        self.requests.as_ref().is_some_and(|requests| {
-            let lock_attempt = requests.try_lock_shared();
-            drop(requests.unlock());
+        self.request_file.as_ref().is_some_and(|request_file| {
+            let lock_attempt = request_file.try_lock_shared();
+            drop(request_file.unlock());
             matches!(lock_attempt, Err(TryLockError::WouldBlock))
         })
     }
@@ -174,12 +177,12 @@ impl Handover {
     }
 }
 
-/// Returns standard input if it refers to the same file as `requests`. This is how an agent
+/// Returns standard input if it refers to the same file as `request_file`. This is how an agent
 /// recovers its own request after a reload.
-fn inherited_request(requests: &File) -> Option<File> {
+fn inherited_request(request_file: &File) -> Option<File> {
     let input = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
     let identity = |file: &File| file.metadata().ok().map(|file| (file.dev(), file.ino()));
-    if identity(&input)? == identity(requests)? {
+    if identity(&input)? == identity(request_file)? {
         Some(input)
     } else {
         None

@@ -17,7 +17,7 @@ Examples:
   neighsteer agent
       observe: attach to the uplink of every bridge that gateway routers share, and count
   neighsteer agent --heal
-      also heal stale MACs, and write no flow and no row
+      also heal stale MACs, without writing any flows or rows
   neighsteer agent --steer
       also steer unicast ARP and NDP to the source, and mirror its bindings to the followers
   neighsteer agent --steer --nodes kubernetes --node-bindings static

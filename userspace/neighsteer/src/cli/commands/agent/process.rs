@@ -73,7 +73,7 @@ pub(super) async fn run(
         tokio::select! {
             () = terminated => {}
             () = reload => {}
-            never = log::report_losses() => match never {},
+            never = log::report_dropped_lines() => match never {},
         }
     };
 
@@ -84,7 +84,7 @@ pub(super) async fn run(
         || enter_standby.get() || (should_restart.get() && !shutting_down.load(Ordering::SeqCst));
     let running = async {
         if !waits_for_lock {
-            return agent::run_with(config, why::passive, stop, has_successor).await;
+            return agent::run_with(config, why::run_passive, stop, has_successor).await;
         }
         let handover = Handover::new(&config);
         let mut stop = pin!(stop);
@@ -102,7 +102,7 @@ pub(super) async fn run(
             let stop = async {
                 tokio::select! {
                     () = &mut stop => has_stopped.set(true),
-                    () = handover.requested() => enter_standby.set(true),
+                    () = handover.wait_for_request() => enter_standby.set(true),
                 }
                 if should_restart.get() {
                     match handover.request_for_reload().await {
@@ -114,7 +114,7 @@ pub(super) async fn run(
             let is_held = |error: &anyhow::Error| {
                 matches!(error.downcast_ref(), Some(LockError::Held { .. }))
             };
-            match agent::run_with(config.clone(), why::passive, stop, has_successor).await {
+            match agent::run_with(config.clone(), why::run_passive, stop, has_successor).await {
                 // Another agent grabbed the lock after we saw that it was free, so go back to
                 // waiting.
                 Err(error) if is_held(&error) && !has_stopped.get() => {}

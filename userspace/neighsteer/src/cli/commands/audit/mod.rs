@@ -40,8 +40,8 @@ use crate::{
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const MAX_REPEATS: usize = 3;
 
-const FIRST_RELEASE_NOTE: &str = "the agent is of version 0.1.0, which does not steer the host's ARP replies: this fan-out \
-     is no fault of the node, and an upgrade ends it";
+const FIRST_RELEASE_NOTE: &str = "the agent is version 0.1.0, which does not steer the host's ARP replies: this fan-out \
+     is not a problem with the node, and upgrading removes it";
 const OBSERVING_NOTE: &str =
     "the agent does not steer, so the fan-out is expected, and the exit code is 0";
 
@@ -95,7 +95,7 @@ enum AnyFinding<'a> {
     #[error("{0}")]
     NoFlood(&'a FollowerNoFlood),
     #[error("{0}")]
-    Released(&'a audit::Finding),
+    Bridge(&'a audit::Finding),
 }
 
 impl From<BridgeAudit> for Report {
@@ -115,11 +115,11 @@ impl From<BridgeAudit> for Report {
 
 impl Report {
     fn findings(&self) -> Vec<AnyFinding<'_>> {
-        let released = self.audit.findings.iter().map(AnyFinding::Released);
+        let bridge_findings = self.audit.findings.iter().map(AnyFinding::Bridge);
         self.node_faults
             .iter()
             .map(AnyFinding::Node)
-            .chain(released)
+            .chain(bridge_findings)
             .chain(self.no_flood.iter().map(AnyFinding::NoFlood))
             .collect()
     }
@@ -130,10 +130,10 @@ impl Report {
         let mut lines = Vec::new();
         let mut fan_out_sizes = Vec::new();
         let findings = self.findings();
-        let not_steered = AnyFinding::Released(&audit::Finding::NotSteered);
+        let not_steered = AnyFinding::Bridge(&audit::Finding::NotSteered);
         for finding in findings.iter().filter(|finding| **finding != not_steered) {
             match finding {
-                AnyFinding::Released(audit::Finding::FanOut(fan_out))
+                AnyFinding::Bridge(audit::Finding::FanOut(fan_out))
                     if !self.audit.steered && is_ovnkube_flow(&fan_out.flow) =>
                 {
                     fan_out_sizes.push(fan_out.routers);
@@ -178,7 +178,7 @@ impl Report {
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let caveat =
         "a bundle cannot tell whether a finding lasted, or the agent was just restoring a flow";
-    let source = Source::open(&args.from, (&args.connection, &args.state), caveat, output)?;
+    let source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let bridge_filter = args.bridge.as_deref();
     let mut audits = audit_once(&source, bridge_filter).await?;
     for _ in 0..MAX_REPEATS {
@@ -206,11 +206,13 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
 
     let is_fan_out_expected =
         has_faults(&audits) && audits.iter().all(has_only_expected_findings) && {
-            let status = source.agent::<AgentStatus>(Command::Status).await;
+            let status = source.query_agent::<AgentStatus>(Command::Status).await;
             status.is_ok_and(|status| !status.steering_gate)
         };
     let is_first_release = has_faults(&audits) && audits.iter().all(lacks_only_inner_steering) && {
-        let status = source.agent::<serde_json::Value>(Command::Status).await;
+        let status = source
+            .query_agent::<serde_json::Value>(Command::Status)
+            .await;
         status.is_ok_and(|status| {
             status
                 .get("version")
@@ -259,7 +261,7 @@ fn lacks_only_inner_steering(report: &Report) -> bool {
     /// because the steering flows match first.
     const SHARED_MAC_PRIORITY: u16 = 10;
     let is_inner = |finding: &AnyFinding<'_>| match finding {
-        AnyFinding::Released(audit::Finding::FanOut(found)) => {
+        AnyFinding::Bridge(audit::Finding::FanOut(found)) => {
             found.flow.priority == SHARED_MAC_PRIORITY
         }
         _ => false,
@@ -277,7 +279,7 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
     let model = source.model().await?;
     let mut left_out = audit::left_out(model.topology(), model.rows());
     left_out.retain(|audit| bridge_filter.is_none_or(|name| *audit.bridge == *name));
-    let groups = match chosen(model.topology(), bridge_filter) {
+    let groups = match select_groups(model.topology(), bridge_filter) {
         // The findings already explain why there is no group.
         Err(_) if !left_out.is_empty() => Vec::new(),
         chosen => chosen?,
@@ -285,7 +287,10 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
     let mut control = source.control().await?;
     let gates = Gates::new(true, true)?;
     let meters = source.meters().await;
-    let status: AgentStatus = source.agent(Command::Status).await.unwrap_or_default();
+    let status: AgentStatus = source
+        .query_agent(Command::Status)
+        .await
+        .unwrap_or_default();
     let mut audits = Vec::with_capacity(groups.len());
     for group in groups {
         let observed = control.observe(group, &model).await?;
@@ -374,7 +379,7 @@ async fn audit_once(source: &Source, bridge_filter: Option<&str>) -> anyhow::Res
 }
 
 /// Returns the group for `bridge`, or all groups if it is `None`. Fails if nothing matches.
-pub(crate) fn chosen<'a>(
+pub(crate) fn select_groups<'a>(
     topology: &'a Topology,
     bridge: Option<&str>,
 ) -> anyhow::Result<Vec<&'a BridgeGroup>> {

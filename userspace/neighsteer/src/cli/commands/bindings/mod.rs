@@ -25,7 +25,7 @@ use std::{
 use tokio::time::sleep;
 
 use self::{not_mirrored::NotMirrored, report::Difference};
-use super::audit::chosen;
+use super::audit::select_groups;
 use crate::{
     agent::api::{agent_status::AgentStatus, answers::Neighbor, socket::Command},
     cli::{
@@ -65,26 +65,26 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     if args.watch {
         return watch_loop::run(args, output).await;
     }
-    let caveat = "ages count to then, and a bundle cannot tell what has changed since";
-    let mut source = Source::open(&args.from, (&args.connection, &args.state), caveat, output)?;
+    let caveat = "ages are relative to that time, and a bundle cannot tell what has changed since";
+    let mut source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let bridge = args.bridge.as_deref();
     let node_addresses = &*args.node_address;
 
     let mut reports = read_reports(&source, bridge, node_addresses).await?;
     let is_unmirrored = is_unmirrored(&source, &reports).await;
-    let mut persistent_faults = faults(&reports, is_unmirrored);
+    let mut persistent_faults = faulty_rows(&reports, is_unmirrored);
     let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
     while !persistent_faults.is_empty() {
         if source.bundle().is_none() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
-        } else if !source.advance() {
+        } else if !source.use_later_bindings() {
             break;
         }
         reports = read_reports(&source, bridge, node_addresses).await?;
         persistent_faults = &persistent_faults & &differences(&reports);
     }
 
-    let shared = shared_rows(&source, &reports, is_unmirrored).await;
+    let shared = rows_with_valid_other_mac(&source, &reports, is_unmirrored).await;
     persistent_faults.retain(|fault| !shared.contains(fault));
     let controller = controller_fault(&source).await;
     output.report(&reports, |output| {
@@ -95,7 +95,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         for ip in shared.iter().map(|row| row.ip).collect::<BTreeSet<_>>() {
             writeln!(
                 output,
-                "several MACs answer for {ip}: a row with any of them is no fault"
+                "several MACs answer for {ip}: a row with any of them is valid"
             )?;
         }
         if !persistent_faults.is_empty() || differences(&reports).is_subset(&shared) {
@@ -121,10 +121,10 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
 /// be read.
 pub(super) async fn has_differences(source: &Source) -> bool {
     let reports = read_reports(source, None, &[]).await.unwrap_or_default();
-    !faults(&reports, is_unmirrored(source, &reports).await).is_empty()
+    !faulty_rows(&reports, is_unmirrored(source, &reports).await).is_empty()
 }
 
-fn faults(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<DifferingRow> {
+fn faulty_rows(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<DifferingRow> {
     let mut faults = differences(reports);
     // Without a mirror each router resolves only what it needs, so missing and stale rows are
     // normal.
@@ -135,7 +135,7 @@ fn faults(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<Differing
 /// Finds follower rows whose MAC differs from the source's but is still valid, for example because
 /// several hosts load-balance one address. With mirroring, all followers use the same MAC: after a
 /// stray frame, they keep the old MAC that still responds.
-async fn shared_rows(
+async fn rows_with_valid_other_mac(
     source: &Source,
     reports: &[BindingsReport],
     is_unmirrored: bool,
@@ -144,7 +144,9 @@ async fn shared_rows(
     if reports.iter().all(|report| report.total.wrong == 0) {
         return shared;
     }
-    let entries = source.agent::<Vec<Neighbor>>(Command::Neighbours).await;
+    let entries = source
+        .query_agent::<Vec<Neighbor>>(Command::Neighbours)
+        .await;
     let entries = entries.unwrap_or_default();
     for report in reports {
         let mut current = BTreeSet::new();
@@ -188,7 +190,7 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<DifferingRow> {
 /// Whether mirroring is off, meaning that the agent is only observing and no bridge has steering
 /// flows. Returns `false` if the agent or a bridge is unreachable.
 async fn is_unmirrored(source: &Source, reports: &[BindingsReport]) -> bool {
-    let status = source.agent::<AgentStatus>(Command::Status).await;
+    let status = source.query_agent::<AgentStatus>(Command::Status).await;
     if !status.is_ok_and(|status| !status.steering_gate) {
         return false;
     }
@@ -207,10 +209,13 @@ async fn read_reports(
     node_addresses: &[IpAddr],
 ) -> anyhow::Result<Vec<BindingsReport>> {
     let model = source.model().await?;
-    let groups = chosen(model.topology(), bridge)?;
+    let groups = select_groups(model.topology(), bridge)?;
     let exclusions = NotMirrored::new(
-        source.agent(Command::Nodes).await.unwrap_or_default(),
-        source.agent(Command::Status).await.unwrap_or_default(),
+        source.query_agent(Command::Nodes).await.unwrap_or_default(),
+        source
+            .query_agent(Command::Status)
+            .await
+            .unwrap_or_default(),
     );
     // Read the other bridges too. We need their source rows to spot bindings that a router learned
     // there.

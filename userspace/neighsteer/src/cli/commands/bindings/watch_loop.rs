@@ -55,21 +55,24 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
         args,
         databases,
         model: Model::default(),
-        host: HostSide::of(&connection.host),
+        dpu_host: HostSide::of(&connection.host),
         watch: Watch::new(Settings::default()),
         clock: Clock::start(),
         exclusions: NotMirrored::query(&args.state).await,
         groups: BTreeMap::new(),
-        covered: CoveredPorts::of(MAC_BINDING),
+        covered_ports: CoveredPorts::of(MAC_BINDING),
         print_at: None,
-        disconnected: BTreeSet::new(),
+        disconnected_databases: BTreeSet::new(),
     };
-    watcher.watch.shared.clone_from(&watcher.exclusions.shared);
+    watcher
+        .watch
+        .shared_lookup_bridges
+        .clone_from(&watcher.exclusions.shared);
     for batch in &batches {
         watcher.model.apply(&batch.changes);
     }
-    representors::read_and_rebuild(&mut watcher.model, watcher.host.as_mut()).await?;
-    watcher.regroup()?;
+    representors::read_and_rebuild(&mut watcher.model, watcher.dpu_host.as_mut()).await?;
+    watcher.rebuild_groups()?;
     if watcher.groups.is_empty() {
         let name = args.bridge.as_deref().unwrap_or("a bridge");
         say(&format!("no gateway routers of this node share {name} yet"));
@@ -84,7 +87,7 @@ struct Watcher<'a> {
     databases: Databases,
     model: Model,
     /// The host's representors, if this machine is a DPU.
-    host: Option<HostSide>,
+    dpu_host: Option<HostSide>,
     watch: Watch,
     clock: Clock,
     /// The node IPs and followers that the running agent left out of mirroring when this command
@@ -93,12 +96,12 @@ struct Watcher<'a> {
     /// The routers of each selected bridge. Copied to `self.watch` once their `MAC_Binding` rows
     /// have arrived.
     groups: BTreeMap<Arc<str>, GroupMembers>,
-    covered: CoveredPorts,
+    covered_ports: CoveredPorts,
     /// When to print the collected changes; `None` if there are none, or requested `MAC_Binding`
     /// rows have yet to arrive.
     print_at: Option<Instant>,
     /// The names of the databases that are disconnected.
-    disconnected: BTreeSet<&'static str>,
+    disconnected_databases: BTreeSet<&'static str>,
 }
 
 impl Watcher<'_> {
@@ -114,7 +117,7 @@ impl Watcher<'_> {
         }
         // Wait for all rows, which may be spread over several updates after the monitor conditions
         // change.
-        if self.print_at.is_none() && self.covered.are_known() && self.watch.is_pending() {
+        if self.print_at.is_none() && self.covered_ports.are_known() && self.watch.is_pending() {
             self.print_at = Some(Instant::now() + DEBOUNCE);
         }
         Ok(())
@@ -125,7 +128,7 @@ impl Watcher<'_> {
         let is_live = matches!(event, Event::Changes(_));
         let batch = match event {
             Event::Disconnected { error } => {
-                if self.disconnected.insert(name) {
+                if self.disconnected_databases.insert(name) {
                     let error = agent::chain(&*error);
                     say(&format!("lost {name}: {error}; trying again"));
                 }
@@ -133,21 +136,21 @@ impl Watcher<'_> {
             }
             Event::Synced(batch) | Event::Changes(batch) => batch,
         };
-        if self.disconnected.remove(name) {
+        if self.disconnected_databases.remove(name) {
             say(&format!("{name} is back"));
         }
         if database == Database::Southbound {
-            self.bindings_changed(&batch, is_live);
+            self.apply_binding_changes(&batch, is_live);
         }
         if self.model.apply(&batch.changes)
-            && representors::read_and_rebuild(&mut self.model, self.host.as_mut()).await?
+            && representors::read_and_rebuild(&mut self.model, self.dpu_host.as_mut()).await?
         {
-            self.regroup()?;
+            self.rebuild_groups()?;
         }
         Ok(())
     }
 
-    fn bindings_changed(&mut self, batch: &Batch, live: bool) {
+    fn apply_binding_changes(&mut self, batch: &Batch, live: bool) {
         let now = self.clock.now();
         for change in batch
             .changes
@@ -157,19 +160,19 @@ impl Watcher<'_> {
             let row = change.new.as_ref();
             // Match the mirror, which ignores rows without an address, and ignores IPv6 on a DPU.
             match row.map(|row| BindingRow::parse(change.uuid, row)) {
-                Some(Ok(row)) if self.host.is_some() && row.ip.is_ipv6() => {}
+                Some(Ok(row)) if self.dpu_host.is_some() && row.ip.is_ipv6() => {}
                 Some(Ok(row)) => self.watch.upsert(row, live, now),
                 Some(Err(_)) | None => self.watch.remove(change.uuid, now),
             }
         }
-        if self.covered.reached(batch.conditions) {
+        if self.covered_ports.reached(batch.conditions) {
             self.watch.set_groups(self.groups.clone(), now);
         }
     }
 
     /// Rebuilds `groups` from the topology, and sets the OVSDB monitor's condition to those
     /// routers' `MAC_Binding` rows.
-    fn regroup(&mut self) -> anyhow::Result<()> {
+    fn rebuild_groups(&mut self) -> anyhow::Result<()> {
         let is_selected =
             |bridge: &str| self.args.bridge.as_ref().is_none_or(|name| name == bridge);
         self.groups = self
@@ -190,7 +193,7 @@ impl Watcher<'_> {
             .flat_map(|members| members.source.iter().chain(&members.followers))
             .map(|member| Arc::clone(&member.port));
         let southbound = &self.databases.southbound.client;
-        if self.covered.cover(southbound, ports.collect())? {
+        if self.covered_ports.cover(southbound, ports.collect())? {
             let now = self.clock.now();
             self.watch.set_groups(self.groups.clone(), now);
         } else {
@@ -204,7 +207,7 @@ impl Watcher<'_> {
         for record in self.watch.take(self.clock.now()) {
             // Use `node_name`, because `node` is already a boolean field in the stable output
             // format.
-            output.record_naming(Some("node_name"), &record, |output| {
+            output.record_with_node_field(Some("node_name"), &record, |output| {
                 writeln!(output, "{record}")
             })?;
         }

@@ -29,7 +29,7 @@ use crate::cli::{
 /// The flags of `neighsteer bundle`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-A part that cannot be read is a warning, and manifest.json in the archive names it. The exit code is 2 if
+Unreadable parts produce a warning and are listed in the archive's manifest.json. The exit code is 2 if
 neither the agent nor a database answers.
 
 Examples:
@@ -61,7 +61,8 @@ pub(crate) async fn run(
         !is_piped || !io::stdout().is_terminal(),
         "standard output is a terminal: redirect it to a file, and run `kubectl exec` without --tty"
     );
-    let bundle = record::node(&args.state.state_dir, &args.address, &connection, parsed).await?;
+    let bundle =
+        record::record_node(&args.state.state_dir, &args.address, &connection, parsed).await?;
     let manifest = &bundle.manifest;
     let archive = bundle.pack()?;
 

@@ -42,7 +42,7 @@ const MAX_STATE_BYTES: u64 = 8 << 20;
 /// Records the agent, the databases and ovs-vswitchd. `addresses` are traced before other
 /// neighbours. Unreadable parts are listed as missing; fails if neither the agent nor
 /// `Open_vSwitch` answers.
-pub(super) async fn node(
+pub(super) async fn record_node(
     state_dir: &Path,
     addresses: &[IpAddr],
     connection: &Connection,

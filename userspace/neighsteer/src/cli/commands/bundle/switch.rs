@@ -153,7 +153,7 @@ impl Recorder {
                 .get_or_insert_with(|| Instant::now() + MAX_TRACING_TIME);
             self.record(bridge, flow).await.map(drop)
         };
-        why::record::frames(bundle, model, addresses, record).await
+        why::record::trace_frames(bundle, model, addresses, record).await
     }
 
     async fn record(&mut self, bridge: &str, flow: &str) -> anyhow::Result<&str> {
@@ -165,7 +165,7 @@ impl Recorder {
         );
         ensure!(
             self.bytes < MAX_TRACES_BYTES,
-            "the traces have more than {} MiB",
+            "the traces exceed {} MiB",
             MAX_TRACES_BYTES >> 20
         );
         let traces = self.traces.entry(bridge.to_owned()).or_default();

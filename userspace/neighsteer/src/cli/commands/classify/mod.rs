@@ -135,7 +135,7 @@ fn print_all(
         };
         // Omit the node name, since the capture could have been taken anywhere.
         output
-            .record_naming(None, &line, |output| {
+            .record_with_node_field(None, &line, |output| {
                 print(&line, verdict, frame.is_cut, output)
             })
             .context("cannot write the verdicts")?;

@@ -159,7 +159,7 @@ fn broken_pipe_is_detected_and_stops_output() {
             let text = FRAMES.repeat(1_000);
             let mut output = Terminal::new(ClosingPipe { capacity });
             print_to(&mut output, json, text.as_bytes()).unwrap_err();
-            assert!(output.reader_left(), "{capacity}");
+            assert!(output.is_pipe_broken(), "{capacity}");
         }
     }
 }

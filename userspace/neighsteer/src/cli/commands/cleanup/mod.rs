@@ -54,14 +54,17 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     };
     if has_switch {
         let result = clean_bridges(args, &mut report).await;
-        report.step(result);
+        report.ok_or_record(result);
     }
 
     let bpffs = &args.bpffs.bpffs;
     let interfaces = datapath::pins::interfaces_of_every_version(bpffs)
         .with_context(|| format!("cannot list the pins below {}", bpffs.display()));
-    for interface in report.step(interfaces).unwrap_or_default() {
-        let detached = args.dry_run || report.step(datapath::detach(&interface, bpffs)).is_some();
+    for interface in report.ok_or_record(interfaces).unwrap_or_default() {
+        let detached = args.dry_run
+            || report
+                .ok_or_record(datapath::detach(&interface, bpffs))
+                .is_some();
         if detached {
             report.detached.push(interface);
         }
@@ -73,7 +76,7 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
             .context("could not delete scan limits");
         // Avoid reporting an unreachable database twice.
         if deleted.is_ok() || report.static_bindings_unknown.is_none() {
-            report.limits_deleted = report.step(deleted).unwrap_or_default();
+            report.limits_deleted = report.ok_or_record(deleted).unwrap_or_default();
         }
     }
 
@@ -107,14 +110,14 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     let connection = args.connection.parse(live::TIMEOUT)?;
     let switch = Switch::new(&connection.ovs_run_directory);
     let skipped_note = "no-flood flags and static FDB entries were left as they are";
-    let state = report.step(StateFile::open(&args.state.state_dir).context(skipped_note));
+    let state = report.ok_or_record(StateFile::open(&args.state.state_dir).context(skipped_note));
     // The northbound rows are only needed to find the FDB entries that ovnkube-node also relies on.
     // Everything else can be cleaned up without them.
     let model = match live::model_up_to(Database::Northbound, &connection).await {
         Ok(model) => Ok(model),
         Err(_) => live::model_up_to(Database::OpenVSwitch, &connection).await,
     };
-    let model = report.step(model.context(skipped_note));
+    let model = report.ok_or_record(model.context(skipped_note));
 
     let damage = state.as_ref().and_then(|state| {
         if args.dry_run {
@@ -125,7 +128,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     });
     report.errors.extend(damage);
     if let Some(state) = state.as_ref().filter(|state| state.paused()) {
-        report.pause_ended = args.dry_run || report.step(state.set_paused(false)).is_some();
+        report.pause_ended = args.dry_run || report.ok_or_record(state.set_paused(false)).is_some();
     }
     let Some((state, model)) = state.zip(model) else {
         return clean_flows(&switch, report).await;
@@ -136,7 +139,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         // Forget deleted bridges, since our state would not apply to a new bridge with the same
         // name.
         if !args.dry_run && !bridges.contains_key(recorded_bridge.as_str()) {
-            report.step(state.record(recorded_bridge, BridgeState::default()));
+            report.ok_or_record(state.record(recorded_bridge, BridgeState::default()));
         }
     }
     for (name, desired) in &bridges {
@@ -153,11 +156,11 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
             Ok(difference) if !args.dry_run => bridge.write(difference).await,
             other => other,
         };
-        if let Some(changes) = report.step(difference) {
+        if let Some(changes) = report.ok_or_record(difference) {
             let redirects = clean_cookie(&switch, name, redirect::COOKIE, args.dry_run).await;
-            let redirects = report.step(redirects).unwrap_or_default();
+            let redirects = report.ok_or_record(redirects).unwrap_or_default();
             let lookup = clean_lookup(&switch, name, args.dry_run).await;
-            let lookup = report.step(lookup).unwrap_or_default();
+            let lookup = report.ok_or_record(lookup).unwrap_or_default();
             report.add(BridgeReport {
                 bridge: name.to_string(),
                 flows_deleted: changes.all_flows().delete.len() + redirects + lookup.flows.len(),
@@ -218,29 +221,29 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
         let Some(bridge) = name.to_str().and_then(|name| name.strip_suffix(".mgmt")) else {
             continue;
         };
-        if let Some(ours) = report.step(switch.dump_flows(bridge, Some(COOKIE)).await) {
+        if let Some(ours) = report.ok_or_record(switch.dump_flows(bridge, Some(COOKIE)).await) {
             let ours: Vec<Flow> = ours.into_iter().map(|installed| installed.flow).collect();
             let is_deleted = report.dry_run
                 || report
-                    .step(switch.delete_flows(bridge, &ours).await)
+                    .ok_or_record(switch.delete_flows(bridge, &ours).await)
                     .is_some();
 
             let mut meters = report
-                .step(switch.packet_in_meters(bridge, &METERS).await)
+                .ok_or_record(switch.packet_in_meters(bridge, &METERS).await)
                 .unwrap_or_default();
             if !is_deleted {
                 meters.clear();
             }
             if !report.dry_run
                 && report
-                    .step(switch.delete_meters(bridge, &meters).await)
+                    .ok_or_record(switch.delete_meters(bridge, &meters).await)
                     .is_none()
             {
                 meters.clear();
             }
 
             let lookup = clean_lookup(switch, bridge, report.dry_run).await;
-            let lookup = report.step(lookup).unwrap_or_default();
+            let lookup = report.ok_or_record(lookup).unwrap_or_default();
             let mut flows = lookup.flows.len();
             if is_deleted {
                 flows += ours.len();
@@ -251,7 +254,7 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
             }
             for cookie in cookies {
                 let deleted = clean_cookie(switch, bridge, cookie, report.dry_run).await;
-                flows += report.step(deleted).unwrap_or_default();
+                flows += report.ok_or_record(deleted).unwrap_or_default();
             }
             report.add(BridgeReport {
                 bridge: bridge.to_owned(),

@@ -51,7 +51,10 @@ pub(super) struct BridgeReport {
 
 impl Report {
     /// Returns a step's value, or records its error and returns `None`.
-    pub(super) fn step<T>(&mut self, result: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
+    pub(super) fn ok_or_record<T>(
+        &mut self,
+        result: Result<T, impl Into<anyhow::Error>>,
+    ) -> Option<T> {
         result
             .map_err(|error| self.errors.push(chain(error.into().as_ref())))
             .ok()

@@ -36,7 +36,7 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
                 && may_forget_ports
                 && !args.dry_run
             {
-                report.step(state.set_static_ports([].into()));
+                report.ok_or_record(state.set_static_ports([].into()));
             }
         }
         Err(error) if recorded.is_some_and(|ports| ports.is_empty()) && !report.may_have_rows => {

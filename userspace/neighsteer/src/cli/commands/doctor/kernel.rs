@@ -29,7 +29,7 @@ pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
         report.warn(
             "datapath",
             format!("{interface} has the program of another version: {pins}"),
-            "nothing: an agent that starts takes it over with its counters",
+            "nothing: the next agent to start takes it over and keeps its counters",
         );
     }
     let path = bpffs.display();

@@ -38,7 +38,7 @@ use crate::{
 /// The flags of `neighsteer doctor`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-This command checks the running agent's settings, or without an agent those of the configuration file. Flags override
+This command checks the running agent's settings, or the configuration file if no agent is running. Flags override
 them. The exit code is 1 if a check finds an error.
 
 Examples:
@@ -167,10 +167,14 @@ async fn check_ovs_and_ovn(
     bridges::check(report, &model, connection, config, agent, expected).await;
     table_sizes::check_bridges(report, connection, &model).await;
     if let Some(config) = config {
-        mirror::check_release(report, &dry_run::mode(config, &model));
+        mirror::check_release(report, &dry_run::planned_mirror_mode(config, &model));
     }
     if let Some(config) = config.filter(|config| config.gates.steering()) {
-        mirror::check(report, &dry_run::mode(config, &model), &model);
+        mirror::check(
+            report,
+            &dry_run::planned_mirror_mode(config, &model),
+            &model,
+        );
     }
     Some(model)
 }

@@ -47,7 +47,7 @@ pub(super) fn check(report: &mut Report, agent: &StatusResult, settings: &AgentS
             match StateFile::open(directory) {
                 Ok(state) => {
                     if let Some(damage) = state.damage() {
-                        report.warn("agent", damage, "nothing: an agent that starts repairs it");
+                        report.warn("agent", damage, "nothing: the agent repairs it at startup");
                     }
                     if state.paused() {
                         let found = "the state file records a pause, so an agent that starts does not steer";
@@ -89,7 +89,7 @@ fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSetti
         .gates()
         .is_ok_and(|gates| gates.steering() != agent_steers);
     if let Some(mode) = other_mode {
-        let found = format!("it runs in mode {mode}, and this check has another mode");
+        let found = format!("it runs in mode {mode}, but this check is for a different mode");
         report.warn("agent", found, format!("run `doctor` with --mode {mode}"));
     }
     if gate_differs && agent_steers {

@@ -10,7 +10,7 @@ use std::{io, sync::Arc};
 use serde::Serialize;
 
 use self::shared_lookup::LookupFlows;
-use super::{audit::chosen, plural::count};
+use super::{audit::select_groups, plural::count};
 use crate::{
     agent::{chain, monitor::switch::integration_bridge},
     cli::{
@@ -79,7 +79,7 @@ pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Re
     if args.bridge.as_deref() == Some(&*integration_bridge(model.rows())) {
         return shared_lookup::show(&switch, &model, args.diff, output).await;
     }
-    let groups = chosen(model.topology(), args.bridge.as_deref())?;
+    let groups = select_groups(model.topology(), args.bridge.as_deref())?;
     let dump_flows = async |bridge: &str| switch.dump_flows(bridge, None).await;
     let mut bridges = plan_bridges(&groups, args.flows, args.diff, dump_flows).await?;
     if args.bridge.is_none() && !args.diff {

@@ -12,7 +12,7 @@ use crate::{
         monitor::switch::integration_bridge,
     },
     cli::{
-        commands::audit::chosen,
+        commands::audit::select_groups,
         output::{Finding, print::Output},
     },
     openflow::{Flow, FlowChanges, Switch},
@@ -92,7 +92,7 @@ pub(super) async fn show(
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
     let bridge = integration_bridge(model.rows());
-    let mut planned = plan(switch, model, &chosen(model.topology(), None)?).await?;
+    let mut planned = plan(switch, model, &select_groups(model.topology(), None)?).await?;
     let mut changes = None;
     if compare {
         let installed = Parts::installed(switch, &bridge).await?;

@@ -9,7 +9,7 @@ use crate::{
 
 async fn run_flows(compare: bool, format: Format, installed: &str) -> (bool, String) {
     let topology = Node::new(&[Network::default_network()]).topology();
-    let groups = chosen(&topology, None).unwrap();
+    let groups = select_groups(&topology, None).unwrap();
     let installed = parse_dump(installed).unwrap();
     let dump_flows = async |_: &str| Ok(installed.clone());
     let mut bytes = Vec::new();
@@ -67,7 +67,7 @@ fn missing_group_error_includes_reason() {
     let mut network = Network::default_network();
     network.ofport = -1;
     let topology = Node::new(&[network]).topology();
-    let error = chosen(&topology, Some("breth0")).unwrap_err();
+    let error = select_groups(&topology, Some("breth0")).unwrap_err();
     assert_eq!(
         error.to_string(),
         "no gateway routers of this node share bridge breth0; left out: GR_node-1: port \

@@ -59,9 +59,9 @@ struct NodeIps {
 /// Prints this node's bridges and their gateway routers, followed by any skipped objects.
 pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let caveat = "a bundle cannot tell what has changed since";
-    let source = Source::open(&args.from, (&args.connection, &args.state), caveat, output)?;
+    let source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let model = source.model_of_every_chassis().await?;
-    let status = source.agent::<AgentStatus>(Command::Status).await;
+    let status = source.query_agent::<AgentStatus>(Command::Status).await;
     let nodes = status
         .ok()
         .filter(AgentStatus::should_steer)

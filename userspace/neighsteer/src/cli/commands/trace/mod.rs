@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use neighsteer_common::{Bytes, classify};
 
 use self::{frame::FrameArgs, report::Report};
-use super::audit::chosen;
+use super::audit::select_groups;
 use crate::{
     agent::monitor::resubmits::{observe, translate},
     audit::{DatapathPorts, Fields, Observed, TracedFrame, disagreements, is_steered},
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
     // Validate the input before contacting any daemon.
     let frames = args.frame.read()?;
     let model = live::model(&connection).await?;
-    let groups = chosen(model.topology(), args.bridge.as_deref())?;
+    let groups = select_groups(model.topology(), args.bridge.as_deref())?;
     let default_group = || groups.iter().find(|group| group.is_default_bridge());
     let group = match groups.as_slice() {
         [group] => group,

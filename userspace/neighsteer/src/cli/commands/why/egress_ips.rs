@@ -28,7 +28,10 @@ pub(super) async fn checks(
     source: Option<IpAddr>,
     is_pod: bool,
 ) -> Vec<Check> {
-    let status = examiner.source.agent::<AgentStatus>(Command::Status).await;
+    let status = examiner
+        .source
+        .query_agent::<AgentStatus>(Command::Status)
+        .await;
     let Some(healing) = status
         .unwrap_or_default()
         .healing
@@ -42,7 +45,7 @@ pub(super) async fn checks(
         source.filter(|source| is_pod && examiner.gateway.role(*source) != Role::Masquerade);
     let may_be_used = |silent: &&SilentEgressIp| {
         silent.silent_ms >= MIN_SILENCE_MS
-            && silent.address.is_ipv4() == examiner.args.address.is_ipv4()
+            && silent.address.is_ipv4() == examiner.question.address.is_ipv4()
             && source.is_none_or(|source| source == silent.address)
     };
     let silent = healing.silent_egress_ips.iter().filter(may_be_used);

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::{
-    frames::{Frames, are_alike},
+    frames::{Frames, match_same_flows},
     question::Question,
     record::REMOTE,
     running,
@@ -45,14 +45,14 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the `why` checks for one gateway router, against either the live node or a bundle.
 pub(super) struct Examiner<'a> {
-    pub(super) args: &'a Question,
+    pub(super) question: &'a Question,
     pub(super) source: &'a Source,
     pub(super) model: &'a Model,
     pub(super) group: &'a BridgeGroup,
     pub(super) gateway: &'a Gateway,
     pub(super) router: &'a GatewayRouter,
     /// Held from the first probe request until the routers' original MAC has been restored.
-    pub(super) probing: &'a Mutex<()>,
+    pub(super) probe_lock: &'a Mutex<()>,
 }
 
 impl<'a> Examiner<'a> {
@@ -68,13 +68,14 @@ impl<'a> Examiner<'a> {
         let router = self.router;
         // Read the rows and FDB first, because a probe reply would fix any stale entries.
         let entries_before = self.fdb_entries().await?;
-        let before = self.bindings(neighbor).await?;
+        let before = self.learnt_macs(neighbor).await?;
         let [learnt_mac, _] = before;
         let shared = match learnt_mac {
             Some(_) => None,
-            None => self.shared_mac(neighbor).await,
+            None => self.shared_lookup_mac(neighbor).await,
         };
-        let redirected = running::redirected(self.source, group, neighbor, self.args.address).await;
+        let redirected =
+            running::mac_rewrites(self.source, group, neighbor, self.question.address).await;
         let static_binding = self.static_binding(neighbor).await?;
         let bound_mac = static_binding
             .filter(|row| row.overrides || learnt_mac.is_none())
@@ -95,7 +96,7 @@ impl<'a> Examiner<'a> {
         let frames = Frames::new(group, router, neighbor, mac, &entries);
         let port_before = Frames::new(group, router, neighbor, mac, &entries_before).port;
         let name = |port| port_name(group, &tracer.names.name(port));
-        let (agent, is_standing_down) = running::state(self.source, group).await;
+        let agent_state = running::agent_state(self.source, group).await;
         let port_before = match wire {
             OnWire::Probed(_) => port_before,
             _ => None,
@@ -105,14 +106,14 @@ impl<'a> Examiner<'a> {
             gateway,
             router: Arc::clone(&router.name),
             neighbor,
-            agent,
+            agent: agent_state.activity,
             wire,
             static_binding,
             before,
             shared,
             after: before,
             current_routers: probe_result
-                .before
+                .rows_before
                 .0
                 .values()
                 .filter(|known| Some(**known) == mac)
@@ -124,7 +125,7 @@ impl<'a> Examiner<'a> {
             reply: ReplyPath::default(),
             port_before: port_before.map(name),
             is_behind_uplink: reply.is_some(),
-            is_standing_down,
+            is_standing_down: agent_state.is_standing_down,
             reply_flow: None,
             is_reply_output: false,
             is_managers_flow: false,
@@ -195,25 +196,25 @@ impl<'a> Examiner<'a> {
         evidence.is_reply_output =
             reply.has_action(|action| action.strip_prefix("output:") == Some(&router.patch_port));
         evidence.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
-        evidence.no_flood = self.no_flood(evidence.reply).await;
+        evidence.no_flood = self.harmful_no_flood_flags(evidence.reply).await;
 
         // Give the routers time to learn from the probe reply.
         let deadline = Instant::now() + LEARNING_TIMEOUT;
         while matches!(evidence.wire, OnWire::Probed(_)) {
-            evidence.after = self.bindings(neighbor).await?;
+            evidence.after = self.learnt_macs(neighbor).await?;
             if !evidence.awaits_learning() || Instant::now() > deadline {
                 break;
             }
             sleep(POLL_INTERVAL).await;
         }
         evidence.changed_rows = self.changed_rows(&probe_result).await?;
-        let checks = probe_result.amend(evidence.checks());
+        let checks = probe_result.amend_checks(evidence.checks());
         Ok((evidence.wire, checks))
     }
 
     /// Returns the harmful no-flood flags if they affect this router's port. Returns `None` if they
     /// don't, or if the bundle is missing the flows or ports.
-    async fn no_flood(&self, reply: ReplyPath) -> Option<FollowerNoFlood> {
+    async fn harmful_no_flood_flags(&self, reply: ReplyPath) -> Option<FollowerNoFlood> {
         if reply.steering != Steering::None {
             return None;
         }
@@ -254,14 +255,14 @@ impl<'a> Examiner<'a> {
         source: Option<IpAddr>,
         neighbor: IpAddr,
     ) -> anyhow::Result<Trace> {
-        let address = self.args.address;
+        let address = self.question.address;
         let mut trace_result = tracer.trace(&frames.packet(source, address)).await;
         let others = REMOTE.into_iter().chain([neighbor]);
         for other in others.filter(|other| other.is_ipv4() == address.is_ipv4()) {
             if trace_result
                 .as_ref()
                 .is_err_and(anyhow::Error::is::<NotTraced>)
-                && self.are_alike(address, other).await?
+                && self.match_same_flows(address, other).await?
             {
                 trace_result = tracer.trace(&frames.packet(source, other)).await;
             }
@@ -272,12 +273,12 @@ impl<'a> Examiner<'a> {
     /// Whether a trace for `one` is also valid for `other`. That is the case if every destination
     /// IP match on the router's bridge (and the physical bridge, if any) covers either both
     /// addresses or neither. This only inspects the flows and does not run a trace.
-    async fn are_alike(&self, one: IpAddr, other: IpAddr) -> anyhow::Result<bool> {
+    async fn match_same_flows(&self, one: IpAddr, other: IpAddr) -> anyhow::Result<bool> {
         let mut flows = self.source.flows(&self.group.bridge).await?;
         if let Some(bridge) = self.group.physical_bridge() {
             flows.extend(self.source.flows(bridge).await?);
         }
-        Ok(are_alike(&flows, one, other))
+        Ok(match_same_flows(&flows, one, other))
     }
 
     /// Runs the checks that are still possible when a bundle is missing the traces. If none fail,
@@ -292,7 +293,7 @@ impl<'a> Examiner<'a> {
         });
         if verdict(&checks) != Outcome::Wrong {
             let router = &self.router.name;
-            let address = self.args.address;
+            let address = self.question.address;
             let reason = self
                 .source
                 .bundle()
@@ -313,7 +314,7 @@ impl<'a> Examiner<'a> {
     }
 
     /// Looks up the neighbour in `MAC_Binding` and returns `[this router's MAC, the source's MAC]`.
-    async fn bindings(&self, neighbor: IpAddr) -> anyhow::Result<[Option<Mac>; 2]> {
+    async fn learnt_macs(&self, neighbor: IpAddr) -> anyhow::Result<[Option<Mac>; 2]> {
         let mut members = GroupMembers::of(self.group, Arc::default());
         members
             .followers
@@ -326,15 +327,15 @@ impl<'a> Examiner<'a> {
     /// Whether the router can resolve the neighbour through a learnt binding, a static binding or
     /// the shared lookup.
     pub(super) async fn has_binding(&self, neighbor: IpAddr) -> anyhow::Result<bool> {
-        let [learnt, _] = self.bindings(neighbor).await?;
+        let [learnt, _] = self.learnt_macs(neighbor).await?;
         Ok(learnt.is_some()
             || self.static_binding(neighbor).await?.is_some()
-            || self.shared_mac(neighbor).await.is_some())
+            || self.shared_lookup_mac(neighbor).await.is_some())
     }
 
-    async fn shared_mac(&self, neighbor: IpAddr) -> Option<Mac> {
-        let neighbors: Vec<_> = self.source.agent(Command::Neighbours).await.ok()?;
-        running::shared_mac(&neighbors, self.group, self.router, neighbor)
+    async fn shared_lookup_mac(&self, neighbor: IpAddr) -> Option<Mac> {
+        let neighbors: Vec<_> = self.source.query_agent(Command::Neighbours).await.ok()?;
+        running::shared_lookup_mac(&neighbors, self.group, self.router, neighbor)
     }
 
     async fn static_binding(&self, neighbor: IpAddr) -> anyhow::Result<Option<StaticBinding>> {

@@ -108,7 +108,7 @@ impl<'a> Frames<'a> {
 
 /// Whether every flow treats the two destination IPs the same, so that their traces are
 /// interchangeable. Returns `false` if any flow uses a non-prefix destination mask.
-pub(super) fn are_alike(flows: &[InstalledFlow], one: IpAddr, other: IpAddr) -> bool {
+pub(super) fn match_same_flows(flows: &[InstalledFlow], one: IpAddr, other: IpAddr) -> bool {
     flows
         .iter()
         .flat_map(|installed| &installed.flow.matches.other)
@@ -129,7 +129,7 @@ mod tests {
     fn destinations_are_alike_only_if_all_prefixes_agree() {
         let alike = |matches: &str, one: &str, other: &str| {
             let flows = parse_dump(&format!("{matches} actions=drop")).unwrap();
-            are_alike(&flows, one.parse().unwrap(), other.parse().unwrap())
+            match_same_flows(&flows, one.parse().unwrap(), other.parse().unwrap())
         };
         assert!(alike("ip,nw_dst=10.0.0.0/8", "8.8.8.8", "9.9.9.9"));
         assert!(alike("ip,nw_dst=10.0.0.0/8", "10.0.0.1", "10.0.0.2"));

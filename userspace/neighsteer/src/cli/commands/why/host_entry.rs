@@ -40,7 +40,7 @@ impl HostEntry {
     }
 
     /// Returns a note if the entry has changed to a different MAC from `repliers`.
-    pub(super) fn note(&self, repliers: &[Mac]) -> Option<Check> {
+    pub(super) fn change_note(&self, repliers: &[Mac]) -> Option<Check> {
         let old = self.original?;
         let new = self.changed_to(repliers)?;
         let change = format!("changed the host's neighbour entry from {old} to {new}");

@@ -52,8 +52,8 @@ use crate::{
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 This command probes the neighbour as arping and ndisc6 do: up to three requests from the node's \
-address, which needs the capability NET_RAW. If the reply has another MAC than the router, up to seven more show \
-whether routers share load. If the MAC that the routers have still answers, it gets the last request, so they keep \
+address, which needs the capability NET_RAW. If the reply's MAC differs from the router's binding, up to seven more show \
+whether routers share load. If the routers' current MAC still answers, it gets the last request, so they keep \
 it. The output names each row that the probe has changed. --passive sends nothing, and --from implies it.
 
 Exit code 0 if every check passed, 1 if one failed, 2 if one could not be made. With --passive the \
@@ -93,14 +93,9 @@ struct Report {
 pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let caveat =
         "a bundle cannot tell whether a host answers, and has traces only for some addresses";
-    let source = Source::open(
-        &args.bundle,
-        (&args.connection, &args.state),
-        caveat,
-        output,
-    )?;
+    let source = Source::open(&args.bundle, &args.connection, &args.state, caveat, output)?;
     let termination = signals::termination()?;
-    let probing = Mutex::new(());
+    let probe_lock = Mutex::new(());
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
     // Let a running probe finish. Interrupting it could leave the routers pointing at a second
     // host's MAC.
@@ -109,10 +104,10 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
             () = termination => {}
             _ = hangup.recv() => {}
         }
-        probing.lock().await
+        probe_lock.lock().await
     };
     let (report, neighbors) = tokio::select! {
-        result = examine(&args.question, &source, &probing) => result?,
+        result = examine(&args.question, &source, &probe_lock) => result?,
         _ = interrupted => bail!("a signal has ended the checks"),
     };
     output.report(&report.json(), |output| report.print(&neighbors, output))?;
@@ -132,7 +127,7 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
 
 /// Runs `why --passive` for the agent's HTTP endpoint `/why`, and returns the report as JSON. No
 /// frame is sent.
-pub(crate) fn passive(
+pub(crate) fn run_passive(
     request: WhyRequest,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<serde_json::Value>>>> {
     let source = Source::Live {
@@ -143,7 +138,7 @@ pub(crate) fn passive(
         from: request.from,
         address: request.address,
         passive: true,
-        is_by_http: true,
+        is_http_request: true,
     };
     Box::pin(async move {
         let (report, _) = examine(&question, &source, &Mutex::new(())).await?;
@@ -154,47 +149,47 @@ pub(crate) fn passive(
 /// Runs the checks up to the first failure. Returns the report, and the route's neighbours: its
 /// next hops, or the address itself if it is on-link.
 async fn examine(
-    args: &Question,
+    question: &Question,
     source: &Source,
-    probing: &Mutex<()>,
+    probe_lock: &Mutex<()>,
 ) -> anyhow::Result<(Report, Vec<IpAddr>)> {
-    let address = args.address;
+    let address = question.address;
     let is_special_address =
         address.is_loopback() || address.is_multicast() || address.is_unspecified();
     ensure!(
         !is_special_address && address != Ipv4Addr::BROADCAST,
-        "{address} is no address of another host"
+        "{address} is not the address of another host"
     );
 
     // Find the sender's gateway router.
     let model = source.model().await?;
     let northbound = source.northbound(&model).await?;
-    let sender = match sender::find(model.topology(), &northbound, &args.from) {
+    let sender = match sender::find(model.topology(), &northbound, &question.from) {
         Ok(sender) => sender,
         Err(error) => {
             return Err(node_checks::explain_no_router(
                 source,
                 model.topology(),
-                &args.from,
+                &question.from,
                 error,
             )
             .await);
         }
     };
-    let sender = sender.towards(model.topology(), &northbound, address);
+    let sender = sender.with_port_towards(model.topology(), &northbound, address);
     let group = sender.group;
     let router = sender.router;
     let gateway = &Gateway::of(group)
         .with_nat_addresses(model.rows())
         .with_host_addresses(source.host_addresses(&group.bridge)?);
     let examiner = Examiner {
-        args,
+        question,
         source,
         model: &model,
         group,
         gateway,
         router,
-        probing,
+        probe_lock,
     };
 
     let route = check_route(
@@ -214,7 +209,7 @@ async fn examine(
     // Check each neighbour on the route, stopping at the first failure.
     let mut hops = Vec::new();
     for &neighbor in &route.neighbors {
-        let _lock = if args.passive || source.bundle().is_some() {
+        let _lock = if question.passive || source.bundle().is_some() {
             None
         } else {
             Some(lock::acquire(neighbor).await?)
@@ -226,11 +221,11 @@ async fn examine(
                 &examiner.changed_rows(&probe_result).await?,
                 None,
             ));
-            steps.extend(probe_result.amend(checks));
+            steps.extend(probe_result.amend_checks(checks));
             probe_result.wire
         } else {
             let (wire, mut checks) = examiner.examine(neighbor, route.source).await?;
-            node_checks::explain(&examiner, neighbor, &mut checks).await?;
+            node_checks::add_node_faults(&examiner, neighbor, &mut checks).await?;
             steps.extend(checks);
             wire
         };
@@ -259,7 +254,7 @@ async fn examine(
         let is_pod = !sender.addresses.is_empty();
         steps.extend(egress_ips::checks(&examiner, route.source, is_pod).await);
     }
-    steps.extend(running::redirects(source, group, &route.neighbors).await);
+    steps.extend(running::redirect_notes(source, group, &route.neighbors).await);
     let path = CheckedPath {
         group,
         gateway,
@@ -268,7 +263,7 @@ async fn examine(
         route: &route,
         hops: &hops,
     };
-    steps.extend(running::incidents(source, path).await);
+    steps.extend(running::incident_checks(source, path).await);
     let report = Report {
         network: network_name(router.network.as_deref()),
         router: Arc::clone(&router.name),

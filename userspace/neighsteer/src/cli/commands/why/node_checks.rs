@@ -21,7 +21,7 @@ use crate::{
 
 /// Adds the node's faults to `checks`. A fault that affects this path replaces the check that
 /// showed its symptom. Other faults are appended as notes.
-pub(super) async fn explain(
+pub(super) async fn add_node_faults(
     examiner: &Examiner<'_>,
     neighbor: IpAddr,
     checks: &mut Vec<Check>,

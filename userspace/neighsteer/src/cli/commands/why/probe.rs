@@ -54,7 +54,7 @@ pub(super) struct Claim {
 
 /// Creates the node's ARP request or NS, tagged with `vlan`. Returns `None` if the node has no
 /// address in the neighbour's IP family.
-fn message(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Neighbour> {
+fn request_message(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Neighbour> {
     Some(Neighbour {
         message: match neighbor {
             IpAddr::V4(_) => Message::ArpRequest,
@@ -70,7 +70,7 @@ fn message(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<N
 
 /// Builds the node's broadcast ARP request or multicast NS for the neighbour.
 pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Vec<u8>> {
-    message(group, neighbor, vlan)?.to_frame().ok()
+    request_message(group, neighbor, vlan)?.to_frame().ok()
 }
 
 /// Sends requests for one neighbour through the bridge's local port.
@@ -84,7 +84,7 @@ pub(super) struct Prober<'a> {
     message: Neighbour,
     /// The VLAN of the bridge's local port, if it is an access port.
     access_vlan: Option<u16>,
-    pub(super) host: HostEntry,
+    pub(super) host_entry: HostEntry,
 }
 
 /// The responses to a broadcast probe.
@@ -113,9 +113,9 @@ impl<'a> Prober<'a> {
         Some(Self {
             group,
             gateway,
-            message: message(group, neighbor, tag)?,
+            message: request_message(group, neighbor, tag)?,
             access_vlan,
-            host: HostEntry::read(&group.bridge, neighbor),
+            host_entry: HostEntry::read(&group.bridge, neighbor),
         })
     }
 
@@ -158,7 +158,7 @@ impl<'a> Prober<'a> {
             }
         }
         session.await_late_replies()?;
-        let is_unsolicited = session.is_unsolicited()?;
+        let is_unsolicited = session.test_if_unsolicited()?;
 
         for sent in 0..MAX_EXTRA_REQUESTS {
             let tally = &session.tally;
@@ -336,7 +336,7 @@ impl<'a> Session<'a> {
                 }
                 let repliers: Vec<_> = self.tally.repliers().into_iter().collect();
                 if repliers.len() > 1 {
-                    self.prober.host.restore(&repliers);
+                    self.prober.host_entry.restore(&repliers);
                 }
             }
 
@@ -375,7 +375,7 @@ impl<'a> Session<'a> {
     /// Whether the frames seen so far are unrelated to our requests. A multicast frame or a request
     /// from the neighbour is only treated as a reply if it follows our requests and stops when they
     /// do.
-    fn is_unsolicited(&mut self) -> io::Result<bool> {
+    fn test_if_unsolicited(&mut self) -> io::Result<bool> {
         if !self.tally.is_resolved || !self.tally.repliers().is_empty() {
             return Ok(false);
         }

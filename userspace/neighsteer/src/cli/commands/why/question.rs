@@ -16,5 +16,5 @@ pub(super) struct Question {
     pub(super) passive: bool,
     /// Whether the request came from the `/why` endpoint, which does not support probing.
     #[arg(skip)]
-    pub(super) is_by_http: bool,
+    pub(super) is_http_request: bool,
 }

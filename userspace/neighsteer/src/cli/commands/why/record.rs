@@ -43,7 +43,7 @@ const MAX_NEIGHBORS: usize = 32;
 
 /// Calls `trace` with the bridge name and `ofproto/trace` packet fields for each frame that `why`
 /// may need, starting with the `requested` addresses. Stops at the first error.
-pub(crate) async fn frames(
+pub(crate) async fn trace_frames(
     bundle: &Bundle,
     model: &Model,
     requested: &[IpAddr],
@@ -217,12 +217,12 @@ impl<'a> Bridge<'a> {
                     .copied()
                     .or_else(|| self.learnt.mac(router, neighbor))
                     .or_else(|| {
-                        running::shared_mac(&node.agent_neighbors, group, router, neighbor)
+                        running::shared_lookup_mac(&node.agent_neighbors, group, router, neighbor)
                     });
                 let seen_mac = last_seen_macs
                     .entry((neighbor, bound_mac))
                     .or_insert_with(|| {
-                        running::last_mac(&node.agent_neighbors, group, neighbor, bound_mac)
+                        running::last_claimed_mac(&node.agent_neighbors, group, neighbor, bound_mac)
                     });
                 let router_frames =
                     Frames::new(group, router, neighbor, seen_mac.or(bound_mac), &self.fdb);

@@ -19,13 +19,21 @@ use crate::{
     topology::{BridgeGroup, GatewayRouter},
 };
 
-/// Returns the agent's state, and whether it has stood down on this bridge in favour of another
-/// program.
-pub(super) async fn state(source: &Source, group: &BridgeGroup) -> (Agent, bool) {
-    let Ok(status) = source.agent::<AgentStatus>(Command::Status).await else {
-        return (Agent::Absent, false);
+/// What the agent is doing on one bridge.
+pub(super) struct AgentState {
+    pub(super) activity: Agent,
+    /// Whether the agent has stood down on this bridge in favour of another program.
+    pub(super) is_standing_down: bool,
+}
+
+pub(super) async fn agent_state(source: &Source, group: &BridgeGroup) -> AgentState {
+    let Ok(status) = source.query_agent::<AgentStatus>(Command::Status).await else {
+        return AgentState {
+            activity: Agent::Absent,
+            is_standing_down: false,
+        };
     };
-    let state = match (status.steering_gate, status.paused) {
+    let activity = match (status.steering_gate, status.paused) {
         (false, _) => Agent::Observing,
         (true, true) => Agent::Paused,
         (true, false) => Agent::Steering,
@@ -34,11 +42,14 @@ pub(super) async fn state(source: &Source, group: &BridgeGroup) -> (Agent, bool)
         .steering
         .iter()
         .any(|bridge| *bridge.bridge == *group.bridge && bridge.standing_down);
-    (state, is_standing_down)
+    AgentState {
+        activity,
+        is_standing_down,
+    }
 }
 
 /// Returns a note for each active failover redirect that affects `neighbors`.
-pub(super) async fn redirects(
+pub(super) async fn redirect_notes(
     source: &Source,
     group: &BridgeGroup,
     neighbors: &[IpAddr],
@@ -56,7 +67,7 @@ pub(super) async fn redirects(
 
 /// Returns the old-to-new MAC rewrites that an active redirect applies to packets sent to `address`
 /// via `neighbor`.
-pub(super) async fn redirected(
+pub(super) async fn mac_rewrites(
     source: &Source,
     group: &BridgeGroup,
     neighbor: IpAddr,
@@ -77,7 +88,10 @@ pub(super) async fn redirected(
 }
 
 async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect> {
-    let status = source.agent::<AgentStatus>(Command::Status).await.ok();
+    let status = source
+        .query_agent::<AgentStatus>(Command::Status)
+        .await
+        .ok();
     status
         .and_then(|mut status| status.redirects.remove(&*group.bridge))
         .map(|status| status.active)
@@ -87,7 +101,7 @@ async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect>
 /// Returns the agent's view of a neighbour's MAC: the target of an active redirect, or otherwise
 /// the MAC that most recently claimed the address. If that MAC shares load with the router's
 /// `bound_mac`, returns `bound_mac` instead.
-pub(super) async fn last_seen(
+pub(super) async fn last_seen_mac(
     source: &Source,
     group: &BridgeGroup,
     neighbor: IpAddr,
@@ -99,18 +113,20 @@ pub(super) async fn last_seen(
     if let Some(redirect) = active.find(|redirect| redirect.ip == neighbor) {
         return Some(redirect.to);
     }
-    let neighbor_list = source.agent::<Vec<Neighbor>>(Command::Neighbours).await;
-    last_mac(&neighbor_list.ok()?, group, neighbor, bound_mac)
+    let neighbor_list = source
+        .query_agent::<Vec<Neighbor>>(Command::Neighbours)
+        .await;
+    last_claimed_mac(&neighbor_list.ok()?, group, neighbor, bound_mac)
 }
 
-/// Like [`last_seen`], but uses an existing neighbour list and ignores redirects.
-pub(super) fn last_mac(
+/// Like [`last_seen_mac`], but uses an existing neighbour list and ignores redirects.
+pub(super) fn last_claimed_mac(
     neighbor_list: &[Neighbor],
     group: &BridgeGroup,
     neighbor: IpAddr,
     bound_mac: Option<Mac>,
 ) -> Option<Mac> {
-    let entry = find(neighbor_list, group, neighbor)?;
+    let entry = find_neighbor(neighbor_list, group, neighbor)?;
     let last = entry.claims.first()?.mac;
     let shared = &entry.record.shared_by;
     let bound_mac = bound_mac.filter(|mac| shared.contains(mac) && shared.contains(&last));
@@ -118,7 +134,7 @@ pub(super) fn last_mac(
 }
 
 /// Returns the MAC that the shared lookup supplies to a router without its own row.
-pub(super) fn shared_mac(
+pub(super) fn shared_lookup_mac(
     neighbor_list: &[Neighbor],
     group: &BridgeGroup,
     router: &GatewayRouter,
@@ -127,10 +143,12 @@ pub(super) fn shared_mac(
     if router.name == group.source.name {
         return None;
     }
-    find(neighbor_list, group, neighbor)?.record.shared_lookup
+    find_neighbor(neighbor_list, group, neighbor)?
+        .record
+        .shared_lookup
 }
 
-fn find<'a>(
+fn find_neighbor<'a>(
     neighbor_list: &'a [Neighbor],
     group: &BridgeGroup,
     address: IpAddr,
@@ -143,9 +161,9 @@ fn find<'a>(
 
 /// Converts open incidents to checks, adding a note if the agent is unable to detect some kinds of
 /// incident.
-pub(super) async fn incidents(source: &Source, path: CheckedPath<'_>) -> Vec<Check> {
+pub(super) async fn incident_checks(source: &Source, path: CheckedPath<'_>) -> Vec<Check> {
     let mut report = source
-        .agent::<IncidentsAnswer>(Command::Incidents)
+        .query_agent::<IncidentsAnswer>(Command::Incidents)
         .await
         .unwrap_or_default();
     let mut checks = path.incidents(&report.open.0);
@@ -160,6 +178,6 @@ pub(super) async fn report_probe(source: &Source, probe: Probe) {
     if let Source::Live { state_dir, .. } = source
         && let Err(error) = send::<bool>(state_dir, &Message::Probed(probe)).await
     {
-        tracing::debug!(%error, "the probe is not reported to an agent");
+        tracing::debug!(%error, "cannot report the probe to the agent");
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct Sender<'a> {
 impl<'a> Sender<'a> {
     /// Switches to the router's port on the egress-gateway bridge if the route to `address` uses
     /// it. Otherwise returns `self` unchanged.
-    pub(super) fn towards(
+    pub(super) fn with_port_towards(
         self,
         topology: &'a Topology,
         northbound: &Northbound,

@@ -51,7 +51,7 @@ pub(super) struct ProbeResult {
     pub(super) reply: Option<Vec<u8>>,
     neighbor: IpAddr,
     /// The rows before the probe.
-    pub(super) before: RouterMacs,
+    pub(super) rows_before: RouterMacs,
     /// Whether routers may have, or may still learn, the MAC of a second host.
     restore_failed: bool,
     /// A note if the probe has changed the host's neighbour entry.
@@ -75,7 +75,7 @@ impl ProbeResult {
             wire,
             reply: None,
             neighbor,
-            before: RouterMacs::default(),
+            rows_before: RouterMacs::default(),
             restore_failed: false,
             host_change: None,
             macs: Vec::new(),
@@ -84,11 +84,11 @@ impl ProbeResult {
     }
 
     /// Updates a neighbour's checks with the outcome of the unicast requests to the routers' MAC.
-    pub(super) fn amend(&self, mut checks: Vec<Check>) -> Vec<Check> {
+    pub(super) fn amend_checks(&self, mut checks: Vec<Check>) -> Vec<Check> {
         checks.extend(self.host_change.clone());
         match self.kept {
             Some(kept) if self.restore_failed => checks.push(Part::Probe.unknown(
-                format!("OVN has not caught up with the probe, so routers may end with another MAC \
+                format!("OVN has not caught up with the probe, so routers may end up with a different MAC \
                      than {}, which they had", kept.mac),
                 "check that ovn-controller runs, and then the routers' MACs with `neighsteer neighbors`",
             )),
@@ -114,7 +114,7 @@ impl Examiner<'_> {
         let group = self.group;
         let bridge = &self.group.bridge;
         let not_probed = async |reason: String, advice| {
-            let mac = running::last_seen(self.source, group, neighbor, bound_mac).await;
+            let mac = running::last_seen_mac(self.source, group, neighbor, bound_mac).await;
             let wire = OnWire::NotProbed {
                 reason,
                 advice,
@@ -124,7 +124,7 @@ impl Examiner<'_> {
         };
         let has_other_ports = !(group.secondary.is_empty() && group.other_ports.is_empty());
         let is_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
-        let is_passive = self.args.passive || self.source.bundle().is_some();
+        let is_passive = self.question.passive || self.source.bundle().is_some();
         if is_down && (is_passive || !has_other_ports) {
             return Ok(ProbeResult::without_probe(neighbor, OnWire::LinkDown));
         }
@@ -132,8 +132,8 @@ impl Examiner<'_> {
             let reason = "this is a bundle".to_owned();
             return not_probed(reason, "run this command on the node").await;
         };
-        if self.args.passive {
-            let advice = if self.args.is_by_http {
+        if self.question.passive {
+            let advice = if self.question.is_http_request {
                 "a probe needs the right to create pods/exec in the agent's namespace: have a \
                  user with that right run `kubectl neighsteer why` without --passive"
             } else {
@@ -148,14 +148,14 @@ impl Examiner<'_> {
             return not_probed(reason, "check the node's addresses").await;
         };
 
-        let before = self.router_macs(neighbor).await?;
+        let rows_before = self.router_macs(neighbor).await?;
         let probe = Probe {
             bridge: Arc::clone(bridge),
             address: neighbor,
             began_ns: now_ns(),
         };
-        let _probing = self.probing.lock().await;
-        let mut result = match self.probe(&prober, neighbor, bound_mac, before) {
+        let _probing = self.probe_lock.lock().await;
+        let mut result = match self.probe(&prober, neighbor, bound_mac, rows_before) {
             Ok(result) => result,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let reason = "this process lacks the capability NET_RAW".to_owned();
@@ -165,7 +165,7 @@ impl Examiner<'_> {
             Err(error) => {
                 let advice = "run this command in the node's network namespace, with the bridge's \
                      interface up";
-                return not_probed(format!("sending by {bridge} failed: {error}"), advice).await;
+                return not_probed(format!("sending on {bridge} failed: {error}"), advice).await;
             }
         };
         if result.wire == OnWire::Probed(Vec::new()) {
@@ -183,7 +183,7 @@ impl Examiner<'_> {
 
         running::report_probe(self.source, probe).await;
         result.restore_failed = !self.restore_rows(&prober, &result).await?;
-        result.host_change = prober.host.note(&result.macs);
+        result.host_change = prober.host_entry.change_note(&result.macs);
         Ok(result)
     }
 
@@ -194,13 +194,13 @@ impl Examiner<'_> {
         prober: &Prober<'_>,
         neighbor: IpAddr,
         bound_mac: Option<Mac>,
-        before: RouterMacs,
+        rows_before: RouterMacs,
     ) -> io::Result<ProbeResult> {
         // In local gateway mode the host routes pod traffic, so it may be the only one with a
         // binding.
-        let mut in_use = before.by_use(bound_mac);
+        let mut in_use = rows_before.by_use(bound_mac);
         if in_use.is_empty() {
-            in_use.extend(prober.host.original);
+            in_use.extend(prober.host_entry.original);
         }
         // Look for the majority MAC even if this router has no row, since the extra requests reveal
         // load sharing.
@@ -239,7 +239,7 @@ impl Examiner<'_> {
                 .find(is_reply)
                 .and_then(|claim| claim.frame.clone()),
             neighbor,
-            before,
+            rows_before,
             restore_failed: false,
             host_change: None,
             macs,
@@ -259,25 +259,25 @@ impl Examiner<'_> {
         };
         // The host also learns from the replies that restore the routers' rows, but its original
         // MAC may have been different.
-        prober.host.restore(&result.macs);
+        prober.host_entry.restore(&result.macs);
         let deadline = Instant::now() + RESTORE_TIMEOUT;
         let mut clean_reads = 0;
         while Instant::now() < deadline {
             let start = Instant::now();
             // A busy ovn-controller may not have written the second host's MAC yet. Querying it
             // detects this, because it replies from the same loop that writes rows.
-            let before = self.controller().await;
+            let state_before = self.query_controller().await;
             sleep(RESTORE_PAUSE).await;
-            let after = self.controller().await;
+            let state_after = self.query_controller().await;
             let rows = self.router_macs(result.neighbor).await?;
-            let changes = rows.changes_since(&result.before, &result.macs);
+            let changes = rows.changes_since(&result.rows_before, &result.macs);
             if changes.iter().any(|change| change.new != mac) {
                 clean_reads = 0;
                 prober.unicast(mac)?;
-                prober.host.restore(&result.macs);
+                prober.host_entry.restore(&result.macs);
                 continue;
             }
-            let required_reads = match (before, after) {
+            let required_reads = match (state_before, state_after) {
                 (DaemonState::Works, DaemonState::Works)
                     if start.elapsed() < RESTORE_PAUSE * 3 / 2 =>
                 {
@@ -298,7 +298,7 @@ impl Examiner<'_> {
         Ok(false)
     }
 
-    async fn controller(&self) -> DaemonState {
+    async fn query_controller(&self) -> DaemonState {
         match self.source {
             Source::Live { connection, .. } => controller_state(connection).await,
             Source::Recorded { .. } => DaemonState::Unknown,
@@ -314,7 +314,7 @@ impl Examiner<'_> {
         if result.macs.is_empty() {
             return Ok(Vec::new());
         }
-        let mut rows = result.before.clone();
+        let mut rows = result.rows_before.clone();
         for _ in 0..MAX_READS {
             let next = self.router_macs(result.neighbor).await?;
             if next == rows {
@@ -323,7 +323,7 @@ impl Examiner<'_> {
             rows = next;
             sleep(POLL_INTERVAL).await;
         }
-        Ok(rows.changes_since(&result.before, &result.macs))
+        Ok(rows.changes_since(&result.rows_before, &result.macs))
     }
 
     async fn router_macs(&self, neighbor: IpAddr) -> anyhow::Result<RouterMacs> {

@@ -127,12 +127,15 @@ fn is_writable(log: impl AsFd) -> bool {
 
 /// Checks for dropped lines every second, and logs the count once standard error is writable again.
 /// Never returns.
-pub(crate) async fn report_losses() -> Infallible {
+pub(crate) async fn report_dropped_lines() -> Infallible {
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
         if DROPPED_LINES.load(Ordering::Relaxed) > 0 && is_writable(io::stderr()) {
             let lines = DROPPED_LINES.swap(0, Ordering::Relaxed);
-            tracing::warn!(lines, "lines of this log were lost: it was not read");
+            tracing::warn!(
+                lines,
+                "lines of this log were lost: the reader did not keep up"
+            );
         }
     }
 }

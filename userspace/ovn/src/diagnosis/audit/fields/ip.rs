@@ -64,7 +64,7 @@ fn skip_extension_headers(
 }
 
 impl Fields {
-    pub(super) fn ipv4(&mut self, packet: &[u8]) -> Option<usize> {
+    pub(super) fn parse_ipv4(&mut self, packet: &[u8]) -> Option<usize> {
         let (header, addresses) = packet.split_first_chunk::<12>()?;
         let (src, rest) = addresses.split_first_chunk::<4>()?;
         let dst = rest.first_chunk::<4>()?;
@@ -89,16 +89,16 @@ impl Fields {
         if header_len > 20 {
             self.note_unparsed("IPv4 options");
         }
-        self.header(protocol, class, ttl, fragment);
+        self.add_ip_header_fields(protocol, class, ttl, fragment);
         let unparsed = match (fragment, protocol) {
             (LATER_FRAGMENT, _) => None,
-            (_, ICMP) => self.icmp(payload),
-            _ => self.transport(protocol, payload),
+            (_, ICMP) => self.parse_icmp(payload),
+            _ => self.parse_transport(protocol, payload),
         };
         Some(unparsed.unwrap_or(payload.len()) + packet.len() - length)
     }
 
-    pub(super) fn ipv6(&mut self, packet: &[u8]) -> Option<usize> {
+    pub(super) fn parse_ipv6(&mut self, packet: &[u8]) -> Option<usize> {
         let (header, body) = packet.split_first_chunk::<8>()?;
         let (src, body) = body.split_first_chunk::<16>()?;
         let (dst, body) = body.split_first_chunk::<16>()?;
@@ -116,16 +116,16 @@ impl Fields {
         let word = u32::from_be_bytes([v0, v1, v2, v3]);
         self.add("ipv6_label", word & 0x000f_ffff);
         let [class, ..] = (word << 4).to_be_bytes();
-        self.header(protocol, class, ttl, fragment);
+        self.add_ip_header_fields(protocol, class, ttl, fragment);
         let unparsed = match (fragment, protocol) {
             (LATER_FRAGMENT, _) => None,
-            (_, ICMPV6) => self.icmpv6(upper_layer),
-            _ => self.transport(protocol, upper_layer),
+            (_, ICMPV6) => self.parse_icmpv6(upper_layer),
+            _ => self.parse_transport(protocol, upper_layer),
         };
         Some(unparsed.unwrap_or(upper_layer.len()) + body.len() - length)
     }
 
-    fn header(&mut self, protocol: u8, class: u8, ttl: u8, fragment: &str) {
+    fn add_ip_header_fields(&mut self, protocol: u8, class: u8, ttl: u8, fragment: &str) {
         self.add("nw_proto", protocol);
         self.add("nw_tos", class & 0xfc);
         self.add("nw_ecn", class & 0x03);
@@ -133,7 +133,7 @@ impl Fields {
         self.add("nw_frag", fragment);
     }
 
-    fn transport(&mut self, protocol: u8, payload: &[u8]) -> Option<usize> {
+    fn parse_transport(&mut self, protocol: u8, payload: &[u8]) -> Option<usize> {
         let (name, length) = match protocol {
             TCP => {
                 let length = usize::from(payload.get(12)? >> 4) * 4;
@@ -163,20 +163,20 @@ impl Fields {
         Some(rest.len())
     }
 
-    fn icmp(&mut self, message: &[u8]) -> Option<usize> {
+    fn parse_icmp(&mut self, message: &[u8]) -> Option<usize> {
         let ([kind, code, ..], rest) = message.split_first_chunk::<8>()?;
         self.add("icmp_type", kind);
         self.add("icmp_code", code);
         Some(rest.len())
     }
 
-    fn icmpv6(&mut self, message: &[u8]) -> Option<usize> {
+    fn parse_icmpv6(&mut self, message: &[u8]) -> Option<usize> {
         let ([kind, code, ..], rest) = message.split_first_chunk::<8>()?;
         self.add("icmpv6_type", kind);
         self.add("icmpv6_code", code);
         let unparsed = match (*kind, *code) {
-            (NEIGHBOR_SOLICITATION, 0) => self.neighbour(rest, SOURCE_MAC_OPTION, "nd_sll"),
-            (NEIGHBOR_ADVERTISEMENT, 0) => self.neighbour(rest, TARGET_MAC_OPTION, "nd_tll"),
+            (NEIGHBOR_SOLICITATION, 0) => self.parse_ndp(rest, SOURCE_MAC_OPTION, "nd_sll"),
+            (NEIGHBOR_ADVERTISEMENT, 0) => self.parse_ndp(rest, TARGET_MAC_OPTION, "nd_tll"),
             _ => None,
         };
         Some(unparsed.unwrap_or(rest.len()))
@@ -187,7 +187,7 @@ impl Fields {
     ///
     /// Returns the number of unparsed bytes. If the option is duplicated, adds nothing and returns
     /// `None`.
-    fn neighbour(&mut self, body: &[u8], kind: u8, name: &str) -> Option<usize> {
+    fn parse_ndp(&mut self, body: &[u8], kind: u8, name: &str) -> Option<usize> {
         let (target, mut options) = body.split_first_chunk::<16>()?;
         let mut address = None;
         let mut unparsed = 0;

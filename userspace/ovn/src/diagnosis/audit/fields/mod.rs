@@ -44,7 +44,7 @@ impl Fields {
     #[must_use]
     pub fn of(frame: &[u8]) -> Self {
         let mut fields = Self::default();
-        let unparsed = fields.ethernet(frame).unwrap_or(frame.len());
+        let unparsed = fields.parse_ethernet(frame).unwrap_or(frame.len());
         match unparsed {
             0 => {}
             1 => fields.note_unparsed("1 byte behind the headers"),
@@ -64,7 +64,7 @@ impl Fields {
 
     /// Parses the Ethernet header and its payload. Like the parsers below, this returns the number
     /// of unparsed bytes, or `None` if the header is missing.
-    fn ethernet(&mut self, frame: &[u8]) -> Option<usize> {
+    fn parse_ethernet(&mut self, frame: &[u8]) -> Option<usize> {
         let (destination, rest) = frame.split_first_chunk()?;
         let (source, rest) = rest.split_first_chunk()?;
         let (ether_type, mut body) = rest.split_first_chunk()?;
@@ -103,16 +103,16 @@ impl Fields {
 
         self.add("dl_type", format_args!("{ether_type:#06x}"));
         let unparsed = match ether_type {
-            ARP | RARP => self.arp(body),
-            IPV4 => self.ipv4(body),
-            IPV6 => self.ipv6(body),
-            MPLS | MPLS_MULTICAST => self.mpls(body),
+            ARP | RARP => self.parse_arp(body),
+            IPV4 => self.parse_ipv4(body),
+            IPV6 => self.parse_ipv6(body),
+            MPLS | MPLS_MULTICAST => self.parse_mpls(body),
             _ => None,
         };
         Some(unparsed.unwrap_or(body.len()))
     }
 
-    fn arp(&mut self, body: &[u8]) -> Option<usize> {
+    fn parse_arp(&mut self, body: &[u8]) -> Option<usize> {
         // Only ARP for Ethernet and IPv4 (6- and 4-byte addresses) produces fields.
         let rest = body.strip_prefix(&[0, 1, 8, 0, 6, 4])?;
         let (operation, rest) = rest.split_first_chunk::<2>()?;
@@ -131,7 +131,7 @@ impl Fields {
     }
 
     /// Parses the outermost MPLS label (RFC 3032, 2.1), which is the only one flows can match on.
-    fn mpls(&mut self, body: &[u8]) -> Option<usize> {
+    fn parse_mpls(&mut self, body: &[u8]) -> Option<usize> {
         let (entry, rest) = body.split_first_chunk()?;
         let entry = u32::from_be_bytes(*entry);
         self.add("mpls_label", entry >> 12);

@@ -38,7 +38,7 @@ impl Mirror {
         let refusal = self.group.members.refuse(ip, mac);
         let skip = match refusal {
             Some(_) => {
-                self.dismiss(ip, now);
+                self.schedule_admission_expiry(ip, now);
                 refusal
             }
             None if self.admission.admit(ip, mac, is_next_hop) => None,
@@ -55,9 +55,9 @@ impl Mirror {
 
     /// Frees a neighbour's share of the limit after one age threshold. Called when its source row
     /// is deleted or it is no longer mirrored.
-    pub(super) fn dismiss(&mut self, ip: IpAddr, now: Now) {
+    pub(super) fn schedule_admission_expiry(&mut self, ip: IpAddr, now: Now) {
         let until = now.at.after(self.row_lifetime_ms(ip));
-        self.admission.forget(ip, until);
+        self.admission.on_source_row_gone(ip, until);
     }
 
     /// Re-runs admission for all of the source's rows, starting with the neighbours that already
@@ -66,7 +66,7 @@ impl Mirror {
         let admitted: Vec<IpAddr> = self.admission.ips().collect();
         for ip in admitted {
             if self.table.source_binding(ip).is_none() {
-                self.dismiss(ip, now);
+                self.schedule_admission_expiry(ip, now);
             }
         }
         let mut ips: Vec<IpAddr> = self.table.ips().collect();
@@ -100,7 +100,7 @@ impl Mirror {
             .record_move(ip, macs, self.settings.moving, now.at);
         if !is_held_back
             && is_next_hop
-            && self.macs.flaps.until(ip, now.at).is_none()
+            && self.macs.flaps.backoff_until(ip, now.at).is_none()
             && self.next_hop_moves.len() < MAX_NEXT_HOP_MOVES
         {
             self.next_hop_moves.push(NextHopMoved { ip, macs });

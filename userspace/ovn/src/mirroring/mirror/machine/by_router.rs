@@ -94,7 +94,7 @@ impl Mirror {
     #[must_use]
     pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
         self.requests
-            .excess()
+            .untracked_counts()
             .filter_map(|(slot, excess)| Some((Arc::clone(self.port_name(slot)?), excess)))
             .collect()
     }
@@ -105,7 +105,7 @@ impl Mirror {
     pub fn left_out(&self) -> (usize, usize) {
         let waiting = match self.group.members.recipients {
             Recipients::Askers => 0,
-            _ => self.admission.waiting(),
+            _ => self.admission.waiting_count(),
         };
         (waiting, self.admission.max)
     }

@@ -18,14 +18,14 @@ impl Mirror {
     }
 
     pub(super) fn choose_recipients(&mut self) {
-        self.admission.max = self.settings.neighbours(self.group.followers.len());
+        self.admission.max = self.settings.neighbour_limit(self.group.followers.len());
         let before = self.group.members.recipients;
         let mode = self.mode.as_ref();
         let recipients = mode.map_or(before, |mode| mode.setting.recipients(mode.has_packet_ins));
         self.group.members.recipients = recipients;
         self.queue.requests_go_first = recipients != Recipients::All;
         if before == Recipients::Askers && recipients != before && self.ever_synced {
-            self.push_all(Cause::Backfill, Slot::FIRST);
+            self.queue_all_neighbours(Cause::Backfill, Slot::FIRST);
         }
     }
 

@@ -25,7 +25,7 @@ impl Mirror {
     /// `missed` lists the indices of updates that matched no row. Those rows are treated as
     /// deleted.
     pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Now) {
-        for row in self.writer.missed(id, missed) {
+        for row in self.writer.missed_rows(id, missed) {
             self.counters.errors.rows_missed += 1;
             self.remove(row, now);
         }
@@ -34,7 +34,7 @@ impl Mirror {
         let is_redundant = |key, write: &RowWrite| self.table.is_redundant(key, write);
         let committed = self
             .writer
-            .committed(id, missed, now.at, |_| until, is_redundant);
+            .on_commit(id, missed, now.at, |_| until, is_redundant);
         let Some(committed) = committed else {
             return;
         };
@@ -70,7 +70,7 @@ impl Mirror {
     pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Now) {
         let retry = self.settings.retry;
         let errors = &mut self.counters.errors;
-        let Some(refused) = self.writer.failed(id, failure, retry, errors, now.at) else {
+        let Some(refused) = self.writer.on_failure(id, failure, retry, errors, now.at) else {
             return;
         };
         self.requeue(refused.others);

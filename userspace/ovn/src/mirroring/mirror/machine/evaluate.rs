@@ -106,7 +106,7 @@ impl Mirror {
         let is_wanted = match need {
             Need::Correct(_) => true,
             _ if !view.has_source_row || self.group.source == Some(key.slot) => false,
-            Need::Insert if self.next_user(key) == Some(key.slot) => true,
+            Need::Insert if self.next_follower_needing_copy(key) == Some(key.slot) => true,
             _ => self.is_for_all(key.ip),
         };
         if !is_wanted {
@@ -121,11 +121,11 @@ impl Mirror {
         }
 
         let delay = match need {
-            Need::Correct(_) => self.macs.delay(key.ip, binding.mac, at),
+            Need::Correct(_) => self.macs.delayed_until(key.ip, binding.mac, at),
             Need::Insert => view.inserts_delayed_until,
             _ => None,
         };
-        let held_until = match (self.requests.learns_until(key, at), need) {
+        let held_until = match (self.requests.learning_deadline(key, at), need) {
             // A packet is waiting for this row, so skip the delay that normally follows a deletion.
             (Some(until), Need::Insert) => Some(until).filter(|until| at < *until),
             _ => self.holds.until(key, need, self.settings.correction_ms, at),
@@ -144,7 +144,7 @@ impl Mirror {
     /// Evaluates one row, and queues its neighbour if the row has to be written.
     pub(super) fn evaluate(&mut self, key: Key, view: &View) {
         let is_moving = self.pending_copies.contains_key(&key.ip);
-        let cause = match self.due_write(key, view) {
+        let cause = match self.due_write_or_defer(key, view) {
             None => return,
             Some(Need::Correct(_)) if is_moving => Cause::MacChange,
             Some(Need::Insert | Need::Correct(_)) => Cause::Repair,
@@ -155,7 +155,7 @@ impl Mirror {
 
     /// Returns the write that is due for a row. Otherwise records the skip reason and schedules a
     /// re-evaluation if needed.
-    pub(super) fn due_write(&mut self, key: Key, view: &View) -> Option<Need> {
+    pub(super) fn due_write_or_defer(&mut self, key: Key, view: &View) -> Option<Need> {
         match self.decide_row(key, view) {
             Decision::Skip(skip, wake) => {
                 self.counters.skips.count(skip, 1);
@@ -168,10 +168,12 @@ impl Mirror {
         }
     }
 
-    pub(super) fn reason(&self, key: Key, cause: Cause, need: Need, now: Now) -> Reason {
+    pub(super) fn write_reason(&self, key: Key, cause: Cause, need: Need, now: Now) -> Reason {
         match (need, cause) {
             (Need::Refresh(_) | Need::Nothing(..), _) => Reason::Refresh,
-            (Need::Insert, _) if self.requests.learns_until(key, now.at).is_some() => Reason::Asked,
+            (Need::Insert, _) if self.requests.learning_deadline(key, now.at).is_some() => {
+                Reason::Asked
+            }
             (_, Cause::Compare) => Reason::Drift,
             (_, Cause::MacChange) => Reason::MacChange,
             (Need::Insert, Cause::NewBinding) => Reason::NewBinding,

@@ -37,8 +37,8 @@ impl Mirror {
         }
 
         let known_mac = self.view(ip, now).ok().map(|view| view.source_binding.mac);
-        let is_new = self.requests.learns_until(key, now.at).is_none();
-        let until = self.requests.request(key, now.at)?;
+        let is_new = self.requests.learning_deadline(key, now.at).is_none();
+        let until = self.requests.record_request(key, now.at)?;
         // An unanswered request stops delaying writes once its deadline has passed.
         if now.at < until {
             self.wakes.schedule(ip, until);
@@ -98,6 +98,6 @@ impl Mirror {
     /// Returns whether every follower should have a row for `ip`. If not, OVN is responsible for
     /// creating and refreshing the rows.
     pub(super) fn is_for_all(&self, ip: IpAddr) -> bool {
-        self.group.members.is_for_all(ip) && self.admission.has(ip)
+        self.group.members.is_for_all(ip) && self.admission.is_admitted(ip)
     }
 }

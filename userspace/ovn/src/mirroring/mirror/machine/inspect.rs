@@ -16,7 +16,7 @@ impl Mirror {
     /// Returns `true` if the neighbour is not admitted because it is over the limit, never
     /// mirrored, or unknown.
     pub(in crate::mirroring::mirror) fn is_left_out(&self, ip: IpAddr) -> bool {
-        !self.admission.has(ip)
+        !self.admission.is_admitted(ip)
     }
 
     /// Returns the port and address of each follower row whose write is delayed or in flight.

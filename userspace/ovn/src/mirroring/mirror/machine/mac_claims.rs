@@ -20,7 +20,7 @@ use crate::{
 impl Mirror {
     /// Handles a frame from `ip`, or a timeout. This may correct existing rows but never inserts
     /// any.
-    pub(crate) fn mac_event(&mut self, ip: IpAddr, mut event: MacEvent, now: Now) {
+    pub(crate) fn on_mac_event(&mut self, ip: IpAddr, mut event: MacEvent, now: Now) {
         let sender_mac = event.sender();
         let is_refused = |mac| self.group.members.refuse(ip, mac).is_some();
         if !self.ever_synced || sender_mac.is_some_and(is_refused) {
@@ -49,7 +49,7 @@ impl Mirror {
         }
 
         if before.is_some() {
-            self.source_changed(ip, before, now);
+            self.on_source_change(ip, before, now);
         } else if let Some((old, new)) = old.zip(self.macs.follower_mac(ip))
             && old != new
         {
@@ -67,7 +67,7 @@ impl Mirror {
     pub fn take_probes(&mut self, now: Now) -> Vec<(IpAddr, Mac)> {
         let mut probes = Vec::new();
         while let Some(ip) = self.macs.timers.pop(now.at) {
-            self.mac_event(ip, MacEvent::Timeout, now);
+            self.on_mac_event(ip, MacEvent::Timeout, now);
             if let Some(mac) = self.macs.request_probe(ip, now.at) {
                 probes.push((ip, mac));
             }
@@ -91,7 +91,7 @@ impl Mirror {
             } else {
                 MacEvent::Unreachable
             };
-            self.mac_event(ip, event, now);
+            self.on_mac_event(ip, event, now);
         }
     }
 
@@ -115,7 +115,7 @@ impl Mirror {
         if is_old_mac_dead {
             self.macs.forget_request(ip);
         }
-        self.mac_event(ip, MacEvent::Claim(mac), now);
+        self.on_mac_event(ip, MacEvent::Claim(mac), now);
     }
 
     /// Returns whether probing is keeping the sender's MAC out of the rows. Such frames must not
@@ -153,7 +153,7 @@ impl Mirror {
                 && self.macs.decided_at(ip).is_none_or(|decided| decided <= at)
                 && !self.macs.rejects(ip, mac)
             {
-                self.mac_event(ip, MacEvent::Claim(mac), now);
+                self.on_mac_event(ip, MacEvent::Claim(mac), now);
             }
         }
     }

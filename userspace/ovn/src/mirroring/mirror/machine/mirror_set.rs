@@ -25,10 +25,10 @@ pub struct MirrorSet {
     pub mirrors: BTreeMap<Arc<str>, Mirror>,
     settings: Settings,
     /// Maps each port to the bridge whose mirror stores its rows.
-    bridges: HashMap<Arc<str>, Arc<str>>,
+    bridge_by_port: HashMap<Arc<str>, Arc<str>>,
     /// Monitored rows whose port does not belong to any group. They are retained because the
     /// monitor will not resend them if the port joins one later.
-    unassigned: Table,
+    unassigned_rows: Table,
 }
 
 impl MirrorSet {
@@ -51,7 +51,7 @@ impl MirrorSet {
                 self.mirrors.insert(Arc::clone(bridge), mirror);
             }
             for port in members.ports() {
-                self.bridges
+                self.bridge_by_port
                     .entry(Arc::clone(port))
                     .or_insert_with(|| Arc::clone(bridge));
             }
@@ -61,13 +61,13 @@ impl MirrorSet {
     /// Assigns each mirror its group and moves rows accordingly. Mirrors for bridges not in
     /// `groups` are dropped.
     pub fn set_groups(&mut self, groups: &Groups, now: Now) {
-        self.bridges.clear();
+        self.bridge_by_port.clear();
         self.announce_groups(groups);
         let mut moved_rows = self
-            .unassigned
-            .take_rows(|port| self.bridges.contains_key(port));
+            .unassigned_rows
+            .take_rows(|port| self.bridge_by_port.contains_key(port));
         for (bridge, mirror) in &mut self.mirrors {
-            let is_leaving = |port: &str| self.bridges.get(port) != Some(bridge);
+            let is_leaving = |port: &str| self.bridge_by_port.get(port) != Some(bridge);
             moved_rows.extend(mirror.table.take_rows(is_leaving));
         }
         self.mirrors.retain(|bridge, _| groups.contains_key(bridge));
@@ -84,10 +84,10 @@ impl MirrorSet {
 
     /// Forwards a new or changed row to the mirror responsible for its port.
     pub fn upsert(&mut self, row: &BindingRow, now: Now) {
-        let owner = self.bridges.get(&row.port);
+        let owner = self.bridge_by_port.get(&row.port);
         match owner {
-            Some(_) => self.unassigned.remove(row.uuid),
-            None => self.unassigned.upsert(row),
+            Some(_) => self.unassigned_rows.remove(row.uuid),
+            None => self.unassigned_rows.upsert(row),
         }
         for (bridge, mirror) in &mut self.mirrors {
             if owner == Some(bridge) {
@@ -101,7 +101,7 @@ impl MirrorSet {
 
     /// Removes a deleted `MAC_Binding` row, whether it is stored in a mirror or unassigned.
     pub fn remove(&mut self, uuid: Uuid, now: Now) {
-        self.unassigned.remove(uuid);
+        self.unassigned_rows.remove(uuid);
         for mirror in self.mirrors.values_mut() {
             mirror.remove(uuid, now);
         }

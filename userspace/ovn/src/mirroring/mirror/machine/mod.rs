@@ -84,8 +84,10 @@ pub struct Mirror {
     /// Rows that followers need because they keep using the shared lookup. `None` if the lookup is
     /// disabled.
     used_pairs: Option<BTreeSet<Key>>,
+    /// External ports of followers that have reached their row limit.
     full_followers: BTreeSet<Arc<str>>,
     macs: NeighbourMacs,
+    /// MAC changes buffered for `take_next_hop_moves`.
     next_hop_moves: Vec<NextHopMoved>,
     requests: Requests,
     /// The input for choosing the recipients. If `None`, `GroupMembers::recipients` is used as
@@ -95,19 +97,25 @@ pub struct Mirror {
     resolved: BTreeMap<IpAddr, Mac>,
     queue: Queue,
     /// Rows that the server rejected, awaiting a retry in a separate transaction.
-    suspects: BTreeMap<Key, Cause>,
+    rejected_rows: BTreeMap<Key, Cause>,
     holds: Holds,
+    /// Timers for re-evaluating neighbours whose writes were delayed.
     wakes: Wakes<IpAddr>,
     /// Pending timestamp updates for source rows whose neighbour is still used by a follower.
     source_refreshes: BTreeMap<IpAddr, i64>,
     /// New or changed source rows that may not have reached every follower yet.
     pending_copies: BTreeMap<IpAddr, PendingCopies>,
     writer: Writer<Key, RowWrite, Reason>,
+    /// Whether `table` is a complete, current copy of the server's rows.
     synced: bool,
+    /// Whether the first snapshot has arrived. Stays set after a disconnect.
     ever_synced: bool,
+    /// When the next full comparison is due.
     compare_at: Millis,
+    /// When `purge_while_blocked` next drops expired state.
     purge_at: Millis,
-    last_was_suspect: bool,
+    /// Whether the last non-urgent turn went to `rejected_rows`.
+    last_turn_was_retry: bool,
     turns: Turns,
     counters: Counters,
 }
@@ -160,7 +168,7 @@ impl Mirror {
     }
 
     fn has_queued_work(&self) -> bool {
-        !self.suspects.is_empty()
+        !self.rejected_rows.is_empty()
             || !self.source_refreshes.is_empty()
             || !self.queue.is_empty()
             || self.writer.is_bisecting()
@@ -187,7 +195,7 @@ impl Mirror {
             synced: self.synced,
             source: source.map(|source| source.port.to_string()),
             followers: self.group.followers.len(),
-            bindings: self.table.source_bindings(),
+            bindings: self.table.source_binding_count(),
             most_neighbours: self.admission.max,
             left_out,
             moving: self.moving(now),
@@ -201,7 +209,7 @@ impl Mirror {
                 backfill: self.queue.len(Lane::Backfill),
                 repair: self.queue.len(Lane::Repair),
                 refresh: self.queue.len(Lane::Refresh),
-                suspect: self.suspects.len(),
+                suspect: self.rejected_rows.len(),
             },
             in_flight: self.writer.in_flight().count(),
             lag_ms: pending_copies

@@ -5,11 +5,14 @@ use std::net::IpAddr;
 use super::{Mirror, evaluate::View};
 use crate::{
     base::time::Now,
-    mirroring::mirror::{
-        binding_write::{Batch, RowOperation, RowWrite},
-        decide::{Need, timestamp},
-        queue::{Cause, Lane},
-        row_key::{Key, Slot},
+    mirroring::{
+        mirror::{
+            binding_write::{Batch, RowOperation, RowWrite},
+            decide::{Need, timestamp},
+            queue::{Cause, Lane},
+            row_key::{Key, Slot},
+        },
+        writer::Urgency,
     },
 };
 
@@ -22,15 +25,15 @@ const MAX_EVALUATED_ROWS: usize = 16_384;
 const FLOOD_THRESHOLD: usize = 2_000;
 
 /// Maximum size of a transaction that retries rejected rows.
-const MAX_SUSPECT_ROWS: usize = 40;
+const MAX_RETRY_ROWS: usize = 40;
 
 /// The rows collected for a transaction.
 #[derive(Default)]
 struct Draft {
     rows: Vec<(Key, RowOperation)>,
-    urgent: bool,
+    urgency: Urgency,
     /// How many rows were evaluated for this transaction.
-    evaluated: usize,
+    evaluated_rows: usize,
 }
 
 impl Mirror {
@@ -40,29 +43,29 @@ impl Mirror {
         if !self.synced {
             return None;
         }
-        self.advance(now);
+        self.process_timers(now);
         if !self.has_room() || now.at < self.writer.pause_until {
             return None;
         }
 
         let mut draft = Draft::default();
-        while draft.rows.is_empty() && draft.evaluated < MAX_EVALUATED_ROWS {
-            if !self.take_next(now, &mut draft) {
+        while draft.rows.is_empty() && draft.evaluated_rows < MAX_EVALUATED_ROWS {
+            if !self.draft_next(now, &mut draft) {
                 break;
             }
         }
-        draft.rows.extend(self.refresh_source(now));
+        draft.rows.extend(self.take_source_refreshes(now));
         self.writer
-            .send(draft.urgent, Vec::new(), draft.rows, now.at)
+            .start_batch(draft.urgency, Vec::new(), draft.rows, now.at)
     }
 
     /// Requeues addresses whose timer has fired and committed rows that the OVSDB monitor did not
     /// report in time. Every `compare_ms`, requeues all addresses.
-    fn advance(&mut self, now: Now) {
+    fn process_timers(&mut self, now: Now) {
         while let Some(ip) = self.wakes.pop(now.at) {
             let cause = if self.requests.is_awaited(ip, now.at) {
                 Cause::Requested
-            } else if self.macs.flaps.until(ip, now.at).is_some() {
+            } else if self.macs.flaps.backoff_until(ip, now.at).is_some() {
                 Cause::MacChange
             } else if self.pending_copies.contains_key(&ip) {
                 Cause::NewBinding
@@ -82,8 +85,8 @@ impl Mirror {
             self.compare_at = now.at.after(self.settings.compare_ms);
             self.purge(now);
             self.admit_waiting(now);
-            self.table.tidy(|slot| self.group.has(slot));
-            self.push_all(Cause::Compare, Slot::FIRST);
+            self.table.remove_unused_ports(|slot| self.group.has(slot));
+            self.queue_all_neighbours(Cause::Compare, Slot::FIRST);
         }
     }
 
@@ -111,21 +114,21 @@ impl Mirror {
     }
 
     /// Adds the next scheduled rows to `draft`. Returns `false` if there was nothing to evaluate.
-    fn take_next(&mut self, now: Now, draft: &mut Draft) -> bool {
-        if let Some(half) = self.writer.next_half() {
+    fn draft_next(&mut self, now: Now, draft: &mut Draft) -> bool {
+        if let Some(half) = self.writer.pop_half() {
             for (key, reason) in half {
                 self.retry_row(key, reason.into(), now, draft);
             }
             return true;
         }
 
-        let urgent = self.queue.len(Lane::Urgent) > 0;
-        let has_suspects = !self.suspects.is_empty();
+        let has_urgent_work = self.queue.len(Lane::Urgent) > 0;
+        let has_rejected_rows = !self.rejected_rows.is_empty();
         let other_lanes = [Lane::Backfill, Lane::Repair, Lane::Refresh];
         let has_other_work =
-            other_lanes.iter().any(|lane| self.queue.len(*lane) > 0) || has_suspects;
-        if self.turns.is_urgent_next(urgent, has_other_work) {
-            self.take_lane(Lane::Urgent, now, draft);
+            other_lanes.iter().any(|lane| self.queue.len(*lane) > 0) || has_rejected_rows;
+        if self.turns.take_urgent_turn(has_urgent_work, has_other_work) {
+            self.draft_lane(Lane::Urgent, now, draft);
             return true;
         }
         if !has_other_work {
@@ -134,27 +137,27 @@ impl Mirror {
 
         // Alternate between rejected rows and the lanes. If the lanes are empty, continue with
         // rejected rows.
-        self.last_was_suspect = has_suspects && !self.last_was_suspect;
-        if !self.last_was_suspect {
+        self.last_turn_was_retry = has_rejected_rows && !self.last_turn_was_retry;
+        if !self.last_turn_was_retry {
             let mut lanes = self.turns.next_order().into_iter();
             if let Some(lane) = lanes.find(|lane| self.queue.len(*lane) > 0) {
-                self.take_lane(lane, now, draft);
+                self.draft_lane(lane, now, draft);
                 return true;
             }
         }
 
         // Previously rejected rows are retried in a separate transaction.
-        for _ in 0..MAX_SUSPECT_ROWS {
-            if let Some((key, cause)) = self.suspects.pop_first() {
+        for _ in 0..MAX_RETRY_ROWS {
+            if let Some((key, cause)) = self.rejected_rows.pop_first() {
                 self.retry_row(key, cause, now, draft);
             }
         }
-        has_suspects
+        has_rejected_rows
     }
 
     /// Fills `draft` with the writes for the neighbours in a lane, oldest first. If the urgent lane
     /// is long, its newest neighbours get half of the transaction.
-    fn take_lane(&mut self, lane: Lane, now: Now, draft: &mut Draft) {
+    fn draft_lane(&mut self, lane: Lane, now: Now, draft: &mut Draft) {
         let max = self.settings.rows.max(1);
         let followers = self.group.followers.len();
         // Split the transaction between the newest and oldest neighbours, so that a new binding is
@@ -164,39 +167,39 @@ impl Mirror {
             while draft.has_room(max / 2)
                 && let Some(ip) = self.queue.last(lane)
             {
-                self.take_neighbour(ip, max / 2, now, draft);
+                self.draft_neighbour(ip, max / 2, now, draft);
             }
         }
         while draft.has_room(max)
             && let Some(ip) = self.queue.first(lane)
         {
-            self.take_neighbour(ip, max, now, draft);
+            self.draft_neighbour(ip, max, now, draft);
         }
     }
 
     /// Adds a neighbour's rows until `draft` holds `max` rows. The neighbour stays queued if some
     /// do not fit.
-    fn take_neighbour(&mut self, ip: IpAddr, max: usize, now: Now, draft: &mut Draft) {
+    fn draft_neighbour(&mut self, ip: IpAddr, max: usize, now: Now, draft: &mut Draft) {
         let Some(waiting) = self.queue.get(ip) else {
             return;
         };
         let mut from = waiting.from;
         match self.view(ip, now) {
             Ok(view) => {
-                while let Some(slot) = self.next_follower(ip, from) {
+                while let Some(slot) = self.next_router(ip, from) {
                     if !draft.has_room(max) {
                         self.queue.resume_from(ip, slot);
                         return;
                     }
                     let key = Key { ip, slot };
-                    draft.evaluated += 1;
+                    draft.evaluated_rows += 1;
                     if self.writable_router(key).is_some()
-                        && let Some(need) = self.due_write(key, &view)
+                        && let Some(need) = self.due_write_or_defer(key, &view)
                     {
                         if self.writer.refused.has(&key) {
-                            self.suspects.insert(key, waiting.cause);
+                            self.rejected_rows.insert(key, waiting.cause);
                         } else {
-                            self.take_row(key, waiting.cause, need, &view, draft);
+                            self.draft_row(key, waiting.cause, need, &view, draft);
                         }
                     }
                     from = slot.next();
@@ -210,9 +213,9 @@ impl Mirror {
 
     /// The first router, at slot `from` or later, whose row for `ip` may need a write. It can be
     /// the source.
-    fn next_follower(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
+    fn next_router(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
         if !self.is_for_all(ip) {
-            let user = self.next_user(Key { ip, slot: from });
+            let user = self.next_follower_needing_copy(Key { ip, slot: from });
             return user.into_iter().chain(self.table.next_slot(ip, from)).min();
         }
         let follower = self.group.followers.range(from..).next();
@@ -229,17 +232,17 @@ impl Mirror {
     /// Re-evaluates a row from a failed transaction and adds it to `draft` if it still needs
     /// writing.
     fn retry_row(&mut self, key: Key, cause: Cause, now: Now, draft: &mut Draft) {
-        draft.evaluated += 1;
+        draft.evaluated_rows += 1;
         if let Ok(view) = self.view(key.ip, now)
-            && let Some(need) = self.due_write(key, &view)
+            && let Some(need) = self.due_write_or_defer(key, &view)
         {
-            self.take_row(key, cause, need, &view, draft);
+            self.draft_row(key, cause, need, &view, draft);
         } else {
             self.record_latency(key.ip, now);
         }
     }
 
-    fn take_row(&mut self, key: Key, cause: Cause, need: Need, view: &View, draft: &mut Draft) {
+    fn draft_row(&mut self, key: Key, cause: Cause, need: Need, view: &View, draft: &mut Draft) {
         let Some(follower) = self.writable_router(key) else {
             return;
         };
@@ -248,11 +251,13 @@ impl Mirror {
         let Some(write) = RowWrite::for_need(need, follower, &binding, timestamp) else {
             return;
         };
-        let reason = self.reason(key, cause, need, view.now);
+        let reason = self.write_reason(key, cause, need, view.now);
         let operation = RowOperation::new(&follower.port, key.ip, write, reason);
         self.holds.record_write(key, reason, view.now.at);
         self.writer.mark_busy(key);
-        draft.urgent |= cause.is_urgent();
+        if cause.is_urgent() {
+            draft.urgency = Urgency::Urgent;
+        }
         draft.rows.push((key, operation));
     }
 }
@@ -261,6 +266,6 @@ impl Draft {
     /// Whether the transaction has fewer than `max` rows, and fewer than `MAX_EVALUATED_ROWS` were
     /// evaluated for it.
     const fn has_room(&self, max: usize) -> bool {
-        self.rows.len() < max && self.evaluated < MAX_EVALUATED_ROWS
+        self.rows.len() < max && self.evaluated_rows < MAX_EVALUATED_ROWS
     }
 }

@@ -45,7 +45,7 @@ impl Mirror {
     /// Takes as many pending source refreshes as fit in one transaction. A refresh is dropped if
     /// its row is in flight or was rejected. It is rescheduled the next time a follower uses the
     /// neighbour.
-    pub(super) fn refresh_source(&mut self, now: Now) -> Vec<(Key, RowOperation)> {
+    pub(super) fn take_source_refreshes(&mut self, now: Now) -> Vec<(Key, RowOperation)> {
         let source = self.group.source.zip(self.group.members.source.as_ref());
         let mut rows = Vec::new();
         for _ in 0..self.settings.rows {

@@ -44,7 +44,7 @@ impl Mirror {
         }
         let source = self.group.members.source.as_ref();
         self.table.source = self.group.source.zip(source.map(|source| source.datapath));
-        self.table.tidy(|slot| self.group.has(slot));
+        self.table.remove_unused_ports(|slot| self.group.has(slot));
         self.choose_recipients();
         if !self.ever_synced {
             return;
@@ -52,15 +52,15 @@ impl Mirror {
 
         if change.affects_all_rows {
             self.admit_all(now);
-            self.push_all(Cause::Repair, Slot::FIRST);
+            self.queue_all_neighbours(Cause::Repair, Slot::FIRST);
         }
         if let Some(first) = change.added.iter().min() {
-            self.push_all(Cause::Backfill, *first);
+            self.queue_all_neighbours(Cause::Backfill, *first);
         }
         if let Some(first) = change.age_changed.iter().min() {
-            self.push_all(Cause::Settle, *first);
+            self.queue_all_neighbours(Cause::Settle, *first);
         }
-        for ip in change.nodes {
+        for ip in change.changed_node_ips {
             // Existing holds are obsolete now that the address has been added to or removed from
             // the node addresses.
             self.holds.release(ip);
@@ -72,7 +72,7 @@ impl Mirror {
     }
 
     /// Queues every mirrored neighbour, for follower `from` and all later ones.
-    pub(super) fn push_all(&mut self, cause: Cause, from: Slot) {
+    pub(super) fn queue_all_neighbours(&mut self, cause: Cause, from: Slot) {
         for ip in self.mirrored_ips() {
             self.queue.push(ip, cause, from);
         }
@@ -97,7 +97,7 @@ impl Mirror {
     /// Stores a new or changed `MAC_Binding` row. If its port belongs to the group, also queues any
     /// resulting writes.
     pub fn upsert(&mut self, row: &BindingRow, now: Now) {
-        let slot = self.table.slot(&row.port);
+        let slot = self.table.intern_port(&row.port);
         let is_source = self.group.source == Some(slot);
         let before = self.binding(row.ip);
         let old_row = self.table.source_binding(row.ip);
@@ -105,7 +105,7 @@ impl Mirror {
         let key = Key { ip: row.ip, slot };
         let origin = self
             .writer
-            .observed(key, |write| self.table.is_redundant(key, write));
+            .on_row_update(key, |write| self.table.is_redundant(key, write));
 
         if is_source {
             if row.mac.is_none() {
@@ -130,7 +130,7 @@ impl Mirror {
             if wanted_mac.is_some_and(|mac| row.mac != Some(mac)) {
                 self.queue.push(row.ip, Cause::MacChange, Slot::FIRST);
             }
-            self.source_changed(row.ip, before, now);
+            self.on_source_change(row.ip, before, now);
             return;
         }
 
@@ -166,9 +166,9 @@ impl Mirror {
             self.macs
                 .apply(ip, MacEvent::SourceRowDeleted, None, now.at);
             // Follower rows are kept, since they have their own traffic and timestamps.
-            self.source_changed(ip, before, now);
+            self.on_source_change(ip, before, now);
         } else {
-            self.follower_row_gone(Key { ip, slot }, now);
+            self.on_follower_row_gone(Key { ip, slot }, now);
         }
     }
 
@@ -181,7 +181,7 @@ impl Mirror {
         self.synced = true;
         self.ever_synced = true;
         self.compare_at = now.at.after(self.settings.compare_ms);
-        self.writer.connected(now.at);
+        self.writer.on_connect(now.at);
         self.admit_all(now);
         for ip in self.mirrored_ips() {
             let mac = self.binding(ip).map(|binding| binding.mac);
@@ -203,13 +203,13 @@ impl Mirror {
     /// Stored rows are kept and in-flight writes are requeued.
     pub fn disconnected(&mut self) {
         self.synced = false;
-        let rows = self.writer.disconnected(&mut self.counters.errors);
+        let rows = self.writer.on_disconnect(&mut self.counters.errors);
         self.requeue(rows);
     }
 
     /// Schedules the follower rows for evaluation if a row update or claim has changed the source's
     /// binding for `ip` from `before`. Stops copying the binding if it is gone.
-    pub(super) fn source_changed(&mut self, ip: IpAddr, before: Option<SourceBinding>, now: Now) {
+    pub(super) fn on_source_change(&mut self, ip: IpAddr, before: Option<SourceBinding>, now: Now) {
         if !self.ever_synced {
             return;
         }
@@ -220,7 +220,7 @@ impl Mirror {
             }
             // Nothing is reinserted without a source row, so the holds are no longer needed.
             self.holds.release(ip);
-            self.dismiss(ip, now);
+            self.schedule_admission_expiry(ip, now);
             return;
         };
         if !self.admit(ip, source_binding.mac, now) {
@@ -248,7 +248,7 @@ impl Mirror {
             }
             Some(before) => {
                 self.record_move(ip, before.mac, source_binding.mac, now);
-                if let Some(until) = self.macs.delay(ip, source_binding.mac, now.at) {
+                if let Some(until) = self.macs.delayed_until(ip, source_binding.mac, now.at) {
                     self.holds.release(ip);
                     self.wakes.schedule(ip, until);
                     return;
@@ -277,7 +277,7 @@ impl Mirror {
 
     /// Schedules a deleted follower row for reinsertion, provided that the neighbour is mirrored to
     /// all followers and still has a source row.
-    pub(super) fn follower_row_gone(&mut self, key: Key, now: Now) {
+    pub(super) fn on_follower_row_gone(&mut self, key: Key, now: Now) {
         let Some(follower) = self.group.followers.get(&key.slot) else {
             return;
         };

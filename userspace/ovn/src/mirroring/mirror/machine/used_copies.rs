@@ -88,7 +88,7 @@ impl Mirror {
     }
 
     /// The first follower, at `from.slot` or later, that needs a copy for `from.ip`.
-    pub(super) fn next_user(&self, from: Key) -> Option<Slot> {
+    pub(super) fn next_follower_needing_copy(&self, from: Key) -> Option<Slot> {
         let next = self.used_pairs.as_ref()?.range(from..).next()?;
         if next.ip == from.ip {
             Some(next.slot)

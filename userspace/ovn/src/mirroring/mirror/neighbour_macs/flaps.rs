@@ -117,7 +117,11 @@ impl Moves {
     }
 
     /// Returns when the neighbour's current backoff ends, if it has one.
-    pub(in crate::mirroring::mirror) fn until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
+    pub(in crate::mirroring::mirror) fn backoff_until(
+        &self,
+        ip: IpAddr,
+        now: Millis,
+    ) -> Option<Millis> {
         let until = self.movers.get(&ip)?.until;
         if now < until { Some(until) } else { None }
     }

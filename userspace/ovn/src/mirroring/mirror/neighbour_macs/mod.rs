@@ -37,7 +37,7 @@ pub(super) struct NeighbourMacs {
     pub(super) kept: BTreeMap<IpAddr, Mac>,
     pub(super) timers: Wakes<IpAddr>,
     /// When a follower last resolved a known neighbour on demand.
-    requested: BTreeMap<IpAddr, Millis>,
+    requested_at: BTreeMap<IpAddr, Millis>,
     pub(super) flaps: Moves,
 }
 
@@ -63,7 +63,7 @@ impl NeighbourMacs {
             .copied()
             .unwrap_or((State::Following, now));
         let is_requested = self
-            .requested
+            .requested_at
             .get(&ip)
             .is_some_and(|at| now.since(*at) < REPLY_MS);
         let has_room = self.kept.len() < MAX_KEPT || self.kept.contains_key(&ip);
@@ -113,12 +113,12 @@ impl NeighbourMacs {
 
     /// Records a request that would not have been sent without the agent.
     pub(super) fn expect_replies(&mut self, ip: IpAddr, now: Millis) {
-        self.requested.insert(ip, now);
+        self.requested_at.insert(ip, now);
     }
 
     /// Clears the recorded request, so that later replies update the rows immediately.
     pub(super) fn forget_request(&mut self, ip: IpAddr) {
-        self.requested.remove(&ip);
+        self.requested_at.remove(&ip);
     }
 
     /// Returns the MAC that followers should use, or `None` to follow the source's row.
@@ -156,7 +156,7 @@ impl NeighbourMacs {
     }
 
     /// Returns when rows may change to `mac`, if a probe or flapping is delaying that.
-    pub(super) fn delay(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
+    pub(super) fn delayed_until(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
         match self.state(ip) {
             State::Probing { .. } => Some(now.after(REQUEST_MS)),
             _ => self.flaps.delayed_until(ip, mac, now),
@@ -181,7 +181,7 @@ impl NeighbourMacs {
             now.since(*since) < lifetime_ms || !all_rows_have(*ip, mac)
         });
         self.kept.retain(|ip, _| self.states.contains_key(ip));
-        self.requested.retain(|_, at| now.since(*at) < REPLY_MS);
+        self.requested_at.retain(|_, at| now.since(*at) < REPLY_MS);
         self.flaps.purge(now);
     }
 }

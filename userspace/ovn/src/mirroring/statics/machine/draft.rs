@@ -16,7 +16,7 @@ use crate::{
             keep_or_delete::{Known, Rule, decide, rule, wanted_for},
             known_ports::{Key, Port, PortId},
         },
-        writer::Guard,
+        writer::{Guard, Urgency},
     },
 };
 
@@ -57,29 +57,32 @@ impl StaticBindings {
             return None;
         }
         let urgent = self.take_urgent_batch(now);
-        if urgent.is_some() || now < self.writer.pause_until || self.writer.has_pending(false) {
+        if urgent.is_some()
+            || now < self.writer.pause_until
+            || self.writer.has_pending(Urgency::Normal)
+        {
             return urgent;
         }
 
-        while let Some(half) = self.writer.next_half() {
+        while let Some(half) = self.writer.pop_half() {
             let mut draft = Draft::new(now, usize::MAX);
             for (key, _) in half {
                 self.draft_key(key, &mut draft);
             }
-            if let Some(batch) = self.send(draft, false) {
+            if let Some(batch) = self.start_batch(draft, Urgency::Normal) {
                 return Some(batch);
             }
         }
 
         let mut draft = Draft::new(now, self.settings.chunk_rows);
-        while let Some(ip) = self.ready.first().copied() {
+        while let Some(ip) = self.ready_ips.first().copied() {
             self.draft_ip(ip, &mut draft);
             if draft.is_full() {
                 break;
             }
-            self.ready.remove(&ip);
+            self.ready_ips.remove(&ip);
         }
-        self.send(draft, false)
+        self.start_batch(draft, Urgency::Normal)
     }
 
     /// Returns the next urgent transaction, which deletes the rows on leaving, deleted or recreated
@@ -89,25 +92,25 @@ impl StaticBindings {
         if !self.synced || !self.targets_known {
             return None;
         }
-        self.advance(now);
-        if now < self.writer.pause_until || self.writer.has_pending(true) {
+        self.process_timers(now);
+        if now < self.writer.pause_until || self.writer.has_pending(Urgency::Urgent) {
             return None;
         }
         let mut draft = Draft::new(now, self.settings.chunk_rows);
-        while let Some(port) = self.urgent.first().copied() {
+        while let Some(port) = self.urgent_ports.first().copied() {
             self.draft_port(port, &mut draft);
             if draft.is_full() {
                 break;
             }
             // Rows with a pending write are re-evaluated once the monitor reports it.
-            self.urgent.remove(&port);
+            self.urgent_ports.remove(&port);
         }
-        self.send(draft, true)
+        self.start_batch(draft, Urgency::Urgent)
     }
 
     /// Processes expired timers and queues the affected rows. This covers commits that the OVSDB
     /// monitor never reported, row and port backoffs, and the batching window.
-    fn advance(&mut self, now: Millis) {
+    fn process_timers(&mut self, now: Millis) {
         for key in self.writer.expire(&mut self.counters.errors, now) {
             self.requeue(key);
         }
@@ -126,15 +129,15 @@ impl StaticBindings {
             }
         }
         if has_backoff_ended {
-            self.ready.append(&mut self.all_ips());
+            self.ready_ips.append(&mut self.all_ips());
         }
 
         if self.window_end().is_some_and(|end| end <= now) {
             self.window = None;
-            self.ready.append(&mut self.changed);
+            self.ready_ips.append(&mut self.changed_ips);
             self.counters.windows += 1;
             self.writer.refused.purge(now);
-            self.contests.purge(now);
+            self.contested_rows.purge(now);
         }
     }
 
@@ -143,7 +146,7 @@ impl StaticBindings {
         self.writer
             .refused
             .until(&key, now)
-            .max(self.contests.until(&key, now))
+            .max(self.contested_rows.until(&key, now))
     }
 
     /// Adds the writes for `ip` on every port, stopping when the draft is full.
@@ -151,20 +154,25 @@ impl StaticBindings {
         if !self.may_bind(ip) {
             return;
         }
-        let mut nodes = BTreeMap::new();
+        let mut wanted_by_bridge = BTreeMap::new();
         let mut rows = self.table.rows_for(ip);
         for (&id, port) in &self.ports.by_id {
             // Ports and rows are both sorted by port ID, so one pass pairs them.
             let end = rows.partition_point(|(other, _)| *other <= id);
             let (port_rows, after) = rows.split_at(end);
             rows = after;
-            let Some(role) = &port.role else {
+            let Some(target) = &port.target else {
                 continue;
             };
-            let node = *nodes
-                .entry(role.bridge.as_deref())
-                .or_insert_with(|| self.wanted_at(role, ip));
-            let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
+            let wanted_binding = *wanted_by_bridge
+                .entry(target.bridge.as_deref())
+                .or_insert_with(|| self.wanted_at(target, ip));
+            let rule = rule(
+                target.treatment,
+                self.mode,
+                wanted_binding,
+                self.wanted.is_some(),
+            );
             let port_rows = port_rows
                 .iter()
                 .filter(|(other, _)| *other == id)
@@ -204,19 +212,24 @@ impl StaticBindings {
 
     fn rule_for(&self, key: Key) -> Option<(&Port, Rule)> {
         let port = self.ports.by_id.get(&key.port)?;
-        let role = port.role.as_ref()?;
+        let target = port.target.as_ref()?;
         if !self.may_bind(key.ip) {
             return None;
         }
-        let node = self.wanted_at(role, key.ip);
-        let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
+        let wanted_binding = self.wanted_at(target, key.ip);
+        let rule = rule(
+            target.treatment,
+            self.mode,
+            wanted_binding,
+            self.wanted.is_some(),
+        );
         Some((port, rule))
     }
 
     /// Returns the desired state for `ip` on the port's bridge, or `None` if its rows should be
     /// deleted.
-    pub(super) fn wanted_at(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
-        let known = self.wanted.as_ref().zip(role.bridge.as_ref());
+    pub(super) fn wanted_at(&self, target: &Target, ip: IpAddr) -> Option<Wanted> {
+        let known = self.wanted.as_ref().zip(target.bridge.as_ref());
         wanted_for(known.and_then(|(wanted, bridge)| wanted.get(bridge)), ip)
     }
 
@@ -239,7 +252,7 @@ impl StaticBindings {
 
         for (write, reason) in writes {
             if let RowWrite::Insert { .. } = write {
-                let port_row = port.role.as_ref().and_then(|role| role.port_row);
+                let port_row = port.target.as_ref().and_then(|target| target.port_row);
                 let is_in_backoff = port.backoff_until.is_some_and(|until| draft.now < until);
                 if is_in_backoff {
                     continue;
@@ -260,9 +273,9 @@ impl StaticBindings {
         }
     }
 
-    fn send(&mut self, draft: Draft, urgent: bool) -> Option<Batch> {
+    fn start_batch(&mut self, draft: Draft, urgency: Urgency) -> Option<Batch> {
         let guards = draft.guards.into_values().collect();
         self.writer
-            .send(urgent, guards, draft.operations, draft.now)
+            .start_batch(urgency, guards, draft.operations, draft.now)
     }
 }

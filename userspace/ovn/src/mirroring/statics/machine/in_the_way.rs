@@ -15,7 +15,7 @@ use crate::{
 /// A foreign row that maps a node's address to the wrong MAC on a follower.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error(
-    "the static binding of {ip} at {port} is not neighsteer's, and stays although that node has another MAC \
+    "the static binding of {ip} at {port} is not neighsteer's, so it is kept even though that node has another MAC \
      ({wanted}); if no program needs it, run `{}`",
     removal_command(*row)
 )]
@@ -40,7 +40,7 @@ impl StaticBindings {
     /// Returns the foreign rows that prevent a follower from using a node's MAC.
     pub fn in_the_way(&self) -> impl Iterator<Item = InTheWay> {
         let has_foreign_rows =
-            |port: &Port| port.foreign > 0 && port.treatment() == Some(Treatment::Follower);
+            |port: &Port| port.foreign_rows > 0 && port.treatment() == Some(Treatment::Follower);
         // Foreign rows are rare and the table may hold 250,000 rows, so skip the scan when
         // possible.
         let needs_scan =
@@ -58,7 +58,7 @@ impl StaticBindings {
                     .by_id
                     .get(port)
                     .filter(|port| has_foreign_rows(port))?;
-                let Wanted::Binding(wanted) = self.wanted_at(port.role.as_ref()?, ip)? else {
+                let Wanted::Binding(wanted) = self.wanted_at(port.target.as_ref()?, ip)? else {
                     return None;
                 };
                 (row.mac != Some(wanted)).then(|| InTheWay {

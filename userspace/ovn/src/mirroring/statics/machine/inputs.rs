@@ -26,7 +26,7 @@ use crate::{
 
 /// Maximum number of rows in backoff because another client keeps changing them. Any further rows
 /// are corrected without backoff.
-const MAX_CONTESTS: usize = 10_000;
+const MAX_CONTESTED_ROWS: usize = 10_000;
 
 impl StaticBindings {
     /// Replaces the set of managed router ports. Rows for new ports must already be loaded, or
@@ -37,7 +37,7 @@ impl StaticBindings {
             .ports
             .by_id
             .iter()
-            .filter(|(_, port)| port.role.is_some())
+            .filter(|(_, port)| port.target.is_some())
             .map(|(id, _)| *id)
             .collect();
         let mut changed = false;
@@ -47,29 +47,29 @@ impl StaticBindings {
             let Some(port) = self.ports.by_id.get_mut(&id) else {
                 continue;
             };
-            if port.role.as_ref() == Some(target) {
+            if port.target.as_ref() == Some(target) {
                 continue;
             }
-            port.role = Some(target.clone());
+            port.target = Some(target.clone());
             port.guard_failures = 0;
             port.backoff_until = None;
             // The port has changed, so its existing backoffs no longer apply.
-            self.contests.forget(|key| key.port == id);
+            self.contested_rows.forget(|key| key.port == id);
             self.writer.refused.forget(|key| key.port == id);
             changed |= !self.is_urgent(id);
             self.update_urgency(id);
         }
 
         if changed && self.synced {
-            self.changed.append(&mut self.all_ips());
+            self.changed_ips.append(&mut self.all_ips());
             self.extend_window(now);
         }
         for id in previous {
             if let Some(port) = self.ports.by_id.get_mut(&id) {
-                port.role = None;
+                port.target = None;
             }
-            self.urgent.remove(&id);
-            self.ports.tidy(id);
+            self.urgent_ports.remove(&id);
+            self.ports.remove_if_unused(id);
         }
     }
 
@@ -88,7 +88,7 @@ impl StaticBindings {
         self.wanted = Some(wanted.bridges.clone());
         if self.synced {
             let mut changed = changed.unwrap_or_else(|| self.all_ips());
-            self.changed.append(&mut changed);
+            self.changed_ips.append(&mut changed);
             self.extend_window(now);
         }
     }
@@ -105,11 +105,11 @@ impl StaticBindings {
         }
         let mut ips = self.all_ips();
         if mode == Mode::Withdraw {
-            self.changed.clear();
+            self.changed_ips.clear();
             self.window = None;
-            self.ready.append(&mut ips);
+            self.ready_ips.append(&mut ips);
         } else {
-            self.changed.append(&mut ips);
+            self.changed_ips.append(&mut ips);
             self.extend_window(now);
         }
     }
@@ -117,7 +117,7 @@ impl StaticBindings {
     /// Evaluates `ip` in the next transaction, bypassing the `Settings::gather_ms` delay.
     pub fn expedite(&mut self, ip: IpAddr) {
         if self.synced {
-            self.ready.insert(ip);
+            self.ready_ips.insert(ip);
         }
     }
 
@@ -146,9 +146,9 @@ impl StaticBindings {
         }
 
         self.writer.refused.release(&key);
-        self.row_changed(key, now);
+        self.on_row_change(key, now);
         if let Some((port, ip)) = moved_from {
-            self.row_gone(port, ip, now);
+            self.on_row_gone(port, ip, now);
         }
     }
 
@@ -177,7 +177,7 @@ impl StaticBindings {
             self.port_and_owner(uuid).zip(self.table.remove(uuid))
         {
             self.decrement_counts(port, owner);
-            self.row_gone(port, ip, now);
+            self.on_row_gone(port, ip, now);
         } else if let Some(port) = self.unreadable.remove(&uuid) {
             self.decrement_counts(port, None);
         }
@@ -190,8 +190,8 @@ impl StaticBindings {
         }
         self.synced = true;
         self.table.shrink();
-        self.writer.connected(now);
-        self.changed = self.all_ips();
+        self.writer.on_connect(now);
+        self.changed_ips = self.all_ips();
         self.extend_window(now);
         let ports: Vec<PortId> = self.ports.by_id.keys().copied().collect();
         for port in ports {
@@ -203,11 +203,11 @@ impl StaticBindings {
     /// rows, and drops the pending writes: all rows are evaluated again after the next snapshot.
     pub fn disconnected(&mut self) {
         self.synced = false;
-        self.writer.disconnected(&mut self.counters.errors);
+        self.writer.on_disconnect(&mut self.counters.errors);
         self.window = None;
-        self.changed.clear();
-        self.ready.clear();
-        self.urgent.clear();
+        self.changed_ips.clear();
+        self.ready_ips.clear();
+        self.urgent_ports.clear();
     }
 
     /// Returns whether we may bind `ip`. Only masquerade addresses are excluded.
@@ -227,38 +227,38 @@ impl StaticBindings {
 
     /// Handles a change to the rows at `key`, scheduling a write if needed. Backs off if another
     /// client keeps changing them.
-    pub(super) fn row_changed(&mut self, key: Key, now: Millis) {
+    pub(super) fn on_row_change(&mut self, key: Key, now: Millis) {
         if !self.synced {
             return;
         }
         let origin = self
             .writer
-            .observed(key, |write| is_applied(&self.table, key, write));
+            .on_row_update(key, |write| is_applied(&self.table, key, write));
         match origin {
             Origin::Early => return,
-            Origin::Ours => return self.after_write(key, now),
-            Origin::Others if !self.needs_write(key) => return self.settle(key.port),
+            Origin::Ours => return self.on_write_observed(key, now),
+            Origin::Others if !self.needs_write(key) => return self.finish_port_cleanup(key.port),
             Origin::Others => {}
         }
         if self.is_urgent(key.port) {
-            self.urgent.insert(key.port);
+            self.urgent_ports.insert(key.port);
             return;
         }
 
         self.counters.contested += 1;
-        if self.contests.len() < MAX_CONTESTS || self.contests.has(&key) {
+        if self.contested_rows.len() < MAX_CONTESTED_ROWS || self.contested_rows.has(&key) {
             // Skip the backoff for the first correction.
             let pause = |times: u32| match times {
                 1 => 0,
                 _ => self.settings.retry.pause(times.saturating_add(1), 0),
             };
-            let until = self.contests.back_off(key, pause, now);
+            let until = self.contested_rows.back_off(key, pause, now);
             if until > now {
                 self.wakes.schedule(key, until);
                 return;
             }
         }
-        self.changed.insert(key.ip);
+        self.changed_ips.insert(key.ip);
         self.extend_window(now);
     }
 
@@ -267,7 +267,7 @@ impl StaticBindings {
         if self.is_urgent(key.port) {
             self.update_urgency(key.port);
         } else {
-            self.ready.insert(key.ip);
+            self.ready_ips.insert(key.ip);
         }
     }
 
@@ -275,36 +275,36 @@ impl StaticBindings {
     /// For any other port, cancels that deletion.
     fn update_urgency(&mut self, id: PortId) {
         if self.synced && self.is_urgent(id) {
-            self.urgent.insert(id);
-            self.settle(id);
+            self.urgent_ports.insert(id);
+            self.finish_port_cleanup(id);
         } else {
-            self.urgent.remove(&id);
+            self.urgent_ports.remove(&id);
         }
     }
 
     /// Schedules a write if one is needed after a row's removal, and forgets the port if it is no
     /// longer needed.
-    fn row_gone(&mut self, port: PortId, ip: IpAddr, now: Millis) {
-        self.row_changed(Key { port, ip }, now);
-        self.settle(port);
+    fn on_row_gone(&mut self, port: PortId, ip: IpAddr, now: Millis) {
+        self.on_row_change(Key { port, ip }, now);
+        self.finish_port_cleanup(port);
     }
 
     /// Completes a port's urgent deletion once all our rows are gone and no write is in flight.
     ///
     /// A deleted port also stops being a target, because if it reappears on another chassis, its
     /// rows belong to that agent. Ports that are unmanaged and empty are removed.
-    pub(super) fn settle(&mut self, id: PortId) {
-        let is_empty = |port: &Port| port.ours == 0 && port.is_urgent();
+    pub(super) fn finish_port_cleanup(&mut self, id: PortId) {
+        let is_empty = |port: &Port| port.our_rows == 0 && port.is_urgent();
         if self.synced && self.ports.by_id.get(&id).is_some_and(is_empty) && !self.is_port_busy(id)
         {
-            self.urgent.remove(&id);
+            self.urgent_ports.remove(&id);
             if let Some(port) = self.ports.by_id.get_mut(&id)
                 && port.treatment() == Some(Treatment::Gone)
             {
-                port.role = None;
+                port.target = None;
             }
         }
-        self.ports.tidy(id);
+        self.ports.remove_if_unused(id);
     }
 
     /// Returns a stored row's port and the owner it is counted under, which is `None` for
@@ -335,7 +335,7 @@ impl StaticBindings {
                 *count = count.saturating_sub(1);
             }
         }
-        self.ports.tidy(id);
+        self.ports.remove_if_unused(id);
     }
 
     /// Every address that is wanted or has rows.

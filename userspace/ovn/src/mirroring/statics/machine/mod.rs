@@ -25,7 +25,7 @@ use super::{
 use crate::{
     base::time::Millis,
     ids::Mac,
-    mirroring::writer::{Holds, Table, Wakes, Writer},
+    mirroring::writer::{Holds, Table, Urgency, Wakes, Writer},
     ovsdb::Uuid,
 };
 
@@ -61,17 +61,17 @@ pub struct StaticBindings {
     unreadable: BTreeMap<Uuid, PortId>,
     /// The wanted bindings by bridge name; `None` if the nodes are not known.
     wanted: Option<BTreeMap<Arc<str>, BridgeBindings>>,
-    /// The addresses whose rows or wanted binding have changed. They move to `ready` when `window`
-    /// ends.
-    changed: BTreeSet<IpAddr>,
+    /// The addresses whose rows or wanted binding have changed. They move to `ready_ips` when
+    /// `window` ends.
+    changed_ips: BTreeSet<IpAddr>,
     window: Option<Window>,
     /// Addresses to evaluate on every port for the next transaction.
-    ready: BTreeSet<IpAddr>,
+    ready_ips: BTreeSet<IpAddr>,
     /// Ports from which our rows must be deleted immediately.
-    urgent: BTreeSet<PortId>,
+    urgent_ports: BTreeSet<PortId>,
     writer: Writer<Key, RowWrite, Reason>,
     /// Rows that other clients keep changing.
-    contests: Holds<Key>,
+    contested_rows: Holds<Key>,
     /// The timers for evaluating rows again after their backoff.
     wakes: Wakes<Key>,
     synced: bool,
@@ -97,9 +97,10 @@ impl StaticBindings {
             return None;
         }
 
-        let has_normal_work = self.writer.is_bisecting() || !self.ready.is_empty();
-        let can_send_normal = has_normal_work && !self.writer.has_pending(false);
-        let can_send_urgent = !self.urgent.is_empty() && !self.writer.has_pending(true);
+        let has_normal_work = self.writer.is_bisecting() || !self.ready_ips.is_empty();
+        let can_send_normal = has_normal_work && !self.writer.has_pending(Urgency::Normal);
+        let can_send_urgent =
+            !self.urgent_ports.is_empty() && !self.writer.has_pending(Urgency::Urgent);
         let next_batch = if can_send_normal || can_send_urgent {
             Some(self.writer.pause_until)
         } else {
@@ -138,9 +139,9 @@ impl StaticBindings {
 
     /// Whether any changes are still being collected, or are queued for a transaction.
     fn has_queued_work(&self) -> bool {
-        !self.changed.is_empty()
-            || !self.ready.is_empty()
-            || !self.urgent.is_empty()
+        !self.changed_ips.is_empty()
+            || !self.ready_ips.is_empty()
+            || !self.urgent_ports.is_empty()
             || self.writer.is_bisecting()
     }
 
@@ -159,8 +160,8 @@ impl StaticBindings {
     #[must_use]
     pub fn written(&self, bridge: &str) -> BTreeSet<IpAddr> {
         let on_bridge = |port: &Port| {
-            port.role.as_ref().is_some_and(|role| {
-                role.treatment == Treatment::Follower && role.bridge.as_deref() == Some(bridge)
+            port.target.as_ref().is_some_and(|target| {
+                target.treatment == Treatment::Follower && target.bridge.as_deref() == Some(bridge)
             })
         };
         let followers: BTreeSet<PortId> = self
@@ -189,8 +190,8 @@ impl StaticBindings {
             let other = row
                 .mac
                 .filter(|other| *other != mac && row.owner == Owner::Ours)?;
-            let role = self.ports.by_id.get(port)?.role.as_ref()?;
-            if role.bridge.as_deref() == Some(bridge) {
+            let target = self.ports.by_id.get(port)?.target.as_ref()?;
+            if target.bridge.as_deref() == Some(bridge) {
                 Some(other)
             } else {
                 None
@@ -201,13 +202,13 @@ impl StaticBindings {
     /// Returns whether any router on `bridge` has one of our rows for `ip`.
     pub(super) fn has_our_row(&self, bridge: &str, ip: IpAddr) -> bool {
         self.table.rows_for(ip).iter().any(|(port, row)| {
-            let role = self
+            let target = self
                 .ports
                 .by_id
                 .get(port)
-                .and_then(|port| port.role.as_ref());
+                .and_then(|port| port.target.as_ref());
             row.owner != Owner::Foreign
-                && role.and_then(|role| role.bridge.as_deref()) == Some(bridge)
+                && target.and_then(|target| target.bridge.as_deref()) == Some(bridge)
         })
     }
 
@@ -222,7 +223,7 @@ impl StaticBindings {
                 port.treatment().is_some_and(|treatment| {
                     !self.synced
                         || treatment == Treatment::Follower
-                        || port.ours > 0
+                        || port.our_rows > 0
                         || self.is_port_busy(**id)
                 })
             })
@@ -240,7 +241,7 @@ impl StaticBindings {
     /// because we own some rows.
     #[must_use]
     pub fn may_transact(&self) -> bool {
-        self.mode == Mode::Write || self.ports.by_id.values().any(|port| port.ours > 0)
+        self.mode == Mode::Write || self.ports.by_id.values().any(|port| port.our_rows > 0)
     }
 
     /// Returns a snapshot of the current state for `neighsteer status` and the metrics.
@@ -252,7 +253,7 @@ impl StaticBindings {
         for port in self.ports.by_id.values() {
             if let Some(treatment) = port.treatment() {
                 *targets.entry(treatment).or_default() += 1;
-                ours += port.ours;
+                ours += port.our_rows;
             }
             if port.backoff_until.is_some_and(|until| now < until) {
                 barred_ports += 1;
@@ -269,7 +270,7 @@ impl StaticBindings {
             in_the_way: self.in_the_way().count(),
             waiting: self.has_queued_work(),
             in_flight: self.writer.in_flight().count(),
-            held: self.writer.refused.held(now) + self.contests.held(now),
+            held: self.writer.refused.active_count(now) + self.contested_rows.active_count(now),
             barred_ports,
             counters: self.counters,
         }

@@ -12,7 +12,7 @@ use crate::{
             keep_or_delete::is_applied,
             known_ports::{Key, PortId},
         },
-        writer::{BatchId, Failure, FailureKind, RowChange as _},
+        writer::{BatchId, Failure, FailureKind, RowChange as _, Urgency},
     },
 };
 
@@ -24,7 +24,7 @@ impl StaticBindings {
     /// Records a commit and re-evaluates the rows that the OVSDB monitor has already reported.
     /// `missed` lists the indices of updates and deletions that matched no row.
     pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Millis) {
-        for row in self.writer.missed(id, missed) {
+        for row in self.writer.missed_rows(id, missed) {
             self.counters.errors.rows_missed += 1;
             // A row that another program has taken over is still there.
             if self.owner(row) != Some(Owner::Foreign) {
@@ -39,12 +39,12 @@ impl StaticBindings {
             now.after(self.settings.unseen_ms.saturating_add(extra_ms))
         };
         let is_applied = |key, write: &RowWrite| is_applied(&self.table, key, write);
-        let Some(committed) = self.writer.committed(id, missed, now, until, is_applied) else {
+        let Some(committed) = self.writer.on_commit(id, missed, now, until, is_applied) else {
             return;
         };
 
         self.counters.transactions += 1;
-        if committed.urgent {
+        if committed.urgency == Urgency::Urgent {
             self.counters.urgent_transactions += 1;
         }
         for (key, operation) in committed.written {
@@ -58,7 +58,7 @@ impl StaticBindings {
             }
         }
         for key in committed.settled {
-            self.after_write(key, now);
+            self.on_write_observed(key, now);
         }
     }
 
@@ -70,7 +70,7 @@ impl StaticBindings {
         }
         let retry = self.settings.retry;
         let errors = &mut self.counters.errors;
-        let Some(refused) = self.writer.failed(id, failure, retry, errors, now) else {
+        let Some(refused) = self.writer.on_failure(id, failure, retry, errors, now) else {
             return;
         };
         for (key, until) in refused.at_fault {
@@ -83,14 +83,14 @@ impl StaticBindings {
 
     /// Re-evaluates a row once the OVSDB monitor has reported our write, in case something else
     /// changed in the meantime.
-    pub(super) fn after_write(&mut self, key: Key, now: Millis) {
+    pub(super) fn on_write_observed(&mut self, key: Key, now: Millis) {
         if !self.needs_write(key) {
-            self.settle(key.port);
+            self.finish_port_cleanup(key.port);
         } else if self.is_urgent(key.port) {
-            self.urgent.insert(key.port);
+            self.urgent_ports.insert(key.port);
         } else {
             // Batch the follow-up write like any other change.
-            self.changed.insert(key.ip);
+            self.changed_ips.insert(key.ip);
             if self.window.is_none() {
                 self.extend_window(now);
             }

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use super::{Path, northbound::Northbound, policy_match::Packet, route_choice::Unused};
+use super::{Path, northbound::Northbound, policy_match::Packet, route_choice::UnusedNextHop};
 use crate::model::{
     constants::{EXTERNAL_PORT_PREFIX, GATEWAY_ROUTER_PREFIX},
     routes::{Router, RouterPort},
@@ -28,14 +28,14 @@ impl Northbound {
         gateway: &GatewayRouter,
         pod: &[IpAddr],
         destination: IpAddr,
-        unused: &mut Vec<Unused>,
+        unused: &mut Vec<UnusedNextHop>,
     ) -> Path {
         let no_route = || Path::NoRoute(Arc::clone(&gateway.name));
         let Some(gateway_router) = self.routes.router(&gateway.name) else {
             return no_route();
         };
         let is_external = |port: &RouterPort| port.name == gateway.external_port;
-        let has_destination = |port: &RouterPort| port.has(destination);
+        let has_destination = |port: &RouterPort| port.has_address(destination);
         if let Some((_, service)) = self.service(destination, &gateway.network)
             && !self.routes.ports_of(gateway_router).any(has_destination)
         {
@@ -100,7 +100,7 @@ impl Northbound {
             let is_gateway = |hop: &IpAddr| {
                 self.routes
                     .ports_of(gateway_router)
-                    .any(|port| port.has(*hop))
+                    .any(|port| port.has_address(*hop))
             };
             match (forwarding.subnet, hops.iter().copied().find(is_gateway)) {
                 _ if hops.iter().any(|hop| management.contains(hop)) => return Path::Host,

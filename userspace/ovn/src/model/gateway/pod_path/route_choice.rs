@@ -36,7 +36,7 @@ pub(super) struct Forwarding<'a> {
 
 /// A next hop that northd does not use, although its route or policy matches the packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unused {
+pub(crate) struct UnusedNextHop {
     pub(crate) router: Arc<str>,
     /// A human-readable description of the route or policy.
     pub(crate) rule: String,
@@ -48,7 +48,7 @@ pub(crate) struct Unused {
     pub(crate) is_replaced: bool,
 }
 
-impl Unused {
+impl UnusedNextHop {
     fn new(
         router: &Router,
         rule: &impl ToString,
@@ -83,7 +83,7 @@ impl Northbound {
         &'a self,
         router: &'a Router,
         packet: &Packet<'_>,
-        unused: &mut Vec<Unused>,
+        unused: &mut Vec<UnusedNextHop>,
     ) -> Result<Forwarding<'a>, Path> {
         let initial_len = unused.len();
         let routed = self.route(router, packet, unused)?;
@@ -104,7 +104,7 @@ impl Northbound {
             if matches == Some(true) && uncertain_allow.is_none() {
                 unused.extend(policy.next_hops.iter().filter_map(|&hop| {
                     let exit = self.routes.exit_of_policy(router, policy, hop);
-                    Unused::new(router, policy, hop, exit, rerouted.is_some())
+                    UnusedNextHop::new(router, policy, hop, exit, rerouted.is_some())
                 }));
             }
             let undecided = |policy: &Policy| Path::Undecided {
@@ -155,7 +155,7 @@ impl Northbound {
         &'a self,
         router: &'a Router,
         packet: &Packet<'_>,
-        unused: &mut Vec<Unused>,
+        unused: &mut Vec<UnusedNextHop>,
     ) -> Result<Forwarding<'a>, Path> {
         let mut candidates = Vec::new();
         for port in self.routes.ports_of(router) {
@@ -209,7 +209,7 @@ impl Northbound {
         unusable.retain(|(rank, ..)| best_rank.is_none_or(|best| *rank >= best));
         unused.extend(unusable.into_iter().filter_map(|(rank, route, exit)| {
             let is_replaced = Some(rank) == best_rank;
-            Unused::new(router, route, route.next_hop?, exit, is_replaced)
+            UnusedNextHop::new(router, route, route.next_hop?, exit, is_replaced)
         }));
 
         let router = Arc::clone(&router.name);

@@ -198,7 +198,7 @@ async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
         let not_mirrored = &config.node_addresses | &ips.unwrap_or_default();
         let members = GroupMembers::of(group, Arc::new(not_mirrored));
         let rows = live::binding_rows(&config.connection, &model, [&members]).await?;
-        let mode = Some(mode(config, &model));
+        let mode = Some(planned_mirror_mode(config, &model));
         let now = Clock::start().now();
         let (writes, status) = simulate_mirror(members, mode, rows, config.mirror, now);
         if let Some(bridge) = report
@@ -243,7 +243,7 @@ async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow
 }
 
 /// Returns the mirror mode for these settings, assuming that packet-ins work.
-pub(in crate::cli) fn mode(config: &Config, model: &Model) -> Mode {
+pub(in crate::cli) fn planned_mirror_mode(config: &Config, model: &Model) -> Mode {
     Mode {
         setting: config.mirror_to,
         ovn_version: northd_version(model.rows()).cloned(),
@@ -336,7 +336,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
             )?;
         }
     }
-    output.lines("", report.bindings.count("MAC_Binding row"))?;
+    output.lines("", report.bindings.count_line("MAC_Binding row"))?;
     for row in report.bindings.listed() {
         let bridge = &row.bridge;
         let change = row.change;

@@ -185,7 +185,10 @@ impl PlannedNodes {
             ))
         });
         let summary = format!("known nodes: {}; {}", self.nodes, self.summary);
-        let count = self.changes.static_rows.count("Static_MAC_Binding row");
+        let count = self
+            .changes
+            .static_rows
+            .count_line("Static_MAC_Binding row");
         [summary]
             .into_iter()
             .chain(warnings)

@@ -37,7 +37,7 @@ impl<T> Rows<T> {
     }
 
     /// Returns the summary line that replaces the rows with `--dry-run=counts`.
-    pub(super) fn count(&self, noun: &str) -> Option<String> {
+    pub(super) fn count_line(&self, noun: &str) -> Option<String> {
         match self.detail {
             Detail::Rows => None,
             Detail::Counts => Some(format!("write {}", count(self.all.len(), noun))),

@@ -19,7 +19,7 @@ pub(super) async fn add_changes(
 ) -> anyhow::Result<()> {
     let switch = config.switch();
     let lookup_groups = steered_groups
-        .filter(|group| !group.followers.is_empty() && config.lookup_is_off().is_none());
+        .filter(|group| !group.followers.is_empty() && config.lookup_disabled_reason().is_none());
     let mut groups = shared_lookup::groups(lookup_groups, model.rows());
     for group in groups.values_mut() {
         group.exceptions = config.node_addresses.iter().map(|ip| (*ip, None)).collect();

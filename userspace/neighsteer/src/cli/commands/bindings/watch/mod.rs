@@ -44,15 +44,15 @@ pub struct Watch {
     address_of_row: HashMap<Uuid, IpAddr>,
     groups: BTreeMap<Arc<str>, GroupMembers>,
     /// The bridges whose shared lookup is active.
-    pub(super) shared: BTreeSet<Arc<str>>,
+    pub(super) shared_lookup_bridges: BTreeSet<Arc<str>>,
     /// Each bridge's neighbours as they were last reported.
     reported: BTreeMap<Arc<str>, BTreeMap<IpAddr, Neighbour>>,
     /// The neighbours with unreported changes, each with the time of its first change in ms since
     /// the Unix epoch.
-    changed: BTreeMap<IpAddr, i64>,
+    changed_neighbours: BTreeMap<IpAddr, i64>,
     /// The bridges whose routers have changed, each with the time of its first change in ms since
     /// the Unix epoch.
-    regrouped: BTreeMap<Arc<str>, i64>,
+    changed_bridges: BTreeMap<Arc<str>, i64>,
 }
 
 impl Watch {
@@ -64,10 +64,10 @@ impl Watch {
             rows: BTreeMap::new(),
             address_of_row: HashMap::new(),
             groups: BTreeMap::new(),
-            shared: BTreeSet::new(),
+            shared_lookup_bridges: BTreeSet::new(),
             reported: BTreeMap::new(),
-            changed: BTreeMap::new(),
-            regrouped: BTreeMap::new(),
+            changed_neighbours: BTreeMap::new(),
+            changed_bridges: BTreeMap::new(),
         }
     }
 
@@ -80,7 +80,7 @@ impl Watch {
         {
             self.remove(row.uuid, now);
         }
-        self.changed.entry(row.ip).or_insert(now.wall_ms);
+        self.changed_neighbours.entry(row.ip).or_insert(now.wall_ms);
         self.address_of_row.insert(row.uuid, row.ip);
         self.rows.entry(row.ip).or_default().insert(row.uuid, row);
     }
@@ -90,7 +90,7 @@ impl Watch {
         let Some(ip) = self.address_of_row.remove(&uuid) else {
             return;
         };
-        self.changed.entry(ip).or_insert(now.wall_ms);
+        self.changed_neighbours.entry(ip).or_insert(now.wall_ms);
         if let Some(rows) = self.rows.get_mut(&ip) {
             rows.remove(&uuid);
             if rows.is_empty() {
@@ -104,7 +104,9 @@ impl Watch {
         let bridges: BTreeSet<_> = groups.keys().chain(self.groups.keys()).collect();
         for bridge in bridges {
             if groups.get(bridge) != self.groups.get(bridge) {
-                self.regrouped.entry(bridge.clone()).or_insert(now.wall_ms);
+                self.changed_bridges
+                    .entry(bridge.clone())
+                    .or_insert(now.wall_ms);
             }
         }
         self.groups = groups;
@@ -113,7 +115,7 @@ impl Watch {
     /// Whether a row or a bridge's routers have changed since the last [`Watch::take`].
     #[must_use]
     pub fn is_pending(&self) -> bool {
-        !self.changed.is_empty() || !self.regrouped.is_empty()
+        !self.changed_neighbours.is_empty() || !self.changed_bridges.is_empty()
     }
 
     /// Returns the changes since the last call, sorted by bridge and neighbour. When a bridge's
@@ -121,8 +123,8 @@ impl Watch {
     /// added, were removed or changed MAC.
     pub fn take(&mut self, now: Now) -> Vec<Record> {
         let mut records = Vec::new();
-        let regrouped = std::mem::take(&mut self.regrouped);
-        let changed = std::mem::take(&mut self.changed);
+        let regrouped = std::mem::take(&mut self.changed_bridges);
+        let changed = std::mem::take(&mut self.changed_neighbours);
         let bridges: BTreeSet<Arc<str>> = self
             .groups
             .keys()
@@ -141,7 +143,7 @@ impl Watch {
 
             let mut neighbours = Vec::new();
             for ip in ips {
-                let after = self.neighbour(bridge, ip, now);
+                let after = self.neighbour_state(bridge, ip, now);
                 let before = match after {
                     Some(after) => reported.insert(ip, after),
                     None => reported.remove(&ip),
@@ -152,7 +154,7 @@ impl Watch {
                     _ => regrouped_at.is_none() || !is_new,
                 });
                 if let Some((event, time_ms)) = event.zip(time_ms) {
-                    let about = self.about(bridge, ip, before, after);
+                    let about = self.neighbour_details(bridge, ip, before, after);
                     neighbours
                         .extend(about.map(|about| Record::new(time_ms, bridge, event, about)));
                 }
@@ -196,7 +198,7 @@ impl Watch {
 
     /// Looks up the source's newest row for `ip` and tallies its copies. Returns `None` if there is
     /// no such row with a valid MAC.
-    fn neighbour(&self, bridge: &str, ip: IpAddr, now: Now) -> Option<Neighbour> {
+    fn neighbour_state(&self, bridge: &str, ip: IpAddr, now: Now) -> Option<Neighbour> {
         let members = self.groups.get(bridge)?;
         let rows: Vec<&BindingRow> = self.rows_of(ip).collect();
         let source = members.source.as_ref()?;
@@ -209,7 +211,7 @@ impl Watch {
         for compared in compare_rows(&rows, members, &self.settings, now) {
             followers.count(compared.state);
         }
-        if self.shared.contains(bridge) {
+        if self.shared_lookup_bridges.contains(bridge) {
             followers.count_as_shared();
         }
         Some(Neighbour {
@@ -220,7 +222,7 @@ impl Watch {
         })
     }
 
-    fn about(
+    fn neighbour_details(
         &self,
         bridge: &str,
         ip: IpAddr,

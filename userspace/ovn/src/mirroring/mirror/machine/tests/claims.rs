@@ -8,7 +8,8 @@ const MAC_C: Mac = Mac([2, 0, 0, 0, 0, 0xc]);
 
 impl Harness {
     fn event(&mut self, event: MacEvent) {
-        self.mirror.mac_event(IP.parse().unwrap(), event, self.now);
+        self.mirror
+            .on_mac_event(IP.parse().unwrap(), event, self.now);
     }
 
     fn claim(&mut self, mac: Mac) {
