@@ -14,17 +14,21 @@ use neighsteer_common::{
     },
 };
 
+/// Frame and byte counts by interface, direction, kind and decision.
 #[btf_map]
 static COUNTERS: PerCpuHashMap<CounterKey, CounterValue, COUNTERS_MAX_ENTRIES> =
     PerCpuHashMap::new();
 
+/// Counts of failed checks by interface and direction.
 #[btf_map]
 static CHECKS: PerCpuHashMap<CheckKey, CheckCounts, CHECKS_MAX_ENTRIES> = PerCpuHashMap::new();
 
+/// Counts of requests, replies and announcements from each sender.
 #[btf_map]
 static NEIGHBOURS: LruHashMap<NeighbourKey, NeighbourCounts, NEIGHBOURS_MAX_ENTRIES> =
     LruHashMap::new();
 
+/// Counts of the ARP requests and NS that this node sent, by target address.
 #[btf_map]
 static REQUESTS: LruHashMap<RequestKey, RequestCounts, REQUESTS_MAX_ENTRIES> = LruHashMap::new();
 

@@ -26,15 +26,26 @@ const MAX_AWAITED: u64 = 16;
 /// nanoseconds after the second unanswered attempt.
 const FILTERED_NS: u64 = 900_000_000;
 
+/// `Answered::unanswered_ns` if there has been no attempt since the last answer.
+const NONE_UNANSWERED: u64 = 0;
+/// `Answered::unanswered_ns` after one unanswered attempt. The second attempt stores its time.
+const ONE_UNANSWERED: u64 = 1;
+/// The [`SILENT`] value if there has been no attempt since the MAC's last packet.
+const NOT_SILENT: u64 = 0;
+
+/// Attempts since the last packet from each destination, indexed by [`attempts_slot`].
 #[btf_map]
 static ATTEMPTS: Array<Attempts, ATTEMPTS_SLOTS> = Array::new();
 
+/// Attempts to reach services that have answered before, indexed like [`ATTEMPTS`].
 #[btf_map]
 static EXPECTED: Array<Expected, ATTEMPTS_SLOTS> = Array::new();
 
+/// The services that have answered, indexed by [`answered_slot`].
 #[btf_map]
 static ANSWERED: Array<Answered, ANSWERED_SLOTS> = Array::new();
 
+/// The time of the first attempt since each MAC's last packet, indexed by [`silent_slot`].
 #[btf_map]
 static SILENT: Array<u64, SILENT_SLOTS> = Array::new();
 
@@ -49,8 +60,8 @@ fn samples_left_ptr([.., low, high]: [u8; 6]) -> *mut u16 {
     (&raw mut AWAITED).cast::<u16>().wrapping_add(index)
 }
 
-/// Returns `true` if packets from `mac` must take the slow path through [`received`], because they
-/// may prove that the target of an attempt is alive.
+/// Returns `true` if packets from `mac` must take the slow path through [`note_received_packet`],
+/// because they may prove that the target of an attempt is alive.
 #[inline(always)]
 #[must_use]
 pub fn is_awaited(mac: [u8; 6]) -> bool {
@@ -64,7 +75,7 @@ pub fn is_awaited(mac: [u8; 6]) -> bool {
 /// Returns `None` for other frames, or if the slot is occupied by another address with an
 /// unanswered attempt in the last `ATTEMPT_PAUSE_NS`.
 #[inline(always)]
-pub fn sent<F: Frame>(frame: &F) -> Option<()> {
+pub fn note_sent_packet<F: Frame>(frame: &F) -> Option<()> {
     let (address, service) = data::attempted(frame)?;
     let mac: [u8; 6] = frame.load(0)?;
     // SAFETY: array values are never freed. If two CPUs race, the next reply or attempt corrects
@@ -85,11 +96,16 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
         if is_waiting {
             return None;
         }
-        (slot.address, slot.answered_by, expected.packet_ns) = (address, [0; 6], 0);
+        slot.address = address;
+        slot.answered_by = [0; 6];
+        expected.packet_ns = 0;
     }
     if !is_waiting || mac_number(slot.mac) != mac_number(mac) {
-        (slot.mac, slot.count, slot.first_ns) = (mac, 0, now);
-        (expected.count, expected.echoes) = (0, 0);
+        slot.mac = mac;
+        slot.count = 0;
+        slot.first_ns = now;
+        expected.count = 0;
+        expected.echoes = 0;
     }
 
     slot.count = slot.count.saturating_add(1);
@@ -116,7 +132,7 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     }
     // SAFETY: as for the other maps.
     let silent = unsafe { &mut *SILENT.get_ptr_mut(silent_slot(slot.answered_by))? };
-    if *silent == 0 {
+    if *silent == NOT_SILENT {
         *silent = now;
     }
     Some(())
@@ -128,13 +144,14 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
 fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
     match answered.unanswered_ns {
         // Tolerate one attempt being lost in transit.
-        0 => answered.unanswered_ns = 1,
-        1 => answered.unanswered_ns = now,
+        NONE_UNANSWERED => answered.unanswered_ns = ONE_UNANSWERED,
+        ONE_UNANSWERED => answered.unanswered_ns = now,
         since if expected.packet_ns > since.wrapping_add(FILTERED_NS) => return,
         _ => {}
     }
     if expected.count == 0 || now.saturating_sub(expected.last_ns) >= ATTEMPT_PAUSE_NS {
-        (expected.count, expected.first_ns) = (0, now);
+        expected.count = 0;
+        expected.first_ns = now;
     }
     expected.count = expected.count.saturating_add(1);
     expected.last_ns = now;
@@ -145,7 +162,7 @@ fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
 ///
 /// Returns `Some` if the packet was recorded as the answer to an attempt.
 #[inline(always)]
-pub fn received<F: Frame>(frame: &F) -> Option<()> {
+pub fn note_received_packet<F: Frame>(frame: &F) -> Option<()> {
     let [destination, _, _, _, _, _, mac @ ..]: [u8; 12] = frame.load(0)?;
     // A switch that forwards nothing may still send LLDP, and multicast for VRRP or OSPF.
     if destination & 1 != 0 {
@@ -159,33 +176,35 @@ pub fn received<F: Frame>(frame: &F) -> Option<()> {
             samples_left_ptr(mac).write_volatile(left - 1);
         }
     }
-    // SAFETY: as in `sent`.
+    // SAFETY: as in `note_sent_packet`.
     let silent = unsafe { &mut *SILENT.get_ptr_mut(silent_slot(mac))? };
-    if *silent != 0 {
-        *silent = 0;
+    if *silent != NOT_SILENT {
+        *silent = NOT_SILENT;
     }
-    // SAFETY: as in `sent`.
+    // SAFETY: as in `note_sent_packet`.
     let slot = unsafe { &mut *ATTEMPTS.get_ptr_mut(attempts_slot(address))? };
     if !is_same_address(slot.address, address) {
         return None;
     }
-    // SAFETY: as in `sent`.
+    // SAFETY: as in `note_sent_packet`.
     let expected = unsafe { &mut *EXPECTED.get_ptr_mut(attempts_slot(address))? };
     if slot.count > 0 {
-        (slot.count, slot.answered_by) = (0, mac);
+        slot.count = 0;
+        slot.answered_by = mac;
         // SAFETY: this helper takes no arguments.
         expected.packet_ns = unsafe { bpf_ktime_get_coarse_ns() };
     }
 
     let id = data::answer(frame)?.id;
-    // SAFETY: as in `sent`.
+    // SAFETY: as in `note_sent_packet`.
     let answered = unsafe { &mut *ANSWERED.get_ptr_mut(answered_slot(id))? };
     // Don't let unsolicited replies from one host evict entries for other hosts.
     if expected.awaited == 0 && answered.id != id {
         return None;
     }
     expected.awaited = expected.awaited.saturating_sub(1);
-    (answered.id, answered.unanswered_ns) = (id, 0);
+    answered.id = id;
+    answered.unanswered_ns = NONE_UNANSWERED;
     Some(())
 }
 

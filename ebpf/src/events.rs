@@ -17,11 +17,13 @@ use crate::packet::Context;
 /// A rate-limit window lasts `1 << WINDOW_SHIFT` ns, which is about a second.
 const WINDOW_SHIFT: u32 = 30;
 
+/// The [`FrameEvent`] queue that the agent reads.
 // libbpf rejects ring buffers with a non-zero value size, so `report` supplies the entry type
 // instead.
 #[btf_map]
 static EVENTS: RingBuf<[u8; 0], EVENTS_BYTES> = RingBuf::new();
 
+/// How many more events each CPU may report in the current window, and how many it has lost.
 #[btf_map]
 static BUDGET: PerCpuArray<EventBudget, 1> = PerCpuArray::new();
 

@@ -14,7 +14,8 @@ macro_rules! names {
         while let ([row, later_rows @ ..], [value, later_values @ ..]) = (rows, values) {
             let name = value.name().as_bytes();
             row.split_at_mut(name.len()).0.copy_from_slice(name);
-            (rows, values) = (later_rows, later_values);
+            rows = later_rows;
+            values = later_values;
         }
         table
     }};

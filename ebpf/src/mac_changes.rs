@@ -37,10 +37,13 @@ const _: () = assert!(ANNOUNCED == 1 << (8 * mem::offset_of!(LastMac, announced)
 #[btf_map]
 static LAST_MACS: LruHashMap<AddressKey, LastMac, NEIGHBOURS_MAX_ENTRIES> = LruHashMap::new();
 
+/// The queue of reported frames, one [`FrameEvent`] each.
 // The value type is empty because libbpf rejects ring buffers with a non-zero value size.
 #[btf_map]
 static MAC_CHANGES: RingBuf<[u8; 0], MAC_CHANGES_BYTES> = RingBuf::new();
 
+/// Counts the reports lost because [`MAC_CHANGES`] was full. The program writes entry
+/// [`MAC_LOSSES_ALL`], and userspace records in the other entry how many losses it has read.
 #[btf_map]
 static MAC_LOSSES: Array<u64, 2> = Array::new();
 
@@ -51,6 +54,8 @@ const ANNOUNCED: u64 = 1 << 48;
 /// How far one report advances the ring buffer.
 const REPORT_BYTES: u64 = size_of::<FrameEvent>() as u64 + BPF_RINGBUF_HDR_SZ as u64;
 
+/// `::`, the sender of an NS for duplicate address detection.
+const NO_IPV6: u128 = 0;
 /// `::ffff:0.0.0.0`, the sender of an ARP probe.
 const NO_IPV4: u128 = u128::from_ne_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0, 0, 0, 0]);
 
@@ -59,7 +64,12 @@ const NO_IPV4: u128 = u128::from_ne_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0
 ///
 /// The frame must be valid, received on the uplink and not addressed to another host.
 #[inline(always)]
-pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sender) -> Option<()> {
+pub fn note_sender<C: Context>(
+    context: &C,
+    verdict: Verdict,
+    vlan: u16,
+    sender: &Sender,
+) -> Option<()> {
     let address = sender.address;
     // OVN does not learn MACs from an RS or RA, and recording one would suppress the NS or NA that
     // follows.
@@ -67,7 +77,7 @@ pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sende
         verdict.kind,
         Kind::RouterSolicitation | Kind::RouterAdvertisement
     );
-    if is_router_discovery || matches!(u128::from_ne_bytes(address), 0 | NO_IPV4) {
+    if is_router_discovery || matches!(u128::from_ne_bytes(address), NO_IPV6 | NO_IPV4) {
         return None;
     }
     let key = AddressKey { address, vlan };

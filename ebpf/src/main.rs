@@ -168,7 +168,7 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
             if vlan == settings.gateway_vlan {
                 reachability::note_reply(verdict.kind, &sender);
             }
-            mac_changes::note(context, verdict, vlan, &sender);
+            mac_changes::note_sender(context, verdict, vlan, &sender);
         }
     }
     if is_first_sighting && should_report {
@@ -199,7 +199,7 @@ fn note_data(context: &TcContext) -> Option<()> {
         return None;
     }
     if !context.is_leaving() {
-        return attempts::received(&frame);
+        return attempts::note_received_packet(&frame);
     }
     if mac_number(frame.load(SOURCE_MAC_OFFSET)?) != mac_number(settings.bridge_mac) {
         return None;
@@ -209,7 +209,7 @@ fn note_data(context: &TcContext) -> Option<()> {
     if !data::is_on_vlan(&frame, settings.gateway_vlan) {
         return None;
     }
-    attempts::sent(&frame)
+    attempts::note_sent_packet(&frame)
 }
 
 #[panic_handler]

@@ -18,15 +18,19 @@ use neighsteer_common::{
 
 use crate::{mac_number, settings::mac_and_vlan};
 
+/// Selects the paths to track. Nothing is tracked until the agent writes a non-zero seed.
 #[btf_map]
 static PATH_SCOPE: Array<Scope, 1> = Array::new();
 
+/// The state of each tracked path, indexed by `PathKey::set`.
 #[btf_map]
 static PATHS: Array<PathSet, PATH_SETS> = Array::new();
 
+/// Maps each address that the agent is probing to the probed MAC, as a [`mac_number`].
 #[btf_map]
 static PROBED: HashMap<[u8; 16], u64, PROBED_MAX_ENTRIES> = HashMap::new();
 
+/// The [`Report`] queue that the agent reads.
 // The value type is empty because libbpf rejects ring buffers with a non-zero value size.
 #[btf_map]
 static PATH_REPORTS: RingBuf<[u8; 0], PATH_REPORTS_BYTES> = RingBuf::new();
@@ -139,8 +143,8 @@ pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
 fn report(report: Report, is_from_probed_mac: bool) -> Option<()> {
     let ring = ptr::from_ref(&PATH_REPORTS).cast_mut().cast();
     // SAFETY: `ring` points to a ring buffer, and the helper only reads from it.
-    let unread = unsafe { bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA.into()) };
-    if !is_from_probed_mac && unread > PATH_REPORTS_BYTES as u64 / 2 {
+    let unread_bytes = unsafe { bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA.into()) };
+    if !is_from_probed_mac && unread_bytes > PATH_REPORTS_BYTES as u64 / 2 {
         return None;
     }
     let mut entry = PATH_REPORTS.reserve_untyped::<Report>(0)?;

@@ -17,6 +17,7 @@ pub mod corpus;
 pub mod database;
 pub mod demo;
 pub mod dummy_switch;
+pub mod exit_code;
 pub mod flood;
 pub mod frames;
 pub mod gaps;

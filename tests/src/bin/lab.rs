@@ -220,7 +220,7 @@ fn run_demo(demo: &Demo) -> Result<ExitCode, LabError> {
     }
     let failures = report.unmet_expectations();
     for failure in &failures {
-        eprintln!("neighsteer-lab: not as promised: {failure}");
+        eprintln!("neighsteer-lab: unmet expectation: {failure}");
     }
     Ok(if failures.is_empty() {
         ExitCode::SUCCESS
@@ -245,7 +245,7 @@ fn take_down(down: &Down) -> Result<ExitCode, LabError> {
         }
     }
     for id in removed {
-        eprintln!("lab {id} is gone");
+        eprintln!("removed lab {id}");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -260,12 +260,12 @@ fn select_lab(id: Option<&str>) -> Result<String, LabError> {
     match (id, candidates.as_slice()) {
         (Some(id), _) if candidates.iter().any(|candidate| candidate == id) => Ok(id.to_owned()),
         (Some(id), _) => Err(LabError::Other(format!(
-            "no lab {id} that could be taken; `cargo xtask lab status` lists them"
+            "lab {id} does not exist or is in use; see `cargo xtask lab status`"
         ))),
         (None, [only]) => Ok(only.clone()),
         (None, []) => Err(LabError::Other("no lab is up".to_owned())),
         (None, several) => Err(LabError::Other(format!(
-            "which lab? {} are up: name one, as in `lab shell --id ID` or `lab down ID`",
+            "several labs are up ({}); choose one with `lab shell --id ID` or `lab down ID`",
             several.join(", ")
         ))),
     }
@@ -274,7 +274,7 @@ fn select_lab(id: Option<&str>) -> Result<String, LabError> {
 fn status() {
     let labs = labs();
     if labs.is_empty() {
-        eprintln!("no lab is on this machine; `cargo xtask lab up` brings one up");
+        eprintln!("no labs on this machine; start one with `cargo xtask lab up`");
     }
     for (state, directory, owned) in labs {
         let owner = match (state.owner, owned) {

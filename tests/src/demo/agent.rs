@@ -38,8 +38,8 @@ pub fn wait_until_steered(lab: &Lab, agent: &mut AgentProcess) -> Result<()> {
         match read_bridge().map_err(|error| error.to_string())? {
             (Some(STEERING_PRIORITY), no_flood) if no_flood == followers => Ok(Ok(())),
             (priority, no_flood) => Err(format!(
-                "a unicast reply takes priority {priority:?}, {no_flood} of {followers} patch \
-                 ports are no-flood; the agent says: {}",
+                "a unicast reply matches priority {priority:?}, {no_flood} of {followers} patch \
+                 ports are no-flood; agent log: {}",
                 agent.log()
             )),
         }

@@ -54,7 +54,7 @@ impl Addresses {
     }
 
     /// Returns the target hosts for the simultaneous connection test.
-    pub(super) fn hosts_for_together(&self) -> [Ipv4Addr; 3] {
+    pub(super) fn simultaneous_targets(&self) -> [Ipv4Addr; 3] {
         [1, 2, 3].map(|number| Ipv4Addr::new(172, 18, 90 + self.run, number))
     }
 
@@ -151,7 +151,7 @@ pub struct Neighbours {
 ///
 /// # Errors
 /// If OVN learns none of the neighbours.
-pub fn new_neighbours(lab: &Lab, addresses: &Addresses, mirrored: bool) -> Result<Neighbours> {
+pub fn new_neighbours(lab: &Lab, addresses: &Addresses) -> Result<Neighbours> {
     let neighbours: BTreeSet<_> = (1..=FRAMES)
         .map(|number| addresses.neighbour(number))
         .map(|(_, ip)| ip.to_string())
@@ -166,15 +166,13 @@ pub fn new_neighbours(lab: &Lab, addresses: &Addresses, mirrored: bool) -> Resul
     };
     // Bindings are written after a delay, so the daemons can look idle before the work has been
     // done.
-    let required = if mirrored { lab.networks().count() } else { 1 };
     let cpu_seconds_per_1000 = measure_reply_cpu(lab, addresses, || {
         wait_until(SETTLE_TIMEOUT, "a new neighbour's bindings", || {
             let routers = routers_by_neighbour().map_err(|error| error.to_string())?;
-            let max_routers = routers.values().copied().max().unwrap_or_default();
-            if max_routers >= required {
-                Ok(())
+            if routers.is_empty() {
+                Err("no router has one".to_owned())
             } else {
-                Err(format!("on {max_routers} of {required} routers"))
+                Ok(())
             }
         })
     })?;
@@ -254,7 +252,7 @@ pub fn wait_until_idle(lab: &Lab) -> Result<()> {
             ));
         }
         if window_start.elapsed() < IDLE_WINDOW {
-            return Err("idle, but not for long".to_owned());
+            return Err("not idle for long enough".to_owned());
         }
         Ok(())
     })

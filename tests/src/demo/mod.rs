@@ -24,6 +24,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of progress steps reported by [`run`].
 const STEPS: u64 = 13;
 
+/// The two halves of the demo: without the agent, then with it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Legacy,
+    Steered,
+}
+
 /// Starts a lab and runs the measurements twice: first with the fan-out flows, then with an agent
 /// using its default settings.
 ///
@@ -62,8 +69,7 @@ pub fn run(
         last_udn,
         Addresses::for_run(1),
         progress,
-        "legacy",
-        false,
+        Phase::Legacy,
     )?;
 
     progress.step("starting the agent");
@@ -80,8 +86,7 @@ pub fn run(
         last_udn,
         Addresses::for_run(2),
         progress,
-        "steered",
-        true,
+        Phase::Steered,
     )?;
     let agent_resident_bytes = agent.resident_bytes()?;
 
@@ -104,31 +109,34 @@ fn measure_mode(
     last_udn: Network,
     addresses: Addresses,
     progress: &mut Progress,
-    name: &str,
-    has_shared_lookup: bool,
+    phase: Phase,
 ) -> Result<Mode> {
-    progress.step(format_args!("{name}: following a frame of each kind"));
+    let name = match phase {
+        Phase::Legacy => "legacy",
+        Phase::Steered => "steered",
+    };
+    progress.step(format_args!("{name}: tracing a frame of each kind"));
     let arp_reply = arp_reply(lab, &addresses)?;
     let advertisement = measure::advertisement(lab, &addresses)?;
     let replies_to_who_has = measure::replies_to_who_has(lab)?;
 
-    progress.step(format_args!("{name}: sending frames of new neighbours"));
-    let mut neighbours = new_neighbours(lab, &addresses, false)?;
+    progress.step(format_args!("{name}: sending frames from new neighbours"));
+    let mut neighbours = new_neighbours(lab, &addresses)?;
     // Only a few networks have pods, so treat the last UDN as representative of all networks using
     // the shared lookup.
-    if has_shared_lookup && measure::sends_to_new_neighbour(lab, last_udn, &addresses)? {
+    if phase == Phase::Steered && measure::sends_to_new_neighbour(lab, last_udn, &addresses)? {
         neighbours.routers = lab.networks().count();
     }
     lab.clear_mac_bindings()?;
 
-    progress.step(format_args!("{name}: connections that start together"));
+    progress.step(format_args!("{name}: simultaneous connections"));
     together::prepare(lab)?;
-    let together = together::measure(lab, &addresses.hosts_for_together())?;
+    let together = together::measure(lab, &addresses.simultaneous_targets())?;
 
-    progress.step(format_args!("{name}: a host silently gets another MAC"));
+    progress.step(format_args!("{name}: a host silently changes its MAC"));
     let outage = measure::stale_mac(lab, &addresses)?;
 
-    progress.step(format_args!("{name}: first pings of the last UDN's pod"));
+    progress.step(format_args!("{name}: first pings from the last UDN's pod"));
     let ping = |host: IpAddr| -> Result<FirstPing> {
         let round_trip = measure::first_ping(lab, last_udn, host)?;
         Ok(FirstPing {

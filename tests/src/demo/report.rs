@@ -6,7 +6,7 @@ use std::fmt::{self, Display};
 use serde::Serialize;
 
 use super::measure::{FRAMES, Translation};
-use super::together::{self, CONNECTIONS_PER_POD, Together};
+use super::together::{self, CONNECTIONS_PER_POD, SimultaneousConnections};
 use crate::lab::Versions;
 
 /// Maximum number of lookups that Open vSwitch performs for one frame.
@@ -36,7 +36,7 @@ pub struct Mode {
     /// Replies to one broadcast request for the node's address.
     pub replies_to_who_has: usize,
     /// Results for simultaneous connections.
-    pub together: Together,
+    pub together: SimultaneousConnections,
     /// Time until new connections succeed after a host silently changes its MAC, or `None` if it
     /// exceeds 10 s.
     pub stale_mac_seconds: Option<f64>,
@@ -82,14 +82,14 @@ impl Report {
             check(
                 !steered.over_limit && steered.lookups < legacy.lookups,
                 format!(
-                    "steered, a unicast {kind} takes {} lookups (legacy {})",
+                    "with steering, a unicast {kind} takes {} lookups (legacy {})",
                     steered.lookups, legacy.lookups
                 ),
             );
             check(
                 steered.routers_that_learn == 1,
                 format!(
-                    "steered, {} routers learn from a unicast {kind}, not the default one alone",
+                    "with steering, {} routers learn from a unicast {kind}, but only the default router should",
                     steered.routers_that_learn
                 ),
             );
@@ -98,13 +98,13 @@ impl Report {
         check(
             steered.routers_with_binding == routers,
             format!(
-                "steered, {} of {routers} routers can send to a new neighbour",
+                "with steering, {} of {routers} routers can send to a new neighbour",
                 steered.routers_with_binding
             ),
         );
         check(
             steered.replies_to_who_has > 0,
-            "steered, nobody answers for the node's address".to_owned(),
+            "with steering, requests for the node's address go unanswered".to_owned(),
         );
         check(
             steered.stale_mac_seconds.is_some(),
@@ -116,14 +116,14 @@ impl Report {
         check(
             retried <= legacy_retried,
             format!(
-                "steered, {} connections that start together wait for a retry (legacy {})",
+                "with steering, {} simultaneous connections need a retry (legacy {})",
                 retried, legacy_retried
             ),
         );
         for (family, ping) in [("IPv4", steered.ping_ipv4), ("IPv6", steered.ping_ipv6)] {
             check(
                 ping.round_trip_ms.is_some(),
-                format!("steered and mirrored, the first {family} ping is not answered"),
+                format!("with steering and mirroring, the first {family} ping is not answered"),
             );
         }
         unmet
@@ -132,7 +132,7 @@ impl Report {
     /// Summarises the agent's effect in one sentence.
     fn verdict(&self) -> String {
         if !self.unmet_expectations().is_empty() {
-            return "This run does not show all the gains that the agent should bring.".to_owned();
+            return "This run does not show all the expected improvements.".to_owned();
         }
         let before = self.legacy.arp_reply;
         let after = thousands(self.steered.arp_reply.lookups);
@@ -146,7 +146,7 @@ impl Report {
             ),
             _ => format!(
                 "With the agent, an ARP reply takes {after} resubmits instead of {}, \
-                 and more networks no longer bring it nearer to the limit of {}.",
+                 and adding networks no longer pushes it towards the limit of {}.",
                 thousands(before.lookups),
                 thousands(RESUBMIT_LIMIT)
             ),
@@ -180,7 +180,7 @@ impl Report {
             row("copies of one NA that OVN must process", &|mode| {
                 mode.advertisement.routers_that_learn.to_string()
             }),
-            row("new neighbours known after a frame of each", &|mode| {
+            row("neighbours learnt from a single frame", &|mode| {
                 format!("{} of {FRAMES}", mode.neighbours_known)
             }),
             row(
@@ -191,22 +191,21 @@ impl Report {
                 "ovs-vswitchd CPU per 1,000 ARP frames, new neighbours",
                 &|mode| format!("{:.1} s", mode.vswitchd_cpu_seconds_per_1000_frames),
             ),
-            row("replies to one who-has of the node's address", &|mode| {
-                mode.replies_to_who_has.to_string()
-            }),
-            row("first IPv4 ping of the last UDN's pod", &|mode| {
+            row(
+                "replies to one ARP request for the node's address",
+                &|mode| mode.replies_to_who_has.to_string(),
+            ),
+            row("first IPv4 ping from the last UDN's pod", &|mode| {
                 milliseconds(mode.ping_ipv4.round_trip_ms)
             }),
-            row("first IPv6 ping of the last UDN's pod", &|mode| {
+            row("first IPv6 ping from the last UDN's pod", &|mode| {
                 milliseconds(mode.ping_ipv6.round_trip_ms)
             }),
             row(
-                &format!(
-                    "{pods} pods × {CONNECTIONS_PER_POD} connections at once: wait for a retry"
-                ),
+                &format!("{pods} pods × {CONNECTIONS_PER_POD} simultaneous connections: retried"),
                 &|mode| format!("{} of {}", mode.together.retried, mode.together.connections),
             ),
-            row("  their median time", &|mode| {
+            row("  median response time", &|mode| {
                 milliseconds(mode.together.median_ms)
             }),
             row(
@@ -214,7 +213,7 @@ impl Report {
                 &|mode| mode.together.requests.to_string(),
             ),
             row(
-                "outage after a host silently gets another MAC",
+                "outage after a host silently changes its MAC",
                 &|mode| match mode.stale_mac_seconds {
                     Some(seconds) => format!("{seconds:.1} s"),
                     None => format!("over {} s", super::measure::MAX_OUTAGE.as_secs()),
@@ -263,7 +262,7 @@ impl Display for Report {
         let Versions { ovn, open_vswitch } = &self.versions;
         writeln!(
             formatter,
-            "versions: OVN {ovn}, Open vSwitch {open_vswitch}, the bridge of OVN-Kubernetes {}",
+            "versions: OVN {ovn}, Open vSwitch {open_vswitch}, bridge modelled on OVN-Kubernetes {}",
             self.ovnkube
         )?;
         writeln!(formatter, "\n{}", self.verdict())
@@ -288,14 +287,28 @@ fn thousands(number: usize) -> String {
 mod tests {
     use super::*;
 
-    fn mode(learn: usize, lookups: usize, ping: Option<f64>) -> Mode {
+    fn steered(ping_ms: Option<f64>) -> Mode {
         let translation = Translation {
-            lookups,
-            over_limit: lookups > RESUBMIT_LIMIT,
-            routers_that_learn: learn,
+            lookups: 51,
+            over_limit: false,
+            routers_that_learn: 1,
         };
+        mode(translation, ping_ms)
+    }
+
+    /// The resubmit limit stops each frame before it reaches the last 20 of the 101 routers.
+    fn fanned_out(ping_ms: Option<f64>) -> Mode {
+        let translation = Translation {
+            lookups: RESUBMIT_LIMIT + 1,
+            over_limit: true,
+            routers_that_learn: 81,
+        };
+        mode(translation, ping_ms)
+    }
+
+    fn mode(translation: Translation, ping_ms: Option<f64>) -> Mode {
         let ping = FirstPing {
-            round_trip_ms: ping,
+            round_trip_ms: ping_ms,
         };
         Mode {
             arp_reply: translation,
@@ -305,7 +318,7 @@ mod tests {
             routers_with_binding: 101,
             replies_to_who_has: 2,
             stale_mac_seconds: Some(2.0),
-            together: Together {
+            together: SimultaneousConnections {
                 connections: 42,
                 retried: 0,
                 median_ms: Some(20.0),
@@ -324,7 +337,7 @@ mod tests {
                 open_vswitch: "3.1.0".to_owned(),
             },
             ovnkube: "v1.3".to_owned(),
-            legacy: mode(81, 4097, None),
+            legacy: fanned_out(None),
             steered,
             agent_resident_bytes: 1 << 24,
         }
@@ -333,20 +346,20 @@ mod tests {
     #[test]
     fn successful_run_meets_all_expectations() {
         assert_eq!(
-            report(mode(1, 51, Some(14.0))).unmet_expectations(),
+            report(steered(Some(14.0))).unmet_expectations(),
             Vec::<String>::new()
         );
     }
 
     #[test]
     fn lost_pings_are_reported_per_family() {
-        let unmet = report(mode(1, 51, None)).unmet_expectations();
+        let unmet = report(steered(None)).unmet_expectations();
         assert_eq!(unmet.len(), 2, "{unmet:?}");
     }
 
     #[test]
     fn retries_above_baseline_are_reported() {
-        let mut report = report(mode(1, 51, Some(14.0)));
+        let mut report = report(steered(Some(14.0)));
         report.steered.together.retried = 1;
         assert_eq!(report.unmet_expectations().len(), 1);
         report.legacy.together.retried = 1;
@@ -355,14 +368,15 @@ mod tests {
 
     #[test]
     fn fan_out_while_steered_is_reported() {
-        let unmet = report(mode(81, 4097, Some(1.0))).unmet_expectations();
+        let unmet = report(fanned_out(Some(1.0))).unmet_expectations();
+        // The ARP reply and the NA each fail two checks: lookups, and routers that learn.
         assert_eq!(unmet.len(), 4, "{unmet:?}");
     }
 
     #[test]
     fn verdict_claims_gains_only_on_success() {
         let last_line = |ping| {
-            report(mode(1, 51, ping))
+            report(steered(ping))
                 .to_string()
                 .lines()
                 .last()
@@ -377,7 +391,7 @@ mod tests {
 
     #[test]
     fn table_flags_resubmit_limit() {
-        let text = report(mode(1, 51, Some(14.0))).to_string();
+        let text = report(steered(Some(14.0))).to_string();
         assert!(text.contains("more than 4,096 (limit hit)"), "{text}");
     }
 }

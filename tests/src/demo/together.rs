@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Aggregate results for connections to several new neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Together {
+pub struct SimultaneousConnections {
     /// The number of connections.
     pub connections: usize,
     /// Number of connections that needed a TCP retransmission or timed out.
@@ -62,7 +62,7 @@ pub fn connect(lab: &Lab, host: Ipv4Addr) -> Result<Vec<Option<Duration>>> {
 }
 
 /// Runs [`connect`] for each host, and summarises the results.
-pub(super) fn measure(lab: &Lab, hosts: &[Ipv4Addr]) -> Result<Together> {
+pub(super) fn measure(lab: &Lab, hosts: &[Ipv4Addr]) -> Result<SimultaneousConnections> {
     let capture = lab.capture_outside()?;
     let mut times = Vec::new();
     for host in hosts {
@@ -79,7 +79,7 @@ pub(super) fn measure(lab: &Lab, hosts: &[Ipv4Addr]) -> Result<Together> {
                 .any(|host| frame.get(38..42) == Some(&host.octets()))
     };
     let median = times.get(times.len() / 2).copied().flatten();
-    Ok(Together {
+    Ok(SimultaneousConnections {
         connections: times.len(),
         retried: times
             .iter()

@@ -231,10 +231,10 @@ fn is_ready(status: &Value, udns: u8) -> bool {
     let mirror = &status["mirror"][BRIDGE];
     // `NEIGHSTEER_BIN` may point to a release that predates the shared lookup.
     let lookup = status["shared_lookup"][BRIDGE]["state"].as_str();
-    bridges.any(|bridge| bridge["bridge"] == BRIDGE && bridge["converged"] == true)
-        && status["settled"] == true
-        && status["resolver"][BRIDGE]["lease"] == true
-        && mirror["synced"] == true
-        && mirror["followers"] == udns
-        && matches!(lookup, None | Some("active" | "off"))
+    let is_steering =
+        bridges.any(|bridge| bridge["bridge"] == BRIDGE && bridge["converged"] == true);
+    let is_mirroring = mirror["synced"] == true && mirror["followers"] == udns;
+    let is_lookup_ready = matches!(lookup, None | Some("active" | "off"));
+    let has_lease = status["resolver"][BRIDGE]["lease"] == true;
+    is_steering && is_mirroring && is_lookup_ready && has_lease && status["settled"] == true
 }

@@ -66,13 +66,13 @@ impl AddAssign for Diagnoses {
 
 impl fmt::Display for Diagnoses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [right, wrong, unknown] = self.answers;
-        let named = self.named_losses;
+        let [ok, faults, unknown] = self.answers;
+        let reported_losses = self.named_losses;
         let count = self.false_diagnoses.len();
         write!(
             f,
-            "why: {right} with 0, {wrong} with 1, {unknown} unknown; losses named: {named}; \
-             losses also without why: {}; false: {count}, and {} not confirmed",
+            "why: {ok} ok, {faults} faults, {unknown} unknown; losses reported: {reported_losses}; \
+             losses not caused by why: {}; false diagnoses: {count} confirmed, {} unconfirmed",
             self.losses_without_why,
             self.unconfirmed.len()
         )
@@ -115,7 +115,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
         } else {
             let lost = suspect.networks;
             let address = suspect.address;
-            let text = format!("networks {lost:?} reached {address} before why, and no longer do");
+            let text = format!("networks {lost:?} lost connectivity to {address} after why ran");
             result.false_diagnoses.push((suspect.index, text));
         }
     }
@@ -288,8 +288,8 @@ impl Play<'_> {
         let mut lost = first.clone();
         while !lost.is_empty() && self.node.has_agent() {
             let (incidents, _) = self.node.json(&["incidents"])?;
-            let mut open = incidents["open"].as_array().into_iter().flatten();
-            if open.any(|incident| incident["subject"] == ip) {
+            let mut open_incidents = incidents["open"].as_array().into_iter().flatten();
+            if open_incidents.any(|incident| incident["subject"] == ip) {
                 self.result.named_losses += 1;
                 self.check_passive(address, &lost)?;
                 break;

@@ -45,6 +45,13 @@ pub struct History {
     pub(super) steps: Vec<Step>,
 }
 
+/// The properties of a [`History`] that are fixed when its lab starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LabSize {
+    pub(super) udns: u8,
+    pub(super) crowd: bool,
+}
+
 impl Default for History {
     fn default() -> Self {
         Self {
@@ -64,8 +71,11 @@ impl History {
     }
 
     /// Returns the UDN count and the `crowd` flag. Histories of the same size can share a lab.
-    pub(super) fn size(&self) -> (u8, bool) {
-        (self.udns, self.crowd)
+    pub(super) fn size(&self) -> LabSize {
+        LabSize {
+            udns: self.udns,
+            crowd: self.crowd,
+        }
     }
 
     /// Returns all addresses used by the steps.

@@ -43,6 +43,7 @@ mod tests {
         let now = Instant::now();
         bucket.take(4, now);
         bucket.take(1, now);
+        // Five packets at 25 per second.
         assert_eq!(bucket.refill_time(now), Duration::from_millis(200));
         bucket.take(1000, now);
         assert_eq!(bucket.refill_time(now), DEPTH);

@@ -12,7 +12,8 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use super::history::{
-    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, Form, History, Host, Networks, Owner, Step,
+    Address, Agent, DEFAULT_THRESHOLD, DEFAULT_UDNS, Form, History, Host, LabSize, Networks, Owner,
+    Step,
 };
 use super::hosts::Hosts;
 use super::load::Threads;
@@ -101,14 +102,18 @@ impl Node {
     /// # Errors
     /// If the lab fails to start or its pods cannot reach the gateway.
     pub fn start(version: OvnVersion, mode: Mode) -> Result<Self> {
-        Self::with_size(version, Release::LATEST, mode, (DEFAULT_UDNS, false))
+        let size = LabSize {
+            udns: DEFAULT_UDNS,
+            crowd: false,
+        };
+        Self::with_size(version, Release::LATEST, mode, size)
     }
 
     pub(super) fn with_size(
         version: OvnVersion,
         ovnkube: Release,
         mode: Mode,
-        (udns, crowd): (u8, bool),
+        LabSize { udns, crowd }: LabSize,
     ) -> Result<Self> {
         let mut builder = Lab::builder()
             .version(version)
@@ -175,8 +180,11 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn size(&self) -> (u8, bool) {
-        (self.udns, self.crowd)
+    pub(super) fn size(&self) -> LabSize {
+        LabSize {
+            udns: self.udns,
+            crowd: self.crowd,
+        }
     }
 
     pub(super) fn udns(&self) -> u8 {
@@ -254,7 +262,7 @@ impl Node {
         let threshold = history.threshold;
         ensure!(
             history.size() == self.size(),
-            "the history needs a lab of another size"
+            "the history needs a lab of a different size"
         );
         self.wire.state().noise = None;
         self.agent = None;

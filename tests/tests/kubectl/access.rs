@@ -70,7 +70,7 @@ fn shipped_role_suffices_and_missing_permissions_are_reported() {
         let verb = &missing.verb;
         let resource = &missing.resource;
         let text =
-            format!("you lack the right to {verb} {resource} in the namespace ovn-kubernetes");
+            format!("you lack permission to {verb} {resource} in the namespace ovn-kubernetes");
         for command in [
             "status",
             "incidents",
@@ -89,17 +89,17 @@ fn shipped_role_suffices_and_missing_permissions_are_reported() {
             .expect(0, &[]);
     }
     let note =
-        "services were not searched: you lack the right to list services in the whole cluster";
+        "services were not searched: you lack permission to list services in the whole cluster";
     plugin
         .run("neighbors 172.18.0.1 --node node-001")
         .expect(0, &["is at 02:42:ac:12:00:01", note]);
     assert_one_line_error(
         plugin.run("why shop/web 172.18.0.1"),
-        "the right to get pods in the namespace shop",
+        "permission to get pods in the namespace shop",
     );
     assert_one_line_error(
         plugin.run("status --node-selector a=b"),
-        "the right to list nodes in the whole cluster",
+        "permission to list nodes in the whole cluster",
     );
 
     let plugin = with_rights(Some([role, cluster_role].concat()));
@@ -126,10 +126,10 @@ fn flags_select_agents_and_nodes() {
             "in ovn-kubernetes, openshift-ovn-kubernetes, default, neighsteer: install the chart",
         ),
         ("-l a=b", "docs/install.md#do-i-have-this-problem"),
-        ("--node node-001,gone", "no agent's pod is on gone"),
+        ("--node node-001,gone", "there is no agent pod on gone"),
         (
             "--node-selector a=b",
-            "no agent's pod is on a selected node with the labels a=b",
+            "there is no agent pod on a selected node with the labels a=b",
         ),
         ("--context gone", "it has no context gone"),
         ("--cluster gone", "it has no cluster gone"),

@@ -4,7 +4,11 @@
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 
 use super::{
-    certificates::{CA, Chain, PLAIN, compare, compare_chain, serve},
+    certificates::{
+        CA, Chain,
+        Outcome::{self, Accepted, Rejected},
+        PLAIN, compare, compare_chain, serve,
+    },
     network::SERVED,
 };
 
@@ -26,6 +30,10 @@ const CERTIFICATE_POLICIES: u64 = 32;
 const POLICY_CONSTRAINTS: u64 = 36;
 const UNKNOWN_EXTENSION: u64 = 99;
 
+// Values for the `critical` flag of an extension.
+const CRITICAL: bool = true;
+const NON_CRITICAL: bool = false;
+
 /// Encodes a DER element with fewer than 128 bytes.
 fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     [&[tag, content.len().try_into().unwrap()], content].concat()
@@ -45,7 +53,7 @@ fn extension(id: u64, is_critical: bool, value: &[u8]) -> impl Fn(&mut Certifica
 /// Sets two subject alternative names: the server's address and `name`.
 fn with_alt_name(tag: u8, name: &[u8]) -> impl Fn(&mut CertificateParams) + use<> {
     let names = [der(IP, &[127, 0, 0, 1]), der(tag, name)].concat();
-    let add = extension(SUBJECT_ALT_NAME, false, &sequence(&names));
+    let add = extension(SUBJECT_ALT_NAME, NON_CRITICAL, &sequence(&names));
     move |params| {
         params.subject_alt_names.clear();
         add(params);
@@ -68,16 +76,20 @@ fn constraint(
 
 #[test]
 fn unknown_extensions_and_critical_policies_are_accepted() {
-    let unknown = extension(UNKNOWN_EXTENSION, false, NULL);
-    compare_chain(&[&[CA, &unknown], &[CA, &unknown], &[&unknown]], true);
+    let unknown = extension(UNKNOWN_EXTENSION, NON_CRITICAL, NULL);
+    compare_chain(&[&[CA, &unknown], &[CA, &unknown], &[&unknown]], Accepted);
 
     let policy = extension(
         CERTIFICATE_POLICIES,
-        true,
+        CRITICAL,
         &sequence(&sequence(&der(6, &[42, 1]))),
     );
-    let required = extension(POLICY_CONSTRAINTS, false, &sequence(&der(0x80, &[0])));
-    compare_chain(&[&[CA], &[CA, &required, &policy], &[&policy]], true);
+    let required = extension(
+        POLICY_CONSTRAINTS,
+        NON_CRITICAL,
+        &sequence(&der(0x80, &[0])),
+    );
+    compare_chain(&[&[CA], &[CA, &required, &policy], &[&policy]], Accepted);
 }
 
 #[test]
@@ -88,60 +100,76 @@ fn non_hostname_alt_names_are_ignored() {
         (URI, "urn:uuid:1"),
         (URI, "http://[::1]:80"),
     ] {
-        compare_chain(&[&[CA], &[&with_alt_name(tag, name.as_bytes())]], true);
+        compare_chain(&[&[CA], &[&with_alt_name(tag, name.as_bytes())]], Accepted);
     }
 }
 
 #[test]
 fn unknown_name_constraint_is_ignored_unless_critical() {
     for (tag, base) in [(DIRECTORY, sequence(b"")), (REGISTERED_ID, vec![42, 3])] {
-        let unknown = constraint(PERMITTED, tag, &base, false);
-        compare_chain(&[&[CA, &unknown], &[PLAIN]], true);
-        compare_chain(&[&[CA], &[CA, &unknown], &[PLAIN]], true);
+        let unknown = constraint(PERMITTED, tag, &base, NON_CRITICAL);
+        compare_chain(&[&[CA, &unknown], &[PLAIN]], Accepted);
+        compare_chain(&[&[CA], &[CA, &unknown], &[PLAIN]], Accepted);
     }
-    let critical = constraint(PERMITTED, DIRECTORY, &sequence(b""), true);
-    compare_chain(&[&[CA, &critical], &[PLAIN]], false);
+    let critical = constraint(PERMITTED, DIRECTORY, &sequence(b""), CRITICAL);
+    compare_chain(&[&[CA, &critical], &[PLAIN]], Rejected);
 }
 
 #[test]
 fn name_constraints_apply_to_all_hostnames_and_addresses() {
     type Name = (u8, &'static [u8]);
+    // 127.0.0.0/9, as an address followed by a mask.
     let loopback: Name = (IP, b"\x7f\0\0\0\xff\x80\0\0");
     // Each case is (list, constraint, alternative name, whether the chain is accepted).
-    let cases: [(u8, Name, Name, bool); 10] = [
-        (PERMITTED, (DNS, b"a.invalid"), (DNS, b"x.A.invalid"), true),
-        (PERMITTED, (DNS, b"a.invalid"), (DNS, b"xa.invalid"), false),
-        (PERMITTED, (DNS, b".a.invalid"), (DNS, b"a.invalid"), false),
-        (PERMITTED, (DNS, b"a.invalid"), (URI, b"urn:a"), true),
-        (EXCLUDED, (DNS, b""), (DNS, b"a.invalid"), false),
+    let cases: [(u8, Name, Name, Outcome); 10] = [
+        (
+            PERMITTED,
+            (DNS, b"a.invalid"),
+            (DNS, b"x.A.invalid"),
+            Accepted,
+        ),
+        (
+            PERMITTED,
+            (DNS, b"a.invalid"),
+            (DNS, b"xa.invalid"),
+            Rejected,
+        ),
+        (
+            PERMITTED,
+            (DNS, b".a.invalid"),
+            (DNS, b"a.invalid"),
+            Rejected,
+        ),
+        (PERMITTED, (DNS, b"a.invalid"), (URI, b"urn:a"), Accepted),
+        (EXCLUDED, (DNS, b""), (DNS, b"a.invalid"), Rejected),
         (
             PERMITTED,
             (EMAIL, b"a.invalid"),
             (EMAIL, b"u@a.invalid"),
-            true,
+            Accepted,
         ),
         (
             PERMITTED,
             (URI, b"a.invalid"),
             (URI, b"x://a.invalid:1/"),
-            true,
+            Accepted,
         ),
-        (PERMITTED, loopback, (DNS, b"a"), true),
-        (EXCLUDED, loopback, (DNS, b"a"), false),
-        (PERMITTED, (IP, &[0; 32]), (DNS, b"a"), false),
+        (PERMITTED, loopback, (DNS, b"a"), Accepted),
+        (EXCLUDED, loopback, (DNS, b"a"), Rejected),
+        (PERMITTED, (IP, &[0; 32]), (DNS, b"a"), Rejected),
     ];
 
     // Go 1.19 also checks a CA's own names against its constraints.
     let without_names = |params: &mut CertificateParams| params.subject_alt_names.clear();
-    for case @ (list, (kind, base), (tag, name), is_accepted) in cases {
+    for case @ (list, (kind, base), (tag, name), outcome) in cases {
         eprintln!("{case:?}");
-        let constraint = constraint(list, kind, base, true);
+        let constraint = constraint(list, kind, base, CRITICAL);
         compare_chain(
             &[
                 &[CA, &without_names, &constraint],
                 &[&with_alt_name(tag, name)],
             ],
-            is_accepted,
+            outcome,
         );
     }
 }
@@ -149,14 +177,14 @@ fn name_constraints_apply_to_all_hostnames_and_addresses() {
 #[test]
 fn wildcard_matches_exactly_one_label() {
     let chain = Chain::new(&[&[CA], &[&with_alt_name(DNS, b"*.invalid")]]);
-    for (name, is_accepted) in [
-        ("API.invalid", true),
-        ("api.invalid.", true),
-        ("a.b.invalid", false),
-        ("invalid", false),
+    for (name, outcome) in [
+        ("API.invalid", Accepted),
+        ("api.invalid.", Accepted),
+        ("a.b.invalid", Rejected),
+        ("invalid", Rejected),
     ] {
         let settings = format!("tls-server-name: {name}");
-        compare(&chain, &chain.root_pem(), &settings, is_accepted);
+        compare(&chain, &chain.root_pem(), &settings, outcome);
     }
 }
 
@@ -172,7 +200,7 @@ fn self_signed_certificate_reissued_with_same_key_is_trusted() {
     };
     let trusted = issue(1, &["127.0.0.1"]).pem();
     let chain = Chain::single(issue(2, &["127.0.0.1", "a.invalid"]), &key);
-    compare(&chain, &trusted, "", true);
+    compare(&chain, &trusted, "", Accepted);
 }
 
 #[test]

@@ -14,7 +14,15 @@ use tokio_rustls::rustls::{
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
 
+use self::Outcome::{Accepted, Rejected};
 use crate::network::{Network, SERVED, plugin};
+
+/// How a client should treat a server's certificate chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Accepted,
+    Rejected,
+}
 
 type Change<'a> = &'a dyn Fn(&mut CertificateParams);
 
@@ -137,34 +145,34 @@ pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> Network {
 /// Asserts that kubectl, the plugin and the agent all accept or all reject `chain`, given the
 /// `trusted` roots.
 #[track_caller]
-pub fn compare(chain: &Chain, trusted: &str, settings: &str, is_accepted: bool) {
+pub fn compare(chain: &Chain, trusted: &str, settings: &str, outcome: Outcome) {
     let network = serve(chain, trusted, settings);
-    network.expect(&[], if is_accepted { &[SERVED] } else { &[] });
+    network.expect(&[], if outcome == Accepted { &[SERVED] } else { &[] });
 }
 
 /// Builds a chain and calls [`compare`] with its root as the trusted certificate.
 #[track_caller]
-pub fn compare_chain(changes: &[&[Change<'_>]], is_accepted: bool) {
+pub fn compare_chain(changes: &[&[Change<'_>]], outcome: Outcome) {
     let chain = Chain::new(changes);
-    compare(&chain, &chain.root_pem(), "", is_accepted);
+    compare(&chain, &chain.root_pem(), "", outcome);
 }
 
 #[test]
 fn pinned_certificate_only_needs_valid_dates_name_and_usage() {
     for kind in [CA, NOT_CA] {
-        compare_chain(&[&[kind]], true);
+        compare_chain(&[&[kind]], Accepted);
     }
     for fault in [EXPIRED, FUTURE, OTHER_NAME, FOR_CLIENTS, UNKNOWN_CRITICAL] {
-        compare_chain(&[&[CA, fault]], false);
+        compare_chain(&[&[CA, fault]], Rejected);
     }
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
-    compare(&chain, &chain.pem(1), "", true);
+    compare(&chain, &chain.pem(1), "", Accepted);
     // The trusted certificate has the same names but a different key.
     compare(
         &Chain::new(&[&[CA]]),
         &Chain::new(&[&[CA]]).root_pem(),
         "",
-        false,
+        Rejected,
     );
 }
 
@@ -181,26 +189,29 @@ fn certificate_error_includes_reason() {
 
 #[test]
 fn leaf_with_ca_flag_is_allowed_but_still_verified() {
-    compare_chain(&[&[CA], &[CA]], true);
-    compare_chain(&[&[CA], &[PATH_LEN_0], &[PATH_LEN_0, FOR_ANYTHING]], true);
+    compare_chain(&[&[CA], &[CA]], Accepted);
+    compare_chain(
+        &[&[CA], &[PATH_LEN_0], &[PATH_LEN_0, FOR_ANYTHING]],
+        Accepted,
+    );
     for fault in [EXPIRED, OTHER_NAME, FOR_CLIENTS] {
-        compare_chain(&[&[CA], &[CA, fault]], false);
+        compare_chain(&[&[CA], &[CA, fault]], Rejected);
     }
-    compare_chain(&[&[CA, OTHER_DOMAIN], &[CA]], false);
+    compare_chain(&[&[CA, OTHER_DOMAIN], &[CA]], Rejected);
     let forged = Chain::new(&[&[CA], &[CA]]);
-    compare(&forged, &Chain::new(&[&[CA]]).root_pem(), "", false);
+    compare(&forged, &Chain::new(&[&[CA]]).root_pem(), "", Rejected);
 }
 
 #[test]
 fn every_issuer_must_be_a_valid_ca() {
-    compare_chain(&[&[CA], &[CA], &[PLAIN]], true);
-    compare_chain(&[&[PLAIN], &[PLAIN]], false);
-    compare_chain(&[&[CA], &[PLAIN], &[PLAIN]], false);
-    compare_chain(&[&[CA], &[PATH_LEN_0], &[CA], &[PLAIN]], false);
+    compare_chain(&[&[CA], &[CA], &[PLAIN]], Accepted);
+    compare_chain(&[&[PLAIN], &[PLAIN]], Rejected);
+    compare_chain(&[&[CA], &[PLAIN], &[PLAIN]], Rejected);
+    compare_chain(&[&[CA], &[PATH_LEN_0], &[CA], &[PLAIN]], Rejected);
     for fault in [NOT_CA, EXPIRED, FOR_CLIENTS, NOT_FOR_SIGNING] {
-        compare_chain(&[&[CA, fault], &[PLAIN]], false);
+        compare_chain(&[&[CA, fault], &[PLAIN]], Rejected);
     }
-    compare_chain(&[&[CA], &[CA, NOT_FOR_SIGNING], &[PLAIN]], false);
+    compare_chain(&[&[CA], &[CA, NOT_FOR_SIGNING], &[PLAIN]], Rejected);
 }
 
 #[test]
@@ -208,14 +219,14 @@ fn kubeconfig_sets_server_name_and_trusted_roots() {
     let chain = Chain::new(&[&[CA], &[OTHER_NAME]]);
     let trusted = chain.root_pem();
     let name = "tls-server-name: api.invalid";
-    compare(&chain, &trusted, name, true);
-    compare(&chain, &trusted, "tls-server-name: other.invalid", false);
-    compare(&chain, "no certificate", name, false);
+    compare(&chain, &trusted, name, Accepted);
+    compare(&chain, &trusted, "tls-server-name: other.invalid", Rejected);
+    compare(&chain, "no certificate", name, Rejected);
     let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     let truncated = "-----BEGIN CERTIFICATE-----\nAAAA\n";
-    compare(&chain, &format!("{truncated}{trusted}"), name, true);
-    compare(&chain, &format!("# {trusted}"), name, false);
-    compare(&chain, &(trusted + damaged), name, true);
+    compare(&chain, &format!("{truncated}{trusted}"), name, Accepted);
+    compare(&chain, &format!("# {trusted}"), name, Rejected);
+    compare(&chain, &(trusted + damaged), name, Accepted);
 }
 
 #[test]

@@ -212,6 +212,9 @@ fn audit_prints_verdict_for_unsteered_bridge() {
 
 #[test]
 fn check_reports_resubmit_usage_and_steering_blockers() {
+    // 60 routers at 58 resubmits each, which leaves room for 10 more.
+    let near_limit = 60 * 58;
+    let over_limit = 4_096 + 1;
     let audit = |lookups: u32, routers: u32| {
         let frame = json!({"lookups": lookups, "routers": routers, "over_limit": lookups > 4_096});
         json_reply(
@@ -220,8 +223,8 @@ fn check_reports_resubmit_usage_and_steering_blockers() {
         )
     };
     let plugin = Plugin::new(cluster(6, move |number, args| match (number, args[0]) {
-        (1, "audit") => audit(3_480, 60),
-        (2, "audit") => audit(4_097, 70),
+        (1, "audit") => audit(near_limit, 60),
+        (2, "audit") => audit(over_limit, 70),
         (3, "audit") => json_reply(&recorded("audit-steered"), 0),
         (4, "audit") => audit(0, 0),
         (4, "agent") if args[1] == "--dry-run" => {

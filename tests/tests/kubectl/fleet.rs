@@ -248,23 +248,26 @@ fn memory_stays_below_100_mb_and_grows_at_most_linearly() {
 
 #[test]
 fn parallel_flag_sets_concurrency() {
+    const PARALLEL: usize = 8;
     let started = AtomicUsize::new(0);
     let running = AtomicUsize::new(0);
     let plugin = Plugin::new(cluster(40, move |_, _| {
-        let is_too_many = running.fetch_add(1, Ordering::SeqCst) >= 8;
+        let is_too_many = running.fetch_add(1, Ordering::SeqCst) >= PARALLEL;
         // The first nodes reply only after eight requests have started.
         started.fetch_add(1, Ordering::SeqCst);
         let end = Instant::now() + Duration::from_mins(1);
-        while started.load(Ordering::SeqCst) < 8 && Instant::now() < end {
+        while started.load(Ordering::SeqCst) < PARALLEL && Instant::now() < end {
             std::thread::sleep(Duration::from_millis(10));
         }
         running.fetch_sub(1, Ordering::SeqCst);
-        if is_too_many || started.load(Ordering::SeqCst) < 8 {
+        if is_too_many || started.load(Ordering::SeqCst) < PARALLEL {
             error_reply("not eight at a time")
         } else {
             incidents([])
         }
     }));
-    let output = plugin.run("incidents --parallel 8 --request-timeout 2m");
+    let output = plugin.run(&format!(
+        "incidents --parallel {PARALLEL} --request-timeout 2m"
+    ));
     output.expect(0, &["no incident is open on 40 nodes"]);
 }

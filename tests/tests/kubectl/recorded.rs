@@ -58,11 +58,11 @@ fn plugin_merges_all_bundles_in_directory() {
     let why = "why tenant-1 172.18.0.9";
     run(why).expect(
         2,
-        &["bundles of worker-7, worker-8: name the pod's node with --node"],
+        &["bundles for worker-7, worker-8: name the pod's node with --node"],
     );
     run(&format!("{why} --node worker-8")).expect(1, &["on worker-8", "WRONG incident"]);
-    run("incidents --node worker-9").expect(2, &["it has no bundle of worker-9"]);
-    run("pause").expect(2, &["--from is for status"]);
+    run("incidents --node worker-9").expect(2, &["it has no bundle for worker-9"]);
+    run("pause").expect(2, &["--from supports status"]);
 }
 
 #[test]

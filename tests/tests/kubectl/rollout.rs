@@ -117,8 +117,8 @@ fn pause_requires_explicit_node_selection() {
         )
     }));
     for (line, error) in [
-        ("pause", "or give --all-nodes"),
-        ("pause --node-selector=", "or give --all-nodes"),
+        ("pause", "or pass --all-nodes"),
+        ("pause --node-selector=", "or pass --all-nodes"),
         ("--node node-000 pause --all-nodes", "cannot be used with"),
     ] {
         plugin.run(line).expect(2, &[error]);
@@ -198,7 +198,7 @@ fn neighbors_reports_nodes_with_unread_routers() {
         neighbors[0]["routers_not_read"] = json!(499 * number);
         json_reply(&neighbors, 0)
     }));
-    let caveat = "br-ex: gateway routers whose rows are not read, and not compared here: 499";
+    let caveat = "br-ex: gateway routers whose rows were not read or compared: 499";
     plugin
         .run("neighbors 172.18.0.1")
         .expect(0, &[&format!("caveats:\n node-001: {caveat}")]);

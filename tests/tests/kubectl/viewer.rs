@@ -84,7 +84,7 @@ fn viewer_can_query_but_not_exec() {
     ] {
         plugin
             .run(command)
-            .expect(2, &["you lack the right to get pods/exec"]);
+            .expect(2, &["you lack permission to get pods/exec"]);
     }
 
     plugin
@@ -122,7 +122,7 @@ fn exec_is_only_a_fallback_for_port_forward() {
 fn permission_error_suggests_port_forward_over_exec() {
     let mut rights = viewer_rights();
     rights.retain(|right| right.resource != "pods/portforward");
-    let missing = ["you lack the right to get pods/portforward in the namespace ovn-kubernetes"];
+    let missing = ["you lack permission to get pods/portforward in the namespace ovn-kubernetes"];
     plugin(Some(rights), old_agent)
         .run("incidents")
         .expect(2, &missing);

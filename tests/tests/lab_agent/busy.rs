@@ -105,12 +105,14 @@ fn cpu_cost_per_pod_does_not_scale_with_zone_size() {
         agent.cpu().unwrap() - before
     };
 
-    let small = cost_of_pods(10);
+    let small_zone_cpu = cost_of_pods(10);
     add_transit_switches(&rig);
-    let big = cost_of_pods(20);
-    println!("CPU for 30 pods: {small:?} in the small zone, {big:?} in the big one");
+    let big_zone_cpu = cost_of_pods(20);
+    println!(
+        "CPU for 30 pods: {small_zone_cpu:?} in the small zone, {big_zone_cpu:?} in the big one"
+    );
     // Both measurements include the status queries and the agent's periodic work.
-    assert!(big < small * 3);
+    assert!(big_zone_cpu < small_zone_cpu * 3);
 }
 
 #[test]

@@ -3,7 +3,10 @@
 
 use std::process::{Command, Output, Stdio};
 
-use neighsteer_tests::lab::binary;
+use neighsteer_tests::{
+    exit_code::{EXIT_ERROR, EXIT_FAULT},
+    lab::binary,
+};
 
 use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
 
@@ -13,7 +16,7 @@ fn assert_refused(output: &Output, expected: &[&str]) {
         .lines()
         .filter(|line| line.starts_with("error:"))
         .collect();
-    assert_eq!(output.status.code(), Some(2), "{stderr}");
+    assert_eq!(output.status.code(), Some(EXIT_ERROR), "{stderr}");
     assert_eq!(lines.len(), 1, "{stderr}");
     for text in expected {
         assert!(lines[0].contains(text), "{text:?} in {stderr}");
@@ -82,7 +85,7 @@ fn bridge_without_uplink_is_reported() {
     rig.wait_until_status("the agent to settle", |status| status["settled"] == true);
     assert_eq!(
         rig.status_command().output().unwrap().status.code(),
-        Some(1)
+        Some(EXIT_FAULT)
     );
     assert_nothing_attached(&rig);
     assert_eq!(rig.our_flows(), Vec::<String>::new());

@@ -3,6 +3,8 @@
 
 use std::net::IpAddr;
 
+use neighsteer_tests::exit_code::EXIT_FAULT;
+
 use crate::rig::{LockHolder, Rig, STEER};
 
 fn wait_for_lock(rig: &Rig, state: &str) {
@@ -31,7 +33,7 @@ fn agent_mirrors_only_while_holding_chassis_lock() {
     });
 
     let output = rig.status_command().output().unwrap();
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert_eq!(output.status.code(), Some(EXIT_FAULT), "{output:?}");
     // Other tests query the agent directly, so check here that `status` prints the same fields.
     let keys = |status: serde_json::Value| -> Vec<String> {
         status.as_object().unwrap().keys().cloned().collect()

@@ -4,6 +4,7 @@
 use std::{sync::mpsc, thread};
 
 use neighsteer_tests::{
+    exit_code::EXIT_ERROR,
     lab::{AgentProcess, Network},
     new_neighbours::NewNeighbours,
 };
@@ -185,10 +186,10 @@ fn misconfigured_new_agent_exits_without_taking_over() {
     let rig = Rig::start(1, &[]);
     let old = rig.steering_agent_with(&FLAGS);
     let assert_refused = |mut new: AgentProcess, reason: &str| {
-        assert_eq!(new.wait(TIMEOUT).unwrap().code(), Some(2));
+        assert_eq!(new.wait(TIMEOUT).unwrap().code(), Some(EXIT_ERROR));
         let log = new.log();
         assert!(
-            log.contains("the running one, which stays") && log.contains(reason),
+            log.contains("the running one, which keeps running") && log.contains(reason),
             "{log}"
         );
         assert!(has_lock(&rig, &old));

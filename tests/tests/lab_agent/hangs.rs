@@ -81,7 +81,7 @@ fn blocked_log_drops_lines_without_stalling_agent() {
     rig.lab.start_daemon(Daemon::Northbound).unwrap();
     wait_for_steering_and_mirroring(&rig, "172.18.7.7");
     assert_eq!(agent.try_wait().unwrap(), None);
-    read_line_containing(&log, "lines of this log were lost");
+    read_line_containing(&log, "log lines were lost");
     agent.kill().unwrap();
     agent.wait().unwrap();
 }

@@ -4,6 +4,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
     frames::{Arp, Mac, Tag, arp_announcement},
     lab::{
         BRIDGE, BRIDGE_MAC, BondOn, Daemon, EGRESS_BRIDGE, EGRESS_GATEWAY_IPV4,
@@ -33,10 +34,10 @@ fn wait_for_output(rig: &Rig, command: &[&str], code: i32, text: &str) {
     });
 }
 
-fn wait_for_ping(rig: &Rig, network: u16, address: impl Into<IpAddr> + Copy) {
+fn wait_for_ping(rig: &Rig, network: Network, address: impl Into<IpAddr> + Copy) {
     eventually("an echo reply", || {
         rig.lab
-            .ping(Network(network), address.into(), Duration::from_secs(2))
+            .ping(network, address.into(), Duration::from_secs(2))
             .unwrap()
             .ok_or("none")
     });
@@ -89,22 +90,22 @@ fn assert_bond_failover(rig: &Rig) {
     for (failed, other) in [(0, 1), (1, 0)] {
         rig.lab.set_carrier(MEMBERS[failed], false).unwrap();
         let no_carrier = format!("{} (no carrier)", MEMBERS[failed]);
-        wait_for_output(rig, &["status"], 0, &no_carrier);
-        wait_for_output(rig, &["topology"], 0, &no_carrier);
+        wait_for_output(rig, &["status"], EXIT_OK, &no_carrier);
+        wait_for_output(rig, &["topology"], EXIT_OK, &no_carrier);
 
         let before = steered_replies(rig);
         let neighbour = IpAddr::from([172, 18, 5, 1 + u8::try_from(failed).unwrap()]);
         rig.lab.add_external_host(neighbour).unwrap();
-        wait_for_ping(rig, 1, neighbour);
+        wait_for_ping(rig, Network(1), neighbour);
         rig.wait_for_bindings(neighbour, &[0, 1]);
         assert!(steered_replies(rig)[other] > before[other]);
         wait_for_output(
             rig,
             &["why", "tenant-1", &neighbour.to_string()],
-            0,
+            EXIT_OK,
             "nothing is wrong",
         );
-        wait_for_output(rig, &["audit"], 0, BRIDGE);
+        wait_for_output(rig, &["audit"], EXIT_OK, BRIDGE);
 
         let doctor = rig.run(&[&["doctor"], &STEER[..]].concat());
         let doctor = String::from_utf8_lossy(&doctor.stdout);
@@ -121,7 +122,7 @@ fn assert_bond_failover(rig: &Rig) {
         rig.lab.set_carrier(member, false).unwrap();
     }
     let why = ["why", "tenant-1", "172.18.5.1"];
-    wait_for_output(rig, &why, 1, "the uplink has no carrier");
+    wait_for_output(rig, &why, EXIT_FAULT, "the uplink has no carrier");
 }
 
 #[test]
@@ -130,29 +131,30 @@ fn bond_behind_patch_port_is_steered_across_failover() {
     let bond_location = BondOn::PhysicalBridge(None);
     rig.lab.bond_uplink(bond_location, FlowSet::Legacy).unwrap();
     let _agent = rig.steering_agent();
-    wait_for_steering(&rig, BRIDGE, 2);
+    wait_for_steering(&rig, BRIDGE, MEMBERS.len());
     let path = "patch-ex-to-phy to bridge br-phy, bond bond0 of member0, member1\n";
-    wait_for_output(&rig, &["topology"], 0, path);
-    wait_for_output(&rig, &[&["doctor"], &STEER[..]].concat(), 0, path);
-    wait_for_output(&rig, &["audit"], 0, BRIDGE);
-    wait_for_ping(&rig, 1, GATEWAY_IPV6);
+    wait_for_output(&rig, &["topology"], EXIT_OK, path);
+    wait_for_output(&rig, &[&["doctor"], &STEER[..]].concat(), EXIT_OK, path);
+    wait_for_output(&rig, &["audit"], EXIT_OK, BRIDGE);
+    wait_for_ping(&rig, Network(1), GATEWAY_IPV6);
     rig.wait_for_bindings(GATEWAY_IPV6.into(), &[0, 1, 2]);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
-    wait_for_output(&rig, &why, 0, "leave br-ex by patch-ex-to-phy");
+    wait_for_output(&rig, &why, EXIT_OK, "leave br-ex by patch-ex-to-phy");
     assert_bond_failover(&rig);
 }
 
 #[test]
 fn access_port_ignores_other_vlans_and_reflected_frames() {
     let rig = Rig::start(2, &[1]);
-    let bond_location = BondOn::PhysicalBridge(Some(100));
+    let access_vlan = 100;
+    let bond_location = BondOn::PhysicalBridge(Some(access_vlan));
     rig.lab.bond_uplink(bond_location, FlowSet::Legacy).unwrap();
     let _agent = rig.steering_agent();
-    wait_for_steering(&rig, BRIDGE, 2);
+    wait_for_steering(&rig, BRIDGE, MEMBERS.len());
 
-    wait_for_ping(&rig, 1, GATEWAY_IPV4);
+    wait_for_ping(&rig, Network(1), GATEWAY_IPV4);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
-    wait_for_output(&rig, &why, 0, "nothing is wrong");
+    wait_for_output(&rig, &why, EXIT_OK, "nothing is wrong");
     assert_ne!(steered_replies(&rig), [0, 0]);
 
     // Send frames that must not be recorded as neighbours: one from a host on another VLAN, and the
@@ -202,7 +204,12 @@ fn access_port_ignores_other_vlans_and_reflected_frames() {
             |claim: &Value| claim["mac"] == BRIDGE_MAC.to_string() && claim["port"].is_string();
         assert!(!claims(neighbour).iter().any(is_reflected), "{neighbour}");
     }
-    wait_for_output(&rig, &["status"], 0, "bridge br-phy, VLAN 100, bond bond0");
+    wait_for_output(
+        &rig,
+        &["status"],
+        EXIT_OK,
+        "bridge br-phy, VLAN 100, bond bond0",
+    );
 }
 
 #[test]
@@ -212,7 +219,7 @@ fn bond_on_external_bridge_is_steered_on_every_member() {
     lab.bond_uplink(BondOn::ExternalBridge, FlowSet::Base)
         .unwrap();
     let _agent = rig.agent(&STEER);
-    wait_for_steering(&rig, BRIDGE, 2);
+    wait_for_steering(&rig, BRIDGE, MEMBERS.len());
 
     for member in MEMBERS {
         let in_port = format!("in_port={},", lab.ofport(member).unwrap());
@@ -222,25 +229,25 @@ fn bond_on_external_bridge_is_steered_on_every_member() {
         assert_eq!(flow_count, 4);
     }
 
-    wait_for_output(&rig, &["audit"], 0, BRIDGE);
-    wait_for_ping(&rig, 1, GATEWAY_IPV4);
+    wait_for_output(&rig, &["audit"], EXIT_OK, BRIDGE);
+    wait_for_ping(&rig, Network(1), GATEWAY_IPV4);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
-    wait_for_output(&rig, &why, 0, "leave br-ex by bond0");
+    wait_for_output(&rig, &why, EXIT_OK, "leave br-ex by bond0");
 
     lab.set_carrier(MEMBERS[0], false).unwrap();
     wait_for_output(
         &rig,
         &["status"],
-        0,
+        EXIT_OK,
         "bond bond0 of member0 (no carrier), member1",
     );
 
     let neighbour = IpAddr::from([172, 18, 5, 1]);
     lab.add_external_host(neighbour).unwrap();
-    wait_for_ping(&rig, 1, neighbour);
+    wait_for_ping(&rig, Network(1), neighbour);
     rig.wait_for_bindings(neighbour, &[0, 1]);
-    wait_for_output(&rig, &["audit"], 0, BRIDGE);
-    wait_for_output(&rig, &why, 0, "nothing is wrong");
+    wait_for_output(&rig, &["audit"], EXIT_OK, BRIDGE);
+    wait_for_output(&rig, &why, EXIT_OK, "nothing is wrong");
 }
 
 #[test]
@@ -248,15 +255,16 @@ fn egress_gateway_bridge_forms_separate_group() {
     let rig = Rig::start(2, &[1, 2]);
     rig.lab.add_egress_gateway_bridge().unwrap();
     let mut agent = rig.steering_agent();
-    wait_for_steering(&rig, EGRESS_BRIDGE, 2);
+    let uplink_count = 2;
+    wait_for_steering(&rig, EGRESS_BRIDGE, uplink_count);
 
     wait_for_output(
         &rig,
         &["topology"],
-        0,
+        EXIT_OK,
         "bridge br-ex1 (netdev, egress gateway)",
     );
-    wait_for_output(&rig, &["audit"], 0, EGRESS_BRIDGE);
+    wait_for_output(&rig, &["audit"], EXIT_OK, EGRESS_BRIDGE);
 
     let mut ports: Vec<_> = rig
         .lab
@@ -268,11 +276,11 @@ fn egress_gateway_bridge_forms_separate_group() {
         EGRESS_GATEWAY_IPV4.into(),
         IpAddr::from(EGRESS_GATEWAY_IPV6),
     ] {
-        wait_for_ping(&rig, 1, gateway);
+        wait_for_ping(&rig, Network(1), gateway);
         eventually("rows on the egress-gateway ports only", || {
             // This gateway is not a next hop, so its row is only mirrored to followers that send
             // traffic to it.
-            wait_for_ping(&rig, 2, gateway);
+            wait_for_ping(&rig, Network(2), gateway);
             let rows = rig.lab.mac_bindings(gateway).unwrap();
             let found = rows.iter().map(|row| &row.logical_port);
             if found.eq(&ports) {
@@ -282,21 +290,21 @@ fn egress_gateway_bridge_forms_separate_group() {
             }
         });
         let why = ["why", "tenant-1", &gateway.to_string()];
-        wait_for_output(&rig, &why, 0, "leave br-ex1 by egress0");
+        wait_for_output(&rig, &why, EXIT_OK, "leave br-ex1 by egress0");
     }
 
-    wait_for_ping(&rig, 1, GATEWAY_IPV4);
+    wait_for_ping(&rig, Network(1), GATEWAY_IPV4);
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
-    wait_for_output(&rig, &why, 0, "leave br-ex by");
-    wait_for_output(&rig, &["bindings"], 0, EGRESS_BRIDGE);
+    wait_for_output(&rig, &why, EXIT_OK, "leave br-ex by");
+    wait_for_output(&rig, &["bindings"], EXIT_OK, EGRESS_BRIDGE);
     wait_for_output(
         &rig,
         &[&["doctor"], &STEER[..]].concat(),
-        0,
+        EXIT_OK,
         "steering on br-ex1",
     );
-    wait_for_output(&rig, &["status", "--details"], 0, "mirror br-ex1");
+    wait_for_output(&rig, &["status", "--details"], EXIT_OK, "mirror br-ex1");
 
     agent.kill().unwrap();
     let foreign = ["cookie=0xdeff105,priority=1,actions=NORMAL"];
@@ -350,21 +358,22 @@ fn dpdk_port_behind_patched_bridges_is_steered_without_warning() {
         .vsctl(["--no-wait"].into_iter().chain(text.split_whitespace()))
         .unwrap();
     let _agent = rig.steering_agent();
-    wait_for_steering(&rig, BRIDGE, 0);
+    let attached_programs = 0;
+    wait_for_steering(&rig, BRIDGE, attached_programs);
 
-    wait_for_ping(&rig, 1, GATEWAY_IPV4);
+    wait_for_ping(&rig, Network(1), GATEWAY_IPV4);
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
     wait_for_output(
         &rig,
         &["status"],
-        0,
+        EXIT_OK,
         "note: frames of br-ex are not counted: ports of type dpdk",
     );
-    wait_for_output(&rig, &["audit"], 0, "verdict: br-ex is steered");
+    wait_for_output(&rig, &["audit"], EXIT_OK, "verdict: br-ex is steered");
     wait_for_output(
         &rig,
         &["why", "tenant-1", &GATEWAY_IPV4.to_string()],
-        0,
+        EXIT_OK,
         "nothing is wrong",
     );
     let doctor = rig.run(&[&["doctor"], &STEER[..]].concat());

@@ -2,6 +2,7 @@
 //! and `--dry-run`.
 
 use neighsteer_tests::{
+    exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK},
     lab::{Daemon, Network},
     tools::stdout,
 };
@@ -14,7 +15,7 @@ fn sigterm_exits_cleanly_and_restart_restores_flows_and_flags() {
     let rig = Rig::unmanaged(2, &[]);
     let mut agent = rig.steering_agent();
     let status = agent.terminate(TIMEOUT).unwrap();
-    assert_eq!(status.code(), Some(0), "{}", agent.log());
+    assert_eq!(status.code(), Some(EXIT_OK), "{}", agent.log());
     assert_eq!(rig.our_flows(), Vec::<String>::new());
 
     let _agent = rig.steering_agent();
@@ -39,7 +40,7 @@ fn cleanup_reverts_only_the_agents_changes() {
     let flows = rig.lab.flows("br-ex").unwrap().len();
     let mut agent = rig.steering_agent();
     let refused = rig.run(&["cleanup"]);
-    assert_eq!(refused.status.code(), Some(2));
+    assert_eq!(refused.status.code(), Some(EXIT_ERROR));
     assert!(String::from_utf8_lossy(&refused.stderr).contains(&format!("pid {}", agent.pid())));
 
     let cleanup = |arguments: &[&str]| {
@@ -149,7 +150,11 @@ fn cleanup_removes_flows_despite_corrupt_state_file() {
     let file = rig.lab.state_directory().join("state.json");
     std::fs::write(&file, "{").unwrap();
     let cleanup_output = rig.run(&["cleanup"]);
-    assert_eq!(cleanup_output.status.code(), Some(2), "{cleanup_output:?}");
+    assert_eq!(
+        cleanup_output.status.code(),
+        Some(EXIT_ERROR),
+        "{cleanup_output:?}"
+    );
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(
         std::fs::read(file.with_extension("json.damaged")).unwrap(),
@@ -219,14 +224,14 @@ fn dry_run_reports_changes_without_applying_them() {
 fn read_only_commands_agree_with_the_agents_changes() {
     let rig = Rig::start(2, &[]);
     let before = rig.run(&["flows", "--diff"]);
-    assert_eq!(before.status.code(), Some(1), "{before:?}");
+    assert_eq!(before.status.code(), Some(EXIT_FAULT), "{before:?}");
     let _agent = rig.steering_agent();
     let after = rig.run(&["flows", "--diff"]);
-    assert_eq!(after.status.code(), Some(0), "{after:?}");
+    assert_eq!(after.status.code(), Some(EXIT_OK), "{after:?}");
     rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1, 2]);
     let bindings = rig.run(&["bindings", "--output", "json"]);
-    assert_eq!(bindings.status.code(), Some(0), "{bindings:?}");
+    assert_eq!(bindings.status.code(), Some(EXIT_OK), "{bindings:?}");
 }
 
 #[test]

@@ -101,7 +101,7 @@ fn idle_connections_do_not_block_probes() {
             assert!(response.contains("200 OK"), "{response}");
             let closed = idle.iter().take_while(|stream| !is_open(stream)).count();
             let open = idle.iter().filter(|stream| is_open(stream)).count();
-            if (closed, open) == (23, 127) {
+            if closed == 23 && open == 127 {
                 Ok(())
             } else {
                 Err(format!("{closed} closed, {open} open"))

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use neighsteer_tests::lab::binary;
+use neighsteer_tests::{exit_code::EXIT_ERROR, lab::binary};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -136,7 +136,7 @@ fn config_show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<
         .skip(1)
         .filter(|row| !row.ends_with("default"));
     let stderr = String::from_utf8(output.stderr).unwrap();
-    if output.status.code() == Some(2) {
+    if output.status.code() == Some(EXIT_ERROR) {
         return (None, stderr);
     }
 

@@ -13,6 +13,7 @@ use std::{
 use neighsteer_common::abi;
 use neighsteer_tests::{
     chart::Pod,
+    exit_code::{EXIT_ERROR, EXIT_FAULT},
     lab::{BRIDGE_MAC, Daemon, wait_until},
 };
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -100,7 +101,7 @@ pub fn assert_steers_without_datapath(rig: &Rig, neighbour: &str, expected_error
     let error = status["datapath"][0]["error"].as_str().unwrap_or_default();
     assert!(error.contains(expected_error), "{status}");
     let output = rig.status_command().output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
+    assert_eq!(output.status.code(), Some(EXIT_FAULT));
 }
 
 #[test]
@@ -160,7 +161,8 @@ fn chart_capabilities_suffice_and_only_datapath_needs_them() {
     // Simulate Open vSwitch running as a dedicated user.
     let remote = rig.lab.ovs_remote();
     let socket = remote.strip_prefix("unix:").unwrap();
-    chown(socket, Some(65_534), Some(65_534)).unwrap();
+    let nobody = 65_534;
+    chown(socket, Some(nobody), Some(nobody)).unwrap();
     let short_timeout = [&flags[..], &["--startup-timeout", "1"]].concat();
     let mut agent = rig
         .lab
@@ -290,7 +292,9 @@ fn corrupt_state_file_is_backed_up_and_agent_starts() {
     let mut agent = rig.steering_agent();
     assert!(agent.terminate(TIMEOUT).unwrap().success());
     let text = fs::read(&state).unwrap();
-    for damaged in [&text[..text.len() / 2], b"[\"other\"]", &[0, 159, 146, 150]] {
+    let truncated = &text[..text.len() / 2];
+    let invalid_utf8 = [0, 159, 146, 150];
+    for damaged in [truncated, b"[\"other\"]", &invalid_utf8] {
         fs::write(&state, damaged).unwrap();
         let mut agent = rig.steering_agent();
         let warnings = agent.log().matches("damaged state file").count();
@@ -358,7 +362,11 @@ fn cleanup_removes_flows_even_if_state_cannot_be_saved() {
     fs::write(file, state.to_string()).unwrap();
     tmpfs.fill();
     let cleanup_output = rig.run(&["cleanup"]);
-    assert_eq!(cleanup_output.status.code(), Some(2), "{cleanup_output:?}");
+    assert_eq!(
+        cleanup_output.status.code(),
+        Some(EXIT_ERROR),
+        "{cleanup_output:?}"
+    );
     assert_eq!(rig.our_flows(), Vec::<String>::new());
 }
 
@@ -377,9 +385,9 @@ fn agent_waits_for_missing_database_socket() {
         let mut agent = rig.agent(&STEER);
         agent.wait_for_log("for a database", TIMEOUT).unwrap();
         let status = rig.status_command().output().unwrap();
-        assert_eq!(status.status.code(), Some(2));
+        assert_eq!(status.status.code(), Some(EXIT_ERROR));
         let stderr = String::from_utf8_lossy(&status.stderr);
-        assert!(stderr.contains("waits for a database"), "{stderr}");
+        assert!(stderr.contains("waiting for a database"), "{stderr}");
 
         rig.lab.start_daemon(daemon).unwrap();
         rig.wait_until_status("the mirror to sync", |status| {
@@ -453,7 +461,7 @@ fn ovn_sockets_are_discovered_in_ovs_run_directory() {
     };
 
     let output = bindings(&["--output", "json"]).output().unwrap();
-    assert_ne!(output.status.code(), Some(2), "{output:?}");
+    assert_ne!(output.status.code(), Some(EXIT_ERROR), "{output:?}");
     // `--watch` connects in the same way as the agent.
     let mut watcher = bindings(&["--watch"])
         .stdout(Stdio::piped())

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_tests::lab::{Daemon, Network, UPLINK_BRIDGE, wait_until};
+use neighsteer_tests::{
+    exit_code::EXIT_OK,
+    lab::{Daemon, Network, UPLINK_BRIDGE, wait_until},
+};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -167,7 +170,7 @@ fn watch_reports_bindings_across_group_changes_and_reconnects() {
     kill(pid, Signal::SIGTERM).unwrap();
     assert_eq!(
         watcher.wait_for_exit(),
-        Some(0),
+        Some(EXIT_OK),
         "{}",
         watcher.read_stderr()
     );
@@ -189,7 +192,7 @@ fn idle_watch_exits_on_sigint_or_closed_stdout() {
         } else {
             drop(reader);
         }
-        assert_eq!(wait_for_exit(&mut child), Some(0));
+        assert_eq!(wait_for_exit(&mut child), Some(EXIT_OK));
     }
 }
 

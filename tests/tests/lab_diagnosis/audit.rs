@@ -2,6 +2,7 @@
 //! fan-out flows, with steering, and after the steering state has been tampered with.
 
 use neighsteer_tests::{
+    exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK},
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
         Release,
@@ -28,7 +29,11 @@ fn findings(rig: &Rig) -> Vec<Value> {
     let findings = audits[0]["findings"].as_array().unwrap().clone();
     assert_eq!(
         code,
-        Some(if findings.is_empty() { 0 } else { 1 }),
+        Some(if findings.is_empty() {
+            EXIT_OK
+        } else {
+            EXIT_FAULT
+        }),
         "{audits}"
     );
     findings
@@ -57,7 +62,7 @@ fn steer(rig: &Rig) {
     eventually("a clean audit", || {
         let output = rig.run(&["audit"]);
         match output.status.code() {
-            Some(0) => Ok(()),
+            Some(EXIT_OK) => Ok(()),
             _ => Err(format!("{output:?}\n{}", agent.log())),
         }
     });
@@ -94,7 +99,8 @@ fn audit_covers_stock_steered_and_tampered_flows() {
 
     // Steer first on top of the fan-out flows, and then without them.
     steer(&rig);
-    assert_frames_reach_only_source(&rig, &secondary.patch_port(), 2);
+    let broadcast_copies = 2;
+    assert_frames_reach_only_source(&rig, &secondary.patch_port(), broadcast_copies);
     rig.lab.set_flows(FlowSet::Base).unwrap();
     assert_eq!(
         kinds(&findings(&rig)),
@@ -107,14 +113,15 @@ fn audit_covers_stock_steered_and_tampered_flows() {
     );
 
     steer(&rig);
-    assert_frames_reach_only_source(&rig, &secondary.patch_port(), 1);
+    let broadcast_copies = 1;
+    assert_frames_reach_only_source(&rig, &secondary.patch_port(), broadcast_copies);
     assert_tampering_is_detected(&rig);
     assert_invalid_trace_input_is_rejected(&rig);
 
     rig.lab.stop_daemon(Daemon::Vswitchd).unwrap();
     let output = rig.run(&["audit"]);
     let message = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{message}");
+    assert_eq!(output.status.code(), Some(EXIT_ERROR), "{message}");
     assert!(message.contains("is ovs-vswitchd running"), "{message}");
     assert_eq!(message.lines().count(), 1, "{message}");
     assert!(output.stdout.is_empty());
@@ -191,7 +198,7 @@ fn upstream_service_bypass_fails_audit_only_over_resubmit_limit() {
         kinds(audits[0]["findings"].as_array().unwrap()),
         ["fan-out"; 2]
     );
-    assert_eq!(code, Some(0), "{audits}");
+    assert_eq!(code, Some(EXIT_OK), "{audits}");
     assert_eq!(audits[0]["verdict"]["limit"], "below");
 
     // Repeat one output to simulate the resubmit cost of hundreds of networks.
@@ -243,7 +250,8 @@ fn released_flows_report_flood_fan_out_and_stray_no_flood() {
                         let has_advice = String::from_utf8_lossy(&output.stdout)
                             .contains("mod-port br-ex PORT flood");
                         let is_expected = has_advice == no_flood
-                            && output.status.code() == Some(if no_flood { 1 } else { 0 });
+                            && output.status.code()
+                                == Some(if no_flood { EXIT_FAULT } else { EXIT_OK });
                         if is_expected {
                             Ok(())
                         } else {
@@ -267,11 +275,14 @@ fn assert_topology_output(rig: &Rig, secondary: &str) {
         })
         .unwrap();
     let (topology, code) = rig.json_and_code(&["topology"]);
-    assert_eq!(code, Some(0));
+    assert_eq!(code, Some(EXIT_OK));
 
     let group = &topology["groups"][0];
     assert_eq!(group["source"]["name"], Network::DEFAULT.gateway_router());
-    assert_eq!(group["followers"].as_array().unwrap().len(), 5);
+    assert_eq!(
+        group["followers"].as_array().unwrap().len(),
+        usize::from(UDNS)
+    );
     assert_eq!(group["secondary"][0]["name"], secondary);
     assert_eq!(group["bridge_mac"], BRIDGE_MAC.to_string());
     assert_eq!(topology["skipped"][0]["object"], "GR_elsewhere");
@@ -279,7 +290,7 @@ fn assert_topology_output(rig: &Rig, secondary: &str) {
     let output = rig.run(&["topology"]);
     let text = String::from_utf8(output.stdout).unwrap();
     let elsewhere = "1 router";
-    let router = Network(5).gateway_router();
+    let router = Network(UDNS).gateway_router();
     for expected_text in [secondary, &rig.lab.uplink(), &router, elsewhere] {
         assert!(
             text.contains(expected_text),
@@ -331,7 +342,7 @@ fn assert_stock_flows_fan_out(rig: &Rig) {
     );
 
     let (trace, code) = trace_arp_reply(rig, &[]);
-    assert_eq!(code, Some(1), "{trace}");
+    assert_eq!(code, Some(EXIT_FAULT), "{trace}");
     assert_eq!(trace["classifier"]["decision"], "steer-arp");
     assert_eq!(trace["disagreements"][0]["disagreement"], "not-steered");
     assert_eq!(trace["disagreements"][0]["priority"], 10);
@@ -348,10 +359,8 @@ fn assert_stock_flows_fan_out(rig: &Rig) {
     assert_eq!(seen, expected);
     let audits = rig.json(&["audit"]);
     let arp = &audits[0]["lookups"][0];
-    assert_eq!(
-        (arp["routers"].as_u64(), &arp["over_limit"]),
-        (Some(6), &Value::Bool(false))
-    );
+    assert_eq!(arp["routers"], UDNS + 1);
+    assert_eq!(arp["over_limit"], false);
 }
 
 /// Asserts that the source is the only router to receive steered frames.
@@ -365,11 +374,8 @@ fn assert_frames_reach_only_source(rig: &Rig, secondary: &str, copies: usize) {
         let (reply, code) = trace_arp_reply(rig, &["--in-port", &in_port]);
         let arguments = ["trace", "--na", "--from", &from_v6, "--in-port", &in_port];
         let (advertisement, na_code) = rig.json_and_code(&arguments);
-        assert_eq!(
-            (code, na_code),
-            (Some(0), Some(0)),
-            "{reply}\n{advertisement}"
-        );
+        assert_eq!(code, Some(EXIT_OK), "{reply}");
+        assert_eq!(na_code, Some(EXIT_OK), "{advertisement}");
         for trace in [&reply, &advertisement] {
             assert_eq!(routers(trace), [source.as_str()], "{trace}");
             assert_eq!(trace["in_port"], in_port);
@@ -395,7 +401,7 @@ fn assert_frames_reach_only_source(rig: &Rig, secondary: &str, copies: usize) {
         "--to",
         &gratuitous,
     ]);
-    assert_eq!(code, Some(0), "{announcement}");
+    assert_eq!(code, Some(EXIT_OK), "{announcement}");
     assert_eq!(announcement["classifier"]["decision"], "flood");
     assert_eq!(routers(&announcement), vec![source.as_str(); copies]);
 
@@ -462,10 +468,9 @@ fn assert_tampering_is_detected(rig: &Rig) {
     ofctl(rig, "add-flow", &format!("{bypass},{actions}"));
     let finding = only_finding(rig);
     assert_eq!(finding["finding"], "fan-out", "{finding}");
-    assert_eq!(
-        (finding["outputs"].as_u64(), finding["routers"].as_u64()),
-        (Some(7), Some(6))
-    );
+    // The flow outputs to every UDN, the default network and LOCAL.
+    assert_eq!(finding["outputs"], UDNS + 2);
+    assert_eq!(finding["routers"], UDNS + 1);
     assert_eq!(finding["flow"]["priority"], 110);
     let flow_match = bypass.replacen("cookie=0xabc,", "", 1);
     ofctl(rig, "del-flows", &flow_match);
@@ -510,7 +515,11 @@ fn assert_invalid_trace_input_is_rejected(rig: &Rig) {
     ] {
         let output = rig.run(arguments);
         let message = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {message}");
+        assert_eq!(
+            output.status.code(),
+            Some(EXIT_ERROR),
+            "{arguments:?}: {message}"
+        );
         assert!(message.contains(expected_text), "{arguments:?}: {message}");
     }
 }

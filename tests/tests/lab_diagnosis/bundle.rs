@@ -13,6 +13,7 @@ use std::{
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
+    exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK, EXIT_UNKNOWN},
     frames,
     lab::{Daemon, FlowSet, GATEWAY_IPV4, Lab, Network, binary, wait_until},
     monitoring::http_get,
@@ -174,7 +175,7 @@ fn generate_traffic(rig: &Rig) {
     wait_until(TIMEOUT, "an incident", || {
         rig.lab.send_from_outside(&claims, Duration::ZERO).unwrap();
         let (code, incidents) = run_normalised(command(rig, "incidents"));
-        if code == Some(1) {
+        if code == Some(EXIT_FAULT) {
             Ok(())
         } else {
             Err(incidents)
@@ -192,13 +193,13 @@ fn unprivileged_offline_replay_matches_live_output() {
     let agent = rig.steering_agent_with(&[&STEER[..], &["--node-name", NODE]].concat());
     generate_traffic(&rig);
     let lines = [
-        ("topology", 0),
-        ("audit", 0),
-        ("bindings --all", 0),
-        ("why tenant-1 172.18.0.1 --passive", 0),
-        ("why tenant-1 8.8.8.8 --passive", 0),
-        ("why default 2001:db8::8 --passive", 0),
-        ("why tenant-2 172.18.0.99 --passive", 0),
+        ("topology", EXIT_OK),
+        ("audit", EXIT_OK),
+        ("bindings --all", EXIT_OK),
+        ("why tenant-1 172.18.0.1 --passive", EXIT_OK),
+        ("why tenant-1 8.8.8.8 --passive", EXIT_OK),
+        ("why default 2001:db8::8 --passive", EXIT_OK),
+        ("why tenant-2 172.18.0.99 --passive", EXIT_OK),
     ];
     let answers = laptop.assert_matches_live(&rig, "--address 172.18.0.99", &lines);
 
@@ -241,7 +242,8 @@ fn unprivileged_offline_replay_matches_live_output() {
     }
     assert_eq!(other.run_on_bundle("incidents --all"), incidents);
     let (code, unknown) = laptop.run_on_bundle("why tenant-2 172.18.0.98");
-    assert_eq!((code, &unknown["verdict"]), (Some(2), &"unknown".into()));
+    assert_eq!(code, Some(EXIT_UNKNOWN));
+    assert_eq!(unknown["verdict"], "unknown");
     assert!(unknown.to_string().contains("--address 172.18.0.98"));
 }
 
@@ -250,9 +252,12 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     let mut rig = Rig::unmanaged(2, &[]);
     let laptop = Laptop::new();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    for (network, mac) in [(0, "02:aa:00:00:00:01"), (1, "02:aa:00:00:00:02")] {
+    for (network, mac) in [
+        (Network::DEFAULT, "02:aa:00:00:00:01"),
+        (Network(1), "02:aa:00:00:00:02"),
+    ] {
         rig.lab
-            .insert_mac_binding(Network(network), "172.18.0.9", mac, now_ms())
+            .insert_mac_binding(network, "172.18.0.9", mac, now_ms())
             .unwrap();
     }
 
@@ -261,23 +266,23 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     let flow = format!("priority=900,ip,in_port={port},nw_dst=8.8.8.8,actions=drop");
     rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
     let lines = [
-        ("audit", 1),
-        ("bindings", 1),
-        ("why tenant-1 172.18.0.9 --passive", 0),
-        ("why tenant-1 9.9.9.9 --passive", 0),
+        ("audit", EXIT_FAULT),
+        ("bindings", EXIT_FAULT),
+        ("why tenant-1 172.18.0.9 --passive", EXIT_OK),
+        ("why tenant-1 9.9.9.9 --passive", EXIT_OK),
     ];
     laptop.assert_matches_live(&rig, "", &lines);
     assert!(!laptop.extract("*/mac-bindings-later.jsonl").is_empty());
 
     let (code, error) = laptop.run_on_bundle("incidents");
-    assert_eq!(code, Some(2));
+    assert_eq!(code, Some(EXIT_ERROR));
     assert!(error.to_string().contains("no agent answers"), "{error}");
     // The drop flow treats this address differently from the one traced in the bundle, so the
     // result is unknown.
     let dropped = "why tenant-1 8.8.8.8 --passive";
     let (code, _) = laptop.run_on_bundle(dropped);
-    assert_eq!(code, Some(2));
-    laptop.assert_matches_live(&rig, "--address 8.8.8.8", &[(dropped, 1)]);
+    assert_eq!(code, Some(EXIT_UNKNOWN));
+    laptop.assert_matches_live(&rig, "--address 8.8.8.8", &[(dropped, EXIT_FAULT)]);
 
     rig.lab.stop_daemon(Daemon::Southbound).unwrap();
     wait_until(TIMEOUT, "a bundle with the other parts", || {
@@ -296,21 +301,22 @@ fn agentless_bundle_preserves_faults_and_reports_missing_parts() {
     let flows = String::from_utf8(laptop.extract("*/br-ex.flows")).unwrap();
     assert!(flows.contains("nw_dst=8.8.8.8"), "{flows}");
     let (code, error) = laptop.run_on_bundle("topology");
-    assert_eq!(code, Some(2));
+    assert_eq!(code, Some(EXIT_ERROR));
     assert!(error.to_string().contains("OVN_Southbound"), "{error}");
 
     let file = rig.lab.directory().join("case.tar.gz");
     let to_file = format!("bundle {}", file.display());
     fs::write(&file, "kept").unwrap();
     let (code, _) = run_normalised(command(&rig, &to_file));
-    assert_eq!(code, Some(2));
+    assert_eq!(code, Some(EXIT_ERROR));
     assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
 
     fs::remove_file(&file).unwrap();
     rig.lab.stop_daemon(Daemon::OvsDatabase).unwrap();
     let (code, error) = run_normalised(command(&rig, &to_file));
     assert!(error.to_string().contains("nothing to record"), "{error}");
-    assert_eq!((code, file.exists()), (Some(2), false));
+    assert_eq!(code, Some(EXIT_ERROR));
+    assert!(!file.exists());
 }
 
 #[test]
@@ -320,7 +326,11 @@ fn dpu_bundle_includes_representor() {
     rig.lab.become_dpu("pf0hpf").unwrap();
     let flags = format!("--mode dpu --sysfs {}", rig.lab.sysfs().display());
     for flags in [flags.clone(), flags + " --host-representor br-ex=pf0hpf"] {
-        let answers = laptop.assert_matches_live(&rig, &flags, &[("topology", 0), ("audit", 1)]);
+        let answers = laptop.assert_matches_live(
+            &rig,
+            &flags,
+            &[("topology", EXIT_OK), ("audit", EXIT_FAULT)],
+        );
         let (_, topology) = &answers[0];
         let host = topology["groups"][0]["host"].to_string();
         assert!(host.contains("pf0hpf"), "{host}");

@@ -118,7 +118,8 @@ fn neighbour_table_check_reports_limit_and_busiest_interface() {
         let limit = format!("{} entries (gc_thresh3)", limit.unwrap_or_default().trim());
         assert!(found.contains(&limit), "{found}");
         assert!(
-            found.contains("the interface with most is busy0: 35, 5 of them unresolved"),
+            found
+                .contains("the interface with the most entries is busy0: 35, 5 of them unresolved"),
             "{found}"
         );
     }
@@ -136,7 +137,7 @@ fn bridge_table_checks_report_usage_and_warn_without_ageing() {
 
     let (verdict, found) = doctor_check(&rig, &[], "MAC bindings on br-ex").unwrap();
     assert!(
-        verdict == "ok" && found.contains("the router with most is GR_"),
+        verdict == "ok" && found.contains("the router with the most rows is GR_"),
         "{found}"
     );
 

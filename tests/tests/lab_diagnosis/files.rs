@@ -7,6 +7,7 @@ use neighsteer::ovsdb::{
     Datum, MonitorRequest, TableRequest, Uuid, file::DatabaseFile, wire::schema::layouts,
 };
 use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
     lab::{Daemon, Lab, Network},
     plugin::{PluginOutput, binary},
     southbound::now,
@@ -83,14 +84,17 @@ fn check(lab: &Lab) -> PluginOutput {
 #[test]
 fn parser_matches_ovsdb_tool_after_deletions_and_compaction() {
     let mut lab = Lab::builder().udns(3).start().unwrap();
-    for (network, mac) in [(0, 1), (1, 1), (3, 2)] {
-        let mac = format!("02:00:00:00:00:0{mac}");
-        lab.insert_mac_binding(Network(network), "172.18.9.9", &mac, now().unsigned_abs())
+    for (network, mac) in [
+        (Network::DEFAULT, "02:00:00:00:00:01"),
+        (Network(1), "02:00:00:00:00:01"),
+        (Network(3), "02:00:00:00:00:02"),
+    ] {
+        lab.insert_mac_binding(network, "172.18.9.9", mac, now().unsigned_abs())
             .unwrap();
     }
     lab.remove_udn(2).unwrap();
     check(&lab).expect(
-        1,
+        EXIT_FAULT,
         &["br-ex 3 heal 8 ~", "disagree on the neighbour 172.18.9.9"],
     );
     for daemon in [Daemon::Northbound, Daemon::Southbound] {
@@ -98,7 +102,9 @@ fn parser_matches_ovsdb_tool_after_deletions_and_compaction() {
     }
     lab.remove_udn(3).unwrap();
     lab.recreate_udn(1).unwrap();
-    check(&lab).expect(0, &["br-ex 2 nothing 12 ~"]);
-    lab.crowd_localnet(300, Some(200)).unwrap();
-    check(&lab).expect(1, &["br-ex 2 no-cure 12 >4096"]);
+    check(&lab).expect(EXIT_OK, &["br-ex 2 nothing 12 ~"]);
+    let port_count = 300;
+    let vlan = Some(200);
+    lab.crowd_localnet(port_count, vlan).unwrap();
+    check(&lab).expect(EXIT_FAULT, &["br-ex 2 no-cure 12 >4096"]);
 }

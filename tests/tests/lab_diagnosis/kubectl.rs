@@ -11,6 +11,7 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     apiserver::{Cluster, Right},
+    exit_code::{EXIT_FAULT, EXIT_OK},
     frames::arp_announcement,
     lab::{FlowSet, Lab, wait_until},
     plugin::Plugin,
@@ -25,8 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const HTTP: &str = "127.0.0.1:9477";
 
 /// Returns the plugin, connected to a mock cluster whose two nodes share the lab's agent. The user
-/// is allowed to port-forward if `is_viewer` is set, and to exec otherwise.
-fn plugin_for(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
+/// may reach the agent only through `subresource`.
+fn plugin_for(rig: &Arc<Rig>, subresource: &str) -> Plugin {
     let rig = Arc::clone(rig);
     let port_forward_rig = Arc::clone(&rig);
     let mut cluster = Cluster::new(move |_, argv| {
@@ -54,16 +55,11 @@ fn plugin_for(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
             .unwrap()
             .ok()
     });
-    let stream = if is_viewer {
-        "pods/portforward"
-    } else {
-        "pods/exec"
-    };
     let rights = [
         ("list", "pods"),
         ("get", "pods"),
-        ("get", stream),
-        ("create", stream),
+        ("get", subresource),
+        ("create", subresource),
     ];
     cluster.rights = Some(Vec::from(rights.map(|(verb, resource)| Right {
         namespace: None,
@@ -87,8 +83,8 @@ fn plugin_commands_work_with_real_agent() {
     let rig = Arc::new(Rig::build(Lab::builder().meter(false), 2, &[0]));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--datapath=xdp", "--http", HTTP]);
-    let plugin = plugin_for(&rig, false);
-    let viewer = plugin_for(&rig, true);
+    let plugin = plugin_for(&rig, "pods/exec");
+    let viewer = plugin_for(&rig, "pods/portforward");
     let expect_after = |before: &dyn Fn(), arguments: &str, code, expected: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
             before();
@@ -103,24 +99,28 @@ fn plugin_commands_work_with_real_agent() {
     let expect =
         |arguments: &str, code, expected: &[&str]| expect_after(&|| {}, arguments, code, expected);
 
-    expect("check", 0, &["node-1 br-ex 3 ", " nothing "]);
-    let status = expect("status -o json", 0, &[]).json();
+    expect("check", EXIT_OK, &["node-1 br-ex 3 ", " nothing "]);
+    let status = expect("status -o json", EXIT_OK, &[]).json();
     assert_eq!(status["nodes"]["node-2"]["state"], "observing");
     expect(
         "why shop/web 172.18.0.1",
-        0,
+        EXIT_OK,
         &["node-2: ok from the network default: 172.18.0.1 answers from"],
     );
     expect(
         "why shop/web 172.18.0.77",
-        1,
+        EXIT_FAULT,
         &["also fails on 1 of 1 other node"],
     );
 
-    expect("doctor", 0, &["NODE CHECKS ERRORS WARNINGS"]);
-    expect("audit", 0, &["only observe:\n node-1, node-2: br-ex: "]);
-    expect("pause --node node-1", 0, &["node-1: ", "paused"]);
-    expect("resume --node node-1", 0, &["node-1: "]);
+    expect("doctor", EXIT_OK, &["NODE CHECKS ERRORS WARNINGS"]);
+    expect(
+        "audit",
+        EXIT_OK,
+        &["only observe:\n node-1, node-2: br-ex: "],
+    );
+    expect("pause --node node-1", EXIT_OK, &["node-1: ", "paused"]);
+    expect("resume --node node-1", EXIT_OK, &["node-1: "]);
 
     let expect_as_viewer = |arguments: &str, code, expected: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
@@ -129,15 +129,15 @@ fn plugin_commands_work_with_real_agent() {
         .unwrap();
     };
 
-    expect_as_viewer("status", 0, &["observing 0 0"]);
-    expect_as_viewer("neighbors 172.18.0.1", 0, &["same MAC: 2 of 2 nodes"]);
+    expect_as_viewer("status", EXIT_OK, &["observing 0 0"]);
+    expect_as_viewer("neighbors 172.18.0.1", EXIT_OK, &["same MAC: 2 of 2 nodes"]);
     let passive = [
         "ok route",
         "--passive is given",
-        "the right to create pods/exec",
+        "permission to create pods/exec",
         "node-2: ",
     ];
-    expect_as_viewer("why shop/web 172.18.0.1 --passive", 0, &passive);
+    expect_as_viewer("why shop/web 172.18.0.1 --passive", EXIT_OK, &passive);
 
     let dispute = || {
         let claims: Vec<_> = (0..30)
@@ -149,12 +149,17 @@ fn plugin_commands_work_with_real_agent() {
     expect_after(
         &dispute,
         "incidents",
-        1,
+        EXIT_FAULT,
         &["on 2 of 2 nodes: br-ex: ", "(address-disputed, began"],
     );
 
     let claimants = ["duplicate: claimed by 52:00:00:00:00:00, 52:00:00:00:00:01"];
-    expect_after(&dispute, "neighbors 52:00:00:00:00:01", 1, &claimants);
+    expect_after(
+        &dispute,
+        "neighbors 52:00:00:00:00:01",
+        EXIT_FAULT,
+        &claimants,
+    );
     let viewer_output = viewer.run("neighbors 52:00:00:00:00:01");
     assert!(
         viewer_output.stdout.contains("172.18.0.9 on br-ex is at "),
@@ -168,7 +173,7 @@ fn plugin_commands_work_with_real_agent() {
     );
     plugin
         .run("bundle case --request-timeout 5m")
-        .expect(0, &["saved 2 nodes"]);
+        .expect(EXIT_OK, &["saved 2 nodes"]);
     let bundle_status = plugin
         .run("status --from case/node-1.tar.gz -o json")
         .json();

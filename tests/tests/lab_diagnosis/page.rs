@@ -21,11 +21,11 @@ const DUPLICATE_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
-fn rename_network(lab: &Lab, network: u16, name: &str) {
+fn rename_network(lab: &Lab, network: Network, name: &str) {
     let key = "k8s.ovn.org/network";
     let rename = json!({
         "op": "mutate", "table": "Logical_Router",
-        "where": [["name", "==", Network(network).gateway_router()]],
+        "where": [["name", "==", network.gateway_router()]],
         "mutations": [["external_ids", "delete", ["set", [key]]], ["external_ids", "insert", ["map", [[key, name]]]]],
     });
     lab.with_database(Daemon::Northbound, |northbound| {
@@ -44,9 +44,9 @@ pub(crate) fn text_contents(browser: &mut Browser, selector: &str) -> Value {
 fn page_shows_networks_highlights_incidents_and_fits_viewport() {
     let rig = Rig::start(3, &[1]);
     let lab = &rig.lab;
-    rename_network(lab, 1, "team-a_blue");
-    rename_network(lab, 2, "u\u{202e}dn");
-    rename_network(lab, 3, MARKUP);
+    rename_network(lab, Network(1), "team-a_blue");
+    rename_network(lab, Network(2), "u\u{202e}dn");
+    rename_network(lab, Network(3), MARKUP);
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
     let mut browser = Browser::open(lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
 

@@ -14,6 +14,7 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     corpus,
+    exit_code::{EXIT_FAULT, EXIT_OK},
     frames::{arp_reply, hex},
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6,
@@ -26,6 +27,7 @@ use serde_json::Value;
 use crate::rig::{Rig, STEER, eventually};
 
 const UDNS: u16 = 3;
+const ETHERNET_HEADER_LEN: usize = 14;
 /// The MAC that the traced frames claim for the gateway.
 const FORGED_MAC: Mac = Mac([0x02, 0xee, 0, 0, 0, 1]);
 /// The sender of a real ARP reply, which is sent after all traces to mark their end.
@@ -147,7 +149,7 @@ fn pins(dir: &Path) -> Vec<String> {
 fn run_read_only(rig: &Rig, mut command: Command) {
     let output = command.output().unwrap();
     assert!(
-        matches!(output.status.code(), Some(0 | 1)) && !output.stdout.is_empty(),
+        matches!(output.status.code(), Some(EXIT_OK | EXIT_FAULT)) && !output.stdout.is_empty(),
         "{command:?}: {output:?} on {:?}",
         rig.lab.state().ovn
     );
@@ -180,7 +182,7 @@ fn run_all_traces(rig: &Rig) {
         .unwrap()
         .into_iter()
         .map(|entry| entry.case.on_the_wire())
-        .filter(|frame| frame.len() >= 14)
+        .filter(|frame| frame.len() >= ETHERNET_HEADER_LEN)
         .map(|frame| hex(&frame) + "\n")
         .collect();
     let file = rig.lab.directory().join("corpus.hex");
@@ -227,9 +229,10 @@ fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<Str
         // The bridge treats such an announcement as an ARP request, and learns flows for the node's
         // address and the routers' masquerade addresses.
         let is_announced = |last: u8| line.contains(&format!("arp_spa=0.0.0.{last}/0.0.3.255"));
+        let last_octets = [0, 1, 2, 3].map(|id| Network(id).snat_ipv4().octets()[3]);
         let is_learned_flow = line.starts_with("br-ex: cookie=0x6e656967")
             && line.contains("table=52")
-            && [3, 11, 13, 15].into_iter().any(is_announced);
+            && last_octets.into_iter().any(is_announced);
         line.contains(&marker_mac) || is_learned_flow || is_binding && line.contains(&router_mac)
     };
 

@@ -77,6 +77,7 @@ fn status_and_cleanup_report_correct_flow_counts() {
             .count()
     };
 
+    // ovs-ofctl lists each lasting flow twice.
     let steering = count_flows(COOKIE) / 2;
     let status = successful_output(&rig, "status --details");
     let expected = format!(
@@ -156,6 +157,7 @@ fn audit_and_doctor_mention_eight_follower_trace_limit() {
         let Some(networks) = status["incidents"][0]["figures"]["networks"].as_array() else {
             return false;
         };
+        // The 12 UDNs and the default network.
         networks.len() == 13
     });
 }

@@ -9,6 +9,7 @@ use std::{
 use neighsteer_tests::{
     browser::Browser,
     control_plane,
+    exit_code::EXIT_FAULT,
     frames::{Mac, arp_announcement, neighbor_solicitation, who_has},
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab,
@@ -32,7 +33,7 @@ fn start_node(release: Release, udns: u16) -> Rig {
 
 fn verdict(rig: &Rig) -> Value {
     let (audits, code) = rig.json_and_code(&["audit"]);
-    assert_eq!(code, Some(1), "the bridge is not steered");
+    assert_eq!(code, Some(EXIT_FAULT), "the bridge is not steered");
     audits[0]["verdict"].clone()
 }
 
@@ -147,7 +148,7 @@ fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
         // New routers announce themselves for half a minute.
         Err("other frames have used the meter")
     } else if addresses > 1 && (rate..=rate + refill).contains(&copies) {
-        Err("the machine has stalled between the announcements")
+        Err("the machine stalled between announcements")
     } else {
         Ok(refill)
     }
@@ -190,6 +191,7 @@ fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
 
 #[test]
 fn verdict_predicts_simultaneous_moves_and_updates_after_loss() {
+    // With 18 routers, the meter (25 packets a second) passes one announcement in full, not two.
     let rig = start_node(Release::V1_3, 17);
     let need = verdict(&rig)["need"].clone();
     assert_eq!(need["step"], "heal", "{need}");
@@ -273,7 +275,8 @@ fn verdict_matches_measurement_with_explicit_outputs() {
 #[test]
 fn all_commands_agree_on_verdict_for_configured_meter_rate() {
     let rig = start_node(Release::V1_3, 5);
-    control_plane::set(&rig.lab, 4).unwrap();
+    let meter_rate = 4;
+    control_plane::set(&rig.lab, meter_rate).unwrap();
     let verdict = verdict(&rig);
     assert_eq!(verdict["need"]["answer"], "yes", "{verdict}");
     assert!(!all_rows_update(&rig.lab, 1, &verdict["need"]));

@@ -1,6 +1,8 @@
 //! Tests the cases where the agent must not announce an EgressIP: when another host answers for it,
 //! and when the agent is only observing. Also checks how `why` explains them.
 
+use std::time::Duration;
+
 use neighsteer_tests::{
     healing::{
         EGRESS_IPS, OTHER_MAC, REMOTE, add_egress_ips, misdirect_egress_ips, routed_streams, status,
@@ -35,7 +37,7 @@ fn egress_ip_is_not_announced_if_another_host_replies_late() {
     let _streams = routed_streams(&rig, Network::DEFAULT);
     with_hosts(
         &rig,
-        &EGRESS_IPS.map(|ip| Host::new(OTHER_MAC, ip, 1_500)),
+        &EGRESS_IPS.map(|ip| Host::new(OTHER_MAC, ip, Duration::from_millis(1_500))),
         |_| {
             misdirect_egress_ips(&rig);
             assert_ne!(
@@ -62,7 +64,8 @@ fn observer_sends_nothing_and_why_reports_missing_replies() {
     // Start the agent last so that it never sees a reply, as if the EgressIP had just moved to this
     // node.
     let _agent = rig.agent(&[]);
-    assert_eq!(wait_for_why(&rig, "--heal"), Some(2));
+    let inconclusive = Some(2);
+    assert_eq!(wait_for_why(&rig, "--heal"), inconclusive);
     let status = status(&rig);
     for counter in ["probes", "requests", "announcements"] {
         assert_eq!(status[counter], 0, "{counter}");

@@ -23,7 +23,8 @@ fn assert_all_faults_heal(builder: Builder, flag: &str) {
     if flag == "--heal" {
         for bridge in [BRIDGE, "br-int"] {
             let flows = rig.lab.flows(bridge).unwrap();
-            assert!(!flows.iter().any(|flow| flow.contains("cookie=0x6e656967")));
+            let our_cookie_prefix = "cookie=0x6e656967";
+            assert!(!flows.iter().any(|flow| flow.contains(our_cookie_prefix)));
         }
         assert!(rig.status()["mirror_lock"].is_null());
     }

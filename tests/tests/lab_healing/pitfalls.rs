@@ -22,6 +22,8 @@ use crate::{
 };
 
 const OWNER: Mac = Mac([2, 0xaa, 0, 0, 0, 7]);
+/// The rate at which [`while_sending`] sends to each address.
+const PACKETS_PER_SECOND: usize = 5;
 
 /// Returns how many probes, requests and announcements the agent has sent.
 fn frames_sent(rig: &Rig) -> [u64; 3] {
@@ -43,7 +45,9 @@ fn only_one_way_traffic_is_probed_once_per_address() {
     agent.signal(Signal::SIGCONT).unwrap();
     routed_stream.wait_for_exchanges(24).unwrap();
     let [probes, requests, announcements] = frames_sent(&rig);
-    assert_eq!((probes, requests, announcements), (2, 0, 0));
+    assert_eq!(probes, 2, "one probe per address family");
+    assert_eq!(requests, 0);
+    assert_eq!(announcements, 0);
     assert_no_incident(&rig);
 }
 
@@ -59,9 +63,9 @@ fn assert_proxy_does_not_displace_owner(flag: &str) {
         let delay_ms = if ignores_unicast { 0 } else { 700 };
         hosts.push(Host {
             ignores_unicast,
-            ..Host::new(OWNER, ip, delay_ms)
+            ..Host::new(OWNER, ip, Duration::from_millis(delay_ms))
         });
-        hosts.push(Host::new(OTHER_MAC, ip, 300));
+        hosts.push(Host::new(OTHER_MAC, ip, Duration::from_millis(300)));
         rig.lab
             .send_from_outside(&[reply(OWNER, ip)], Duration::ZERO)
             .unwrap();
@@ -75,7 +79,7 @@ fn assert_proxy_does_not_displace_owner(flag: &str) {
             for ip in addresses {
                 let packets = eventually("seven seconds of packets", || {
                     let packets = frames.matching(|frame| is_udp_for(frame, ip));
-                    if packets.len() >= 35 {
+                    if packets.len() >= 7 * PACKETS_PER_SECOND {
                         Ok(packets)
                     } else {
                         Err(packets.len())
@@ -119,7 +123,10 @@ fn moved_host_wins_over_later_proxy_reply() {
     let addresses = ["172.18.0.7", "fd00:18::7"].map(|literal| literal.parse::<IpAddr>().unwrap());
     let mut hosts = Vec::new();
     for ip in addresses {
-        hosts.extend([Host::new(OWNER, ip, 0), Host::new(OTHER_MAC, ip, 500)]);
+        hosts.extend([
+            Host::new(OWNER, ip, Duration::ZERO),
+            Host::new(OTHER_MAC, ip, Duration::from_millis(500)),
+        ]);
         let old = reply(Mac([2, 0xaa, 0, 0, 0, 6]), ip);
         rig.lab.send_from_outside(&[old], Duration::ZERO).unwrap();
         rig.wait_until_known_to_all(ip);
@@ -135,7 +142,7 @@ fn moved_host_wins_over_later_proxy_reply() {
                 };
                 eventually("four seconds of packets to the new MAC", || {
                     match sent_to(OWNER) {
-                        20.. => Ok(()),
+                        count if count >= 4 * PACKETS_PER_SECOND => Ok(()),
                         few => Err(few),
                     }
                 });
@@ -205,8 +212,9 @@ fn probes_to_dead_hosts_are_rate_limited_and_fair_across_tenants() {
         let start = Instant::now();
         healing::move_host(&rig, Network(1));
         let count = requests();
+        let max_per_second = 10;
         assert!(
-            (20..=10 * (start.elapsed().as_secs() + 1)).contains(&(count as u64)),
+            (20..=max_per_second * (start.elapsed().as_secs() + 1)).contains(&(count as u64)),
             "{count}"
         );
 

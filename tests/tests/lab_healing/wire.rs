@@ -30,11 +30,11 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(mac: Mac, ip: IpAddr, delay_ms: u64) -> Self {
+    pub(crate) fn new(mac: Mac, ip: IpAddr, delay: Duration) -> Self {
         Self {
             mac,
             ip,
-            delay: Duration::from_millis(delay_ms),
+            delay,
             ignores_unicast: false,
         }
     }

@@ -45,7 +45,7 @@ fn stale_mac_fails_why_only_for_affected_networks() {
     // minute.
     let _agent =
         rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect", crate::rig::LONG_GRACE]);
-    arping(&rig, MAC_A, SHARED, 1).wait();
+    arping(&rig, MAC_A, SHARED).wait();
     crate::give_followers_rows(&rig);
     // Simulate another agent that holds the lock but does not mirror.
     let holder = LockHolder::start(&rig, "steal");
@@ -54,7 +54,7 @@ fn stale_mac_fails_why_only_for_affected_networks() {
     });
 
     let expected = [format!("old-mac {SHARED}")];
-    wait_for_incidents(&rig, &expected, || arping(&rig, MAC_B, SHARED, 1).wait());
+    wait_for_incidents(&rig, &expected, || arping(&rig, MAC_B, SHARED).wait());
     let address = SHARED.to_string();
     let failed_step = |network: &str| failing_step(&rig, &[network, &address, "--passive"]);
     assert_eq!(failed_step("tenant-1").as_deref(), Some("binding"));
@@ -80,7 +80,7 @@ fn drop_flows_raise_answer_lost_and_not_learnt() {
         format!("not-learnt {MAC_A}"),
     ];
     wait_for_incidents(&rig, &expected, || {
-        arping(&rig, MAC_A, hidden_ip, 1).wait();
+        arping(&rig, MAC_A, hidden_ip).wait();
         rig.lab
             .ping(Network(1), SHARED.into(), Duration::from_secs(1))
             .unwrap();
@@ -96,7 +96,7 @@ fn drop_flows_raise_answer_lost_and_not_learnt() {
         None
     );
     rig.lab.set_flows(FlowSet::Base).unwrap();
-    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, hidden_ip, 1).wait());
+    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, hidden_ip).wait());
 }
 
 #[test]
@@ -106,8 +106,8 @@ fn flapping_mac_is_reported_with_both_ports() {
     let _agent = rig.steering_agent();
     let expected = [format!("mac-moves {MAC_A}")];
     wait_for_incidents(&rig, &expected, || {
-        arping(&rig, MAC_A, SHARED, 1).wait();
-        arping_at(rig.lab.node_netns(), "vm1", MAC_A, SHARED, 1).wait();
+        arping(&rig, MAC_A, SHARED).wait();
+        arping_at(rig.lab.node_netns(), "vm1", MAC_A, SHARED).wait();
     });
 
     let why_arguments = ["tenant-1", &SHARED.to_string(), "--passive"];
@@ -136,13 +136,14 @@ fn flapping_mac_is_reported_with_both_ports() {
         .collect();
     ports.sort_unstable();
     assert_eq!(ports, [&*rig.lab.uplink(), "vm0"], "{neighbours}");
-    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, SHARED, 1).wait());
+    wait_for_incidents(&rig, &[], || arping(&rig, MAC_A, SHARED).wait());
 }
 
 #[test]
 fn full_tables_and_rate_limits_are_reported() {
     let rig = Rig::start(2, &[]);
-    control_plane::set(&rig.lab, 2).unwrap();
+    let meter_rate = 2;
+    control_plane::set(&rig.lab, meter_rate).unwrap();
     let size = "other_config:mac-table-size=16";
     rig.lab.vsctl(["set", "bridge", "br-ex", size]).unwrap();
     // `auto` would switch to `asked`, which never raises `mirror-full`.
@@ -152,7 +153,7 @@ fn full_tables_and_rate_limits_are_reported() {
         let hosts: Vec<ChildGuard> = (100..140)
             .map(|host| {
                 let mac = Mac([2, 0, 0, 0, 1, host]);
-                arping(&rig, mac, Ipv4Addr::new(172, 18, 0, host), 1)
+                arping(&rig, mac, Ipv4Addr::new(172, 18, 0, host))
             })
             .collect();
         for host in hosts {

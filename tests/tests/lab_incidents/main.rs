@@ -26,6 +26,7 @@ use std::{
 
 use neighsteer::{datapath::pins::Pins, ids::Mac};
 use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
     frames::{arp_announcement, arp_reply},
     lab::{
         BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, Lab, NODE_IPV4, Namespace,
@@ -49,7 +50,11 @@ const PROMETHEUS: &str = "127.0.0.1:9490";
 fn open_incidents(rig: &Rig) -> Vec<String> {
     let (report, code) = rig.query_json(&["incidents"]);
     let open = report["open"].as_array().cloned().unwrap_or_default();
-    assert_eq!(code, Some(if open.is_empty() { 0 } else { 1 }), "{report}");
+    assert_eq!(
+        code,
+        Some(if open.is_empty() { EXIT_OK } else { EXIT_FAULT }),
+        "{report}"
+    );
 
     let text = |incident: &Value, key: &str| incident[key].as_str().unwrap_or_default().to_owned();
     open.iter()
@@ -78,33 +83,25 @@ fn failing_step(rig: &Rig, arguments: &[&str]) -> Option<String> {
     let (report, code) = rig.json_and_code(&[&["why"], arguments].concat());
     let steps = report["steps"].as_array().unwrap();
     let wrong = steps.iter().find(|step| step["is_right"] == false);
-    assert_eq!(code, Some(if wrong.is_some() { 1 } else { 0 }), "{report}");
+    assert_eq!(
+        code,
+        Some(if wrong.is_some() { EXIT_FAULT } else { EXIT_OK }),
+        "{report}"
+    );
     println!("{wrong:?}");
     wrong.map(|step| step["part"].as_str().unwrap().to_owned())
 }
 
-/// Starts `arping` on an external host to send `times` ARP replies that map `address` to `mac`.
-/// Replies that claim the node's own address are broadcast.
-fn arping(rig: &Rig, mac: Mac, address: Ipv4Addr, times: u32) -> ChildGuard {
-    arping_at(
-        rig.lab.external_netns(),
-        EXTERNAL_INTERFACE,
-        mac,
-        address,
-        times,
-    )
+/// Starts `arping` on an external host to send one ARP reply that maps `address` to `mac`. A reply
+/// that claims the node's own address is broadcast.
+fn arping(rig: &Rig, mac: Mac, address: Ipv4Addr) -> ChildGuard {
+    arping_at(rig.lab.external_netns(), EXTERNAL_INTERFACE, mac, address)
 }
 
-fn arping_at(
-    namespace: &Namespace,
-    interface: &str,
-    mac: Mac,
-    address: Ipv4Addr,
-    times: u32,
-) -> ChildGuard {
+fn arping_at(namespace: &Namespace, interface: &str, mac: Mac, address: Ipv4Addr) -> ChildGuard {
     let mut arping = namespace.command("arping");
-    // Send at most 4,000 frames a second.
-    arping.args(["-q", "-P", "-W", "0.00025", "-c", &times.to_string()]);
+    // Shorten the wait after the frame from the default of one second.
+    arping.args(["-q", "-P", "-W", "0.00025", "-c", "1"]);
     arping.args([
         "-i",
         interface,
@@ -188,7 +185,7 @@ fn conflicts_and_silent_neighbour_are_reported_until_repaired() {
     ];
     wait_for_incidents(&rig, &expected, || {
         for (mac, address) in [(MAC_A, SHARED), (MAC_B, SHARED), (MAC_B, NODE_IPV4)] {
-            arping(&rig, mac, address, 1).wait();
+            arping(&rig, mac, address).wait();
         }
         rig.lab
             .ping(Network(1), UNUSED_IP.into(), Duration::from_secs(1))
@@ -347,7 +344,7 @@ fn why_detects_stale_mac_without_agent() {
         .unwrap();
     let output = rig.run(&["why", "tenant-1", &gateway]);
     let text = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert_eq!(output.status.code(), Some(EXIT_FAULT), "{text}");
     assert!(
         text.contains("sends to 02:aa:00:00:00:09 (MAC_Binding), but"),
         "{text}"
@@ -495,7 +492,8 @@ fn stats_metrics_and_bpftool_counts_are_exact_across_restart() {
     });
     agent = rig.steering_agent_with(&flags);
     send(&frames);
-    let expected = before + 10_001;
+    // The single frame and two batches.
+    let expected = before + 1 + 2 * 5_000;
     assert_eq!(rig::packets(&rig, "arp-reply", "steer-arp"), expected);
 
     let uplink = rig.lab.uplink();

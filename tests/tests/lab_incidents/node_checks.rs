@@ -8,8 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer_tests::lab::{
-    AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, Release, wait_until,
+use neighsteer_tests::{
+    exit_code::{EXIT_ERROR, EXIT_FAULT, EXIT_OK, EXIT_UNKNOWN},
+    lab::{AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, Release, wait_until},
 };
 use nix::sys::signal::Signal;
 
@@ -25,11 +26,17 @@ fn start_v1_3_node(mode: Mode) -> (Rig, AgentProcess) {
     start_node(Lab::builder().release(Release::V1_3), mode)
 }
 
-fn new_host(rig: &Rig, is_ipv4: bool) -> IpAddr {
+#[derive(Clone, Copy, PartialEq)]
+enum Family {
+    Ipv4,
+    Ipv6,
+}
+
+fn new_host(rig: &Rig, family: Family) -> IpAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0x4001);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let [high, low] = number.to_be_bytes();
-    let host = if is_ipv4 {
+    let host = if family == Family::Ipv4 {
         Ipv4Addr::new(172, 18, high, low).into()
     } else {
         Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, number).into()
@@ -40,14 +47,15 @@ fn new_host(rig: &Rig, is_ipv4: bool) -> IpAddr {
 
 /// Returns whether a UDN pod can reach a previously unseen neighbour over both IPv4 and IPv6.
 fn can_connect(rig: &Rig) -> bool {
-    [true, false].into_iter().all(|is_ipv4| {
+    [Family::Ipv4, Family::Ipv6].into_iter().all(|family| {
         let reply = rig
             .lab
-            .ping(Network(1), new_host(rig, is_ipv4), Duration::from_secs(1));
+            .ping(Network(1), new_host(rig, family), Duration::from_secs(1));
         matches!(reply, Ok(Some(_)))
     })
 }
 
+/// Runs `status`, and returns whether the node is healthy along with the output.
 fn status(rig: &Rig) -> (bool, String) {
     let output = rig.query(&["status"]).output().unwrap();
     (
@@ -119,13 +127,13 @@ fn assert_reported_everywhere(rig: &Rig, cause: &str, expected: &str) {
     });
     assert_fires(rig, "NeighsteerNodeAtRisk", &format!("cause='{cause}'"));
 
-    let host = new_host(rig, false).to_string();
+    let host = new_host(rig, Family::Ipv6).to_string();
     for command in [
         &["audit"][..],
         &["doctor"],
         &["why", "tenant-1", &host, "--passive"],
     ] {
-        assert_prints(rig, command, 1, expected);
+        assert_prints(rig, command, EXIT_FAULT, expected);
     }
 }
 
@@ -235,7 +243,7 @@ fn daemon_restarts_raise_no_incidents() {
 #[test]
 fn stopped_ovn_controller_makes_why_fail_or_report_unknown() {
     let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
-    let known_host = new_host(&rig, true);
+    let known_host = new_host(&rig, Family::Ipv4);
     rig.ping(Network(1), known_host);
     // ovn-controller can send the first packet before it has installed the row's flow.
     rig.wait_for_bindings(known_host, &[0, 1]);
@@ -246,15 +254,25 @@ fn stopped_ovn_controller_makes_why_fail_or_report_unknown() {
 
     // `bindings` gets the mirror's mode from the agent.
     let state = rig.lab.state_directory().display().to_string();
-    assert_prints(&rig, &["bindings", "--state-dir", &state], 0, expected);
+    assert_prints(
+        &rig,
+        &["bindings", "--state-dir", &state],
+        EXIT_OK,
+        expected,
+    );
     rig.ping(Network(1), known_host);
     let known_host = known_host.to_string();
     let unknown = "unknown  binding";
-    assert_prints(&rig, &["why", "tenant-1", &known_host], 2, expected);
+    assert_prints(
+        &rig,
+        &["why", "tenant-1", &known_host],
+        EXIT_UNKNOWN,
+        expected,
+    );
     assert_prints(
         &rig,
         &["why", "tenant-1", &known_host, "--passive"],
-        2,
+        EXIT_UNKNOWN,
         unknown,
     );
 
@@ -265,11 +283,11 @@ fn stopped_ovn_controller_makes_why_fail_or_report_unknown() {
         .display()
         .to_string();
     rig.run(&["bundle", &bundle]);
-    assert_prints(&rig, &["audit", "--from", &bundle], 1, expected);
+    assert_prints(&rig, &["audit", "--from", &bundle], EXIT_FAULT, expected);
     assert_prints(
         &rig,
         &["why", "tenant-1", &known_host, "--from", &bundle],
-        2,
+        EXIT_UNKNOWN,
         unknown,
     );
 }
@@ -282,7 +300,7 @@ fn removed_or_renumbered_uplink_is_reported() {
     let assert_why_reports = |expected: &str| {
         let output = rig.run(&["why", "tenant-1", "172.18.0.1"]);
         let text = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{text}");
+        assert_eq!(output.status.code(), Some(EXIT_ERROR), "{text}");
         assert!(
             text.contains(expected) && !text.contains("give a UDN"),
             "{text}"
@@ -323,7 +341,7 @@ fn renumbered_patch_port_is_reported() {
     assert_prints(
         &rig,
         &["why", "tenant-2", "172.18.0.1"],
-        0,
+        EXIT_OK,
         "nothing is wrong",
     );
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
@@ -340,7 +358,7 @@ fn follower_without_egress_flows_is_reported() {
         rig.lab.ofctl_on(BRIDGE, &["del-flows"], &[&flows]).unwrap();
     };
     delete(last);
-    assert_prints(&rig, &["doctor"], 1, "of network tenant-2");
+    assert_prints(&rig, &["doctor"], EXIT_FAULT, "of network tenant-2");
     delete(first);
     assert_reported_everywhere(&rig, "stale-flows", "of networks tenant-1, tenant-2");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
@@ -360,9 +378,9 @@ fn steering_flows_do_not_mask_missing_ovnkube_flows() {
     rig.lab
         .ofctl_on(BRIDGE, &["del-flows"], &["cookie=0xdeff105/-1"])
         .unwrap();
-    let expected = "has no flow of ovnkube-node";
+    let expected = "has no ovnkube-node flow";
     wait_for_outage(&rig, expected);
-    assert_prints(&rig, &["doctor"], 1, expected);
+    assert_prints(&rig, &["doctor"], EXIT_FAULT, expected);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(&rig);
 }
@@ -461,7 +479,7 @@ fn missing_or_foreign_flow_on_last_follower_is_reported() {
             }
         })
         .unwrap();
-        assert_prints(&rig, &["doctor"], 1, expected);
+        assert_prints(&rig, &["doctor"], EXIT_FAULT, expected);
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
         wait_for_recovery(&rig);
     }
@@ -484,7 +502,7 @@ fn audit_does_not_advise_no_flood_without_lasting_flows() {
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&[&STEER[..], &["--no-lasting-flows"]].concat());
     rig.wait_for_lease(true);
-    assert_prints(&rig, &["audit"], 0, "do not set no-flood by hand");
+    assert_prints(&rig, &["audit"], EXIT_OK, "do not set no-flood by hand");
 }
 
 #[test]
@@ -495,9 +513,19 @@ fn dead_mirror_is_reported_without_repeated_requests() {
     wait_for_outage(&rig, "no program mirrors");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='not-mirrored'");
 
-    let host = new_host(&rig, true).to_string();
-    assert_prints(&rig, &["why", "tenant-1", &host], 1, "no program mirrors");
-    assert_prints(&rig, &["why", "default", &host], 0, "nothing is wrong");
+    let host = new_host(&rig, Family::Ipv4).to_string();
+    assert_prints(
+        &rig,
+        &["why", "tenant-1", &host],
+        EXIT_FAULT,
+        "no program mirrors",
+    );
+    assert_prints(
+        &rig,
+        &["why", "default", &host],
+        EXIT_OK,
+        "nothing is wrong",
+    );
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_recovery(&rig);
 }
@@ -528,11 +556,11 @@ fn crowded_localnet_is_reported_per_vlan() {
             text.contains(&expected) && text.contains("steering does not cure"),
             "{text}"
         );
-        assert_prints(&rig, &["audit"], 1, &expected);
+        assert_prints(&rig, &["audit"], EXIT_FAULT, &expected);
         assert_prints(
             &rig,
             &["audit"],
-            1,
+            EXIT_FAULT,
             "4096 resubmits; steering does not cure",
         );
     }
@@ -550,6 +578,7 @@ fn warning_precedes_resubmit_limit() {
     let (_, text) = status(&rig);
     assert!(!text.contains("near the resubmit limit"));
 
+    // Use up 90% of the room left after the first five UDNs.
     for id in 6..6 + u16::try_from(room * 9 / 10).unwrap() {
         rig.lab.add_udn(id).unwrap();
     }
@@ -564,5 +593,5 @@ fn warning_precedes_resubmit_limit() {
     })
     .unwrap();
     assert_fires(&rig, "NeighsteerNearResubmitLimit", "bridge='br-ex'");
-    assert_prints(&rig, &["doctor"], 0, "turn steering on");
+    assert_prints(&rig, &["doctor"], EXIT_OK, "turn steering on");
 }

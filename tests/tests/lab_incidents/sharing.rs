@@ -29,6 +29,8 @@ use crate::{
     rig::{PING, Rig, eventually},
 };
 
+const ONE_REPLY: usize = 1;
+const TWO_REPLIES: usize = 2;
 const SHARED_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 9);
 const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(SHARED), IpAddr::V6(SHARED_IPV6)];
 
@@ -102,7 +104,7 @@ fn with_alternating_replies(rig: &Rig, replies: usize, macs: [Mac; 2], test: imp
     with_background_task(respond, test);
 }
 
-fn record(rig: &Rig, address: IpAddr) -> Value {
+fn neighbour_record(rig: &Rig, address: IpAddr) -> Value {
     let (neighbours, _) = rig.query_json(&["neighbors", &address.to_string()]);
     neighbours[0]["record"].clone()
 }
@@ -117,7 +119,7 @@ fn ping_all(rig: &Rig) {
 fn check_load_sharing(mode: Mode) {
     let (rig, _agent) = start_node(Lab::builder(), mode);
     let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
-    with_alternating_replies(&rig, 1, macs, || {
+    with_alternating_replies(&rig, ONE_REPLY, macs, || {
         for _ in 0..4 {
             ping_all(&rig);
             for address in ADDRESSES.map(|address| address.to_string()) {
@@ -130,7 +132,7 @@ fn check_load_sharing(mode: Mode) {
         }
         for address in ADDRESSES {
             eventually("both MACs to be listed in shared_by", || {
-                let record = record(&rig, address);
+                let record = neighbour_record(&rig, address);
                 let is_shared = record["shared_by"] == json!(macs);
                 if is_shared { Ok(()) } else { Err(record) }
             });
@@ -179,7 +181,7 @@ fn load_sharing_passes_why_when_only_host_has_entry() {
     );
     let mut ip = rig.lab.node_netns().command("ip");
     assert!(ip.args(entry.split(' ')).status().unwrap().success());
-    with_alternating_replies(&rig, 1, macs, || {
+    with_alternating_replies(&rig, ONE_REPLY, macs, || {
         assert_eq!(failing_step(&rig, &["tenant-1", &SHARED.to_string()]), None);
     });
 }
@@ -197,7 +199,7 @@ fn load_sharing_passes_why_when_most_rows_disagree() {
             .insert_mac_binding(network, &address, &mac.to_string(), now_ms())
             .unwrap();
     }
-    with_alternating_replies(&rig, 1, macs, || {
+    with_alternating_replies(&rig, ONE_REPLY, macs, || {
         assert_eq!(failing_step(&rig, &["tenant-1", &address]), None);
     });
 }
@@ -231,7 +233,7 @@ fn duplicate_replies_report_both_hosts() {
 /// Checks the advice for a host that replies to each request from two interfaces.
 fn check_dual_interface_advice(macs: [[u8; 6]; 2], advice: &str) {
     let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
-    with_alternating_replies(&rig, 2, macs.map(Mac), || {
+    with_alternating_replies(&rig, TWO_REPLIES, macs.map(Mac), || {
         send_from_pod(&rig, Network(1), &ADDRESSES);
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), advice));
         provoke(&rig, expected, || {});

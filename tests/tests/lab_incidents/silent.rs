@@ -7,9 +7,12 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_tests::lab::{
-    BRIDGE_MAC, EXTERNAL_INTERFACE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6,
-    Namespace, Network, binary, wait_until,
+use neighsteer_tests::{
+    exit_code::EXIT_FAULT,
+    lab::{
+        BRIDGE_MAC, EXTERNAL_INTERFACE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6,
+        Namespace, Network, binary, wait_until,
+    },
 };
 use serde_json::json;
 
@@ -19,6 +22,9 @@ use crate::{
     open_incidents,
     rig::{PING, Rig, TIMEOUT, eventually},
 };
+
+const SERVICE_PORT: u16 = 80;
+const FILTERED_PORT: u16 = 81;
 
 fn ping_each(rig: &Rig, addresses: &[IpAddr]) {
     thread::scope(|scope| {
@@ -156,8 +162,8 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
     rig.lab.add_external_host(remote).unwrap();
     pin_node_entries(firewall.namespace(), "eth0");
     pin_node_entries(stopped_host.namespace(), "eth0");
-    block_tcp_port(firewall.namespace(), 81);
-    block_tcp_port(rig.lab.external_netns(), 81);
+    block_tcp_port(firewall.namespace(), FILTERED_PORT);
+    block_tcp_port(rig.lab.external_netns(), FILTERED_PORT);
     let others = [remote, GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     let firewalled_ips = [&firewall.addresses()[..], &others].concat();
     let [ipv4, ipv6] = stopped_host.addresses();
@@ -165,7 +171,7 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
     wait_for_ping_replies(&rig, &[ipv4]);
     for &address in firewalled_ips.iter().chain([&ipv6]) {
         eventually("a reset", || {
-            if is_answered(&rig, address, 80) {
+            if is_answered(&rig, address, SERVICE_PORT) {
                 Ok(())
             } else {
                 Err(address)
@@ -174,14 +180,14 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
     }
 
     ignore_pings(stopped_host.namespace());
-    block_tcp_port(stopped_host.namespace(), 80);
+    block_tcp_port(stopped_host.namespace(), SERVICE_PORT);
     let send = || {
         thread::scope(|scope| {
             for &address in &firewalled_ips {
                 let rig = &rig;
-                scope.spawn(move || assert!(!is_answered(rig, address, 81)));
+                scope.spawn(move || assert!(!is_answered(rig, address, FILTERED_PORT)));
             }
-            scope.spawn(|| is_answered(&rig, ipv6, 80));
+            scope.spawn(|| is_answered(&rig, ipv6, SERVICE_PORT));
             ping_each(&rig, &[ipv4]);
         });
     };
@@ -195,7 +201,7 @@ fn stopped_host_raises_incident_but_filtered_ports_do_not() {
         send();
         let why = rig.run(&["why", "tenant-1", &address.to_string()]);
         let text = String::from_utf8_lossy(&why.stdout);
-        assert_eq!(why.status.code(), Some(1), "{text}");
+        assert_eq!(why.status.code(), Some(EXIT_FAULT), "{text}");
         assert!(
             text.contains(&format!("{protocol} is answered, packets are not")),
             "{text}"
@@ -230,7 +236,7 @@ fn why_fails_for_stopped_host_despite_probe_reply() {
     assert!(!text.contains("packets are not: "), "{text}");
 
     let why = rig.run(&["why", "tenant-1", &address.to_string()]);
-    assert_eq!(why.status.code(), Some(1), "{why:?}");
+    assert_eq!(why.status.code(), Some(EXIT_FAULT), "{why:?}");
     provoke(&rig, [(key, "is answered, packets are not")], || {
         ping_each(&rig, &[address])
     });
@@ -277,7 +283,7 @@ fn dead_host_incident_stays_open_until_host_replies() {
 
     for host in &hosts {
         let why = ["why", "tenant-1", &host.ipv4().to_string(), "--passive"];
-        assert_eq!(rig.run(&why).status.code(), Some(1));
+        assert_eq!(rig.run(&why).status.code(), Some(EXIT_FAULT));
         ip(host.namespace(), "link set eth0 up");
         eventually("a probe that finds the repair", || {
             let why = rig.run(&why[..3]);
@@ -411,7 +417,7 @@ fn forwarding_gateway_may_drop_pings_without_incident() {
     ignore_pings(rig.lab.external_netns());
     for number in 3..8 {
         ping_each(&rig, &gateways);
-        is_answered(&rig, remote, 80);
+        is_answered(&rig, remote, SERVICE_PORT);
         wait_for_reading(&rig, number);
     }
     assert_eq!(incident_addresses(&rig), [].into());

@@ -3,7 +3,10 @@
 
 use std::{net::IpAddr, process::Command, time::Duration};
 
-use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Lab, Network, Release, wait_until};
+use neighsteer_tests::{
+    exit_code::EXIT_FAULT,
+    lab::{BRIDGE, Daemon, GATEWAY_IPV4, Lab, Network, Release, wait_until},
+};
 use nix::sys::signal::{SigSet, Signal};
 
 use crate::{
@@ -44,7 +47,7 @@ fn incident_stays_open_while_check_cannot_run() {
         let output = rig.query(&[command]).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(
-            output.status.code() == Some(1) && text.contains("not checked: the flows"),
+            output.status.code() == Some(EXIT_FAULT) && text.contains("not checked: the flows"),
             "{text}"
         );
     }
@@ -74,7 +77,7 @@ fn southbound_write_failure_is_reported_with_io_error() {
     let output = rig.run(&["why", "tenant-1", &UNUSED_IP.to_string()]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(
-        output.status.code() == Some(1) && text.contains(expected_error),
+        output.status.code() == Some(EXIT_FAULT) && text.contains(expected_error),
         "{text}"
     );
     assert!(!text.contains("ovn-controller runs"), "{text}");
@@ -121,7 +124,8 @@ fn wrong_switch_port_vlan_raises_single_incident() {
 fn localnet_pod_unreachable_from_udn_is_not_reported_as_down() {
     let (mut rig, _agent) = start_node(Lab::builder().release(Release::V1_3), Mode::Steering);
     rig.lab.add_secondary_localnet("phys").unwrap();
-    let pod = rig.lab.pod_netns(Network(u16::MAX));
+    let first_localnet = Network(u16::MAX);
+    let pod = rig.lab.pod_netns(first_localnet);
     for arguments in [
         &format!("addr add {SHARED}/16 dev eth0"),
         "link set eth0 up",

@@ -4,6 +4,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use neighsteer_tests::{
+    exit_code::EXIT_OK,
     frames::{Mac, arp_announcement},
     lab::{FlowSet, Lab, Network, wait_until},
 };
@@ -18,7 +19,7 @@ use crate::{
 fn stale_rows_covered_by_redirect_raise_no_incident() {
     let rig = Rig::start(2, &[]);
     let _agent = rig.steering_agent_with(&["--steer", LONG_GRACE]);
-    arping(&rig, MAC_A, SHARED, 1).wait();
+    arping(&rig, MAC_A, SHARED).wait();
     crate::give_followers_rows(&rig);
     // Steal the mirror lock so that the followers keep the old MAC.
     let _holder = LockHolder::start(&rig, "steal");
@@ -39,7 +40,7 @@ fn stale_rows_covered_by_redirect_raise_no_incident() {
     assert_eq!(neighbours[0]["others"], 2, "{neighbours}");
 
     let (report, code) = rig.query_json(&["incidents"]);
-    assert_eq!(code, Some(0), "{report}");
+    assert_eq!(code, Some(EXIT_OK), "{report}");
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn table_growth_from_always_learn_option_is_reported() {
         rows.retain(|row| udn_ports.contains(&row.logical_port));
         let expected = format!("MAC_Binding has {} {expected}", rows.len());
         let count_matches = incident["what"].as_str().unwrap().starts_with(&expected);
-        if rows.len() >= 1_250 && count_matches {
+        if rows.len() >= udn_ports.len() * announcements.len() && count_matches {
             Ok((incident, expected))
         } else {
             Err(format!("{expected}: {incident}"))

@@ -8,6 +8,7 @@ use std::{
 };
 
 use neighsteer_tests::{
+    exit_code::EXIT_FAULT,
     frames::{Mac, arp_announcement, arp_reply, unsolicited_advertisement},
     lab::{GATEWAY_IPV4, Lab, Network},
     stream::with_background_task,
@@ -109,7 +110,7 @@ fn unsolicited_advertisements_are_not_treated_as_replies() {
         with_background_task(advertise, || {
             let (report, code) = rig.json_and_code(&["why", "tenant-1", &address.to_string()]);
             assert!(
-                code == Some(1) && report.to_string().contains("only announces"),
+                code == Some(EXIT_FAULT) && report.to_string().contains("only announces"),
                 "{report}"
             );
         });
@@ -136,7 +137,7 @@ fn suggested_fix_for_off_subnet_gateway_corrects_rows() {
         send(&rig, &[arp_announcement(MAC_A, hop)])
     });
     eventually("the new MAC in all rows", || {
-        send(&rig, &[arp_reply(MAC_A, hop, Mac([0xff; 6]), hop)]);
+        send(&rig, &[arp_reply(MAC_A, hop, Mac::BROADCAST, hop)]);
         let (neighbours, _) = rig.query_json(&["neighbors", "192.0.2.1"]);
         if neighbours[0]["routers"] == 3 {
             Ok(())

@@ -14,7 +14,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{Rig, STEER, TIMEOUT, eventually, now_ms},
-    scenarios::{ASKED, HOSTS},
+    scenarios::{HOSTS, MIRROR_ON_DEMAND},
 };
 
 const ORIGINAL_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
@@ -22,12 +22,12 @@ const SECOND_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 const THIRD_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 3]);
 const IP: Ipv4Addr = Ipv4Addr::new(172, 18, 7, 7);
 
-fn insert_bindings(rig: &Rig, networks: &[u16], ip: IpAddr) {
+fn insert_bindings(rig: &Rig, networks: &[Network], ip: IpAddr) {
     let ip = ip.to_string();
     let mac = ORIGINAL_MAC.to_string();
     for network in networks {
         rig.lab
-            .insert_mac_binding(Network(*network), &ip, &mac, now_ms())
+            .insert_mac_binding(*network, &ip, &mac, now_ms())
             .unwrap();
     }
     rig.lab.sync().unwrap();
@@ -52,7 +52,7 @@ fn wait_for_mac(rig: &Rig, ip: IpAddr, mac: Mac, deadline: Duration) {
 
 pub fn failover_reaches_followers_when_source_has_no_row(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 3, &[]);
-    insert_bindings(&rig, &[1, 3], IP.into());
+    insert_bindings(&rig, &[Network(1), Network(3)], IP.into());
     let _agent = rig.steering_agent_with(&STEER);
     send(&rig, arp_announcement(SECOND_MAC, IP));
     wait_for_mac(&rig, IP.into(), SECOND_MAC, TIMEOUT);
@@ -65,8 +65,8 @@ pub fn failover_reaches_followers_when_source_has_no_row(version: OvnVersion) {
 pub fn multicast_mac_reaches_followers(version: OvnVersion) {
     const CLUSTER: Mac = Mac([3, 0xbf, 172, 18, 7, 7]);
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
-    insert_bindings(&rig, &[0, 1], IP.into());
-    let _agent = rig.steering_agent_with(&ASKED);
+    insert_bindings(&rig, &[Network::DEFAULT, Network(1)], IP.into());
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     // Only the ARP payload carries the multicast MAC. The Ethernet source is an ordinary host MAC.
     let mut frame = Arp::announcement(CLUSTER, IP).frame(BROADCAST).to_bytes();
     frame[6..12].copy_from_slice(&ORIGINAL_MAC.0);
@@ -76,8 +76,8 @@ pub fn multicast_mac_reaches_followers(version: OvnVersion) {
 
 pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
-    insert_bindings(&rig, &[0, 1], IP.into());
-    let _agent = rig.steering_agent_with(&ASKED);
+    insert_bindings(&rig, &[Network::DEFAULT, Network(1)], IP.into());
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let mut macs = [SECOND_MAC, ORIGINAL_MAC].into_iter().cycle();
     eventually("the neighbour to be reported as moving", || {
         send(&rig, arp_announcement(macs.next().unwrap(), IP));
@@ -102,10 +102,10 @@ pub fn final_mac_reaches_followers_soon_after_flapping_stops(version: OvnVersion
 /// Also covers the case where the announcement's packet-in is lost in a broadcast storm.
 pub fn missed_failover_reaches_followers_after_restart(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
-    insert_bindings(&rig, &[1], IP.into());
-    let mut agent = rig.steering_agent_with(&ASKED);
+    insert_bindings(&rig, &[Network(1)], IP.into());
+    let mut agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     agent.kill().unwrap();
     send(&rig, arp_announcement(SECOND_MAC, IP));
-    let _agent = rig.steering_agent_with(&ASKED);
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     wait_for_mac(&rig, IP.into(), SECOND_MAC, TIMEOUT);
 }

@@ -115,7 +115,8 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
 fn idle_neighbours_cause_no_extra_requests() {
     // Skip `--mirror all`, since OVN probes the unused rows that it creates.
     let modes = [None, Some(&[][..])];
-    let counts = measure(modes, 20, idle_requests);
+    let udns = 20;
+    let counts = measure(modes, udns, idle_requests);
     println!("ARP requests and NS with {modes:?}: {counts:?}");
     for (version, [baseline, with_agent @ ..]) in counts {
         // Without the agent, OVN 25.03 probes each host at most once, depending on when its timer
@@ -196,7 +197,8 @@ fn recovery_times(rig: &Rig, _has_agent: bool) -> [Duration; 4] {
 
 #[test]
 fn agent_does_not_delay_recovery_from_dead_or_moved_hosts() {
-    let times = measure(MODES, 3, recovery_times);
+    let udns = 3;
+    let times = measure(MODES, udns, recovery_times);
     println!("dead and moved hosts with {MODES:?}: {times:.1?}");
     // ovn-controller checks rows every 3/16 of the threshold, and the labs' timers are not in sync.
     let tolerance = threshold() / 2;

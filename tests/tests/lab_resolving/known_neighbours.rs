@@ -30,12 +30,20 @@ const REPLY_REUSE: Duration = Duration::from_secs(6);
 /// Delay between ARP frames, chosen to stay under OVN's rate limit.
 const METERED_PACE: Duration = Duration::from_millis(50);
 
-fn rig(version: OvnVersion, release: Release, udns: u16, pods: u16) -> Rig {
-    rig_of(Lab::builder().version(version).release(release), udns, pods)
+/// The size of a lab node.
+#[derive(Clone, Copy)]
+pub struct NodeSize {
+    pub udns: u16,
+    /// The first `pods` UDNs get one pod each.
+    pub pods: u16,
+}
+
+fn rig(version: OvnVersion, release: Release, size: NodeSize) -> Rig {
+    rig_of(Lab::builder().version(version).release(release), size)
 }
 
 /// Starts a node with the fan-out flows installed and a pod in each of the first `pods` UDNs.
-pub fn rig_of(builder: Builder, udns: u16, pods: u16) -> Rig {
+pub fn rig_of(builder: Builder, NodeSize { udns, pods }: NodeSize) -> Rig {
     let rig = Rig::on(builder.udns(udns).pods(1..=pods).start().unwrap());
     // Add static neighbour entries on the external host. Its requests would otherwise repair bad
     // rows.
@@ -147,7 +155,7 @@ fn assert_no_loss(rig: &Rig, networks: &[Network], hosts: &[IpAddr], case: &str)
 }
 
 pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
-    let rig = rig(version, Release::LATEST, 5, 3);
+    let rig = rig(version, Release::LATEST, NodeSize { udns: 5, pods: 3 });
     let _agent = rig.steering_agent();
     let hosts = used_hosts(&rig, 200);
     wait_until_shared(&rig, &hosts);
@@ -190,7 +198,7 @@ pub fn known_neighbours_are_reachable_on_first_attempt(version: OvnVersion) {
 }
 
 pub fn known_neighbours_are_reachable_from_24_networks_at_once(version: OvnVersion) {
-    let rig = rig(version, Release::LATEST, 24, 24);
+    let rig = rig(version, Release::LATEST, NodeSize { udns: 24, pods: 24 });
     let _agent = rig.steering_agent();
     let networks: Vec<_> = rig.lab.udns().collect();
     let hosts = used_hosts(&rig, 1);
@@ -203,7 +211,7 @@ pub fn known_neighbours_are_reachable_from_24_networks_at_once(version: OvnVersi
 }
 
 pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion) {
-    let rig = rig(version, Release::LATEST, 5, 2);
+    let rig = rig(version, Release::LATEST, NodeSize { udns: 5, pods: 2 });
     let first = Network(1);
     let second = Network(2);
     // With `--mirror=asked`, the second network sends its own request and may learn the firewall's
@@ -236,15 +244,24 @@ pub fn known_neighbours_stay_reachable_despite_proxy_replies(version: OvnVersion
     }
 }
 
+#[derive(Clone, Copy)]
+enum Delivery {
+    /// A broadcast ARP request or a multicast NS.
+    Flooded,
+    Unicast,
+}
+
 /// Sends the node an ARP request or NS claiming that `sender` is at [`OTHER_MAC`].
-fn send_request(rig: &Rig, sender: IpAddr, is_unicast: bool) {
-    let frame = match (sender, is_unicast) {
-        (IpAddr::V4(ip), false) => who_has(OTHER_MAC, ip, NODE_IPV4),
-        (IpAddr::V4(ip), true) => Arp::request(OTHER_MAC, ip, NODE_IPV4)
+fn send_request(rig: &Rig, sender: IpAddr, delivery: Delivery) {
+    let frame = match (sender, delivery) {
+        (IpAddr::V4(ip), Delivery::Flooded) => who_has(OTHER_MAC, ip, NODE_IPV4),
+        (IpAddr::V4(ip), Delivery::Unicast) => Arp::request(OTHER_MAC, ip, NODE_IPV4)
             .frame(BRIDGE_MAC)
             .to_bytes(),
-        (IpAddr::V6(ip), false) => neighbor_solicitation(OTHER_MAC, ip, NODE_IPV6),
-        (IpAddr::V6(ip), true) => unicast_solicitation(OTHER_MAC, ip, BRIDGE_MAC, NODE_IPV6),
+        (IpAddr::V6(ip), Delivery::Flooded) => neighbor_solicitation(OTHER_MAC, ip, NODE_IPV6),
+        (IpAddr::V6(ip), Delivery::Unicast) => {
+            unicast_solicitation(OTHER_MAC, ip, BRIDGE_MAC, NODE_IPV6)
+        }
     };
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
 }
@@ -252,7 +269,7 @@ fn send_request(rig: &Rig, sender: IpAddr, is_unicast: bool) {
 pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: OvnVersion) {
     // With the flows from OVN-Kubernetes master, a request for the node's address only reaches the
     // default network's router.
-    let rig = rig(version, Release::Master, 3, 2);
+    let rig = rig(version, Release::Master, NodeSize { udns: 3, pods: 2 });
     let followers = [1, 2].map(Network);
     let check_stray_requests = |number, case| {
         let hosts = used_hosts(&rig, number);
@@ -261,8 +278,8 @@ pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: Ov
             rig.ping(Network(2), host);
         }
         for (gateway, host) in GATEWAYS.into_iter().zip(hosts) {
-            send_request(&rig, gateway, false);
-            send_request(&rig, host, true);
+            send_request(&rig, gateway, Delivery::Flooded);
+            send_request(&rig, host, Delivery::Unicast);
         }
         assert_no_loss(&rig, &followers, &[GATEWAYS, hosts].concat(), case);
     };
@@ -280,7 +297,7 @@ pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: Ov
         || {
             for host in moved {
                 rig.lab.remove_external_host(host).unwrap();
-                send_request(&rig, host, false);
+                send_request(&rig, host, Delivery::Flooded);
             }
             eventually("the new MAC in the follower's rows", || {
                 match moved
@@ -301,7 +318,7 @@ pub fn known_neighbours_ignore_stray_requests_unless_old_mac_is_dead(version: Ov
 pub fn known_neighbours_keep_mac_while_vswitchd_stalls(version: OvnVersion) {
     /// How long ovs-vswitchd is stopped: several times the probe timeout.
     const STALL: Duration = Duration::from_secs(1);
-    let rig = rig(version, Release::Master, 2, 1);
+    let rig = rig(version, Release::Master, NodeSize { udns: 2, pods: 1 });
 
     let _agent = rig.steering_agent();
     rig.wait_for_lease(true);
@@ -312,7 +329,7 @@ pub fn known_neighbours_keep_mac_while_vswitchd_stalls(version: OvnVersion) {
     signal(Signal::SIGSTOP);
     // The eBPF program still reports these frames while ovs-vswitchd is stopped.
     for host in hosts {
-        send_request(&rig, host, false);
+        send_request(&rig, host, Delivery::Flooded);
     }
 
     // We are checking that a timeout does not fire, so there is no condition to wait for.

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::{
     rig::{Rig, STEER, TIMEOUT, eventually, is_request, now_ms},
-    scenarios::{ASKED, HOSTS},
+    scenarios::{HOSTS, MIRROR_ON_DEMAND},
 };
 
 const UDNS: [u16; 5] = [1, 2, 3, 4, 5];
@@ -79,7 +79,7 @@ fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
 
 pub fn every_reply_type_reaches_all_waiting_routers(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 5, &UDNS);
-    let _agent = rig.steering_agent_with(&ASKED);
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let broadcast_reply = Arp::reply(MAC, ipv4(2), BRIDGE_MAC, NODE_IPV4).frame(BROADCAST);
     for (ip, reply) in [
         (
@@ -120,7 +120,7 @@ pub fn reply_is_relayed_on_gateway_vlan_and_from_localnet(version: OvnVersion) {
     .unwrap();
     lab.sync().unwrap();
 
-    let _agent = rig.agent(&ASKED);
+    let _agent = rig.agent(&MIRROR_ON_DEMAND);
     rig.wait_until_status("two ingress ports", |status| {
         let Some(ports) = status["groups"][0]["external_ingress_ports"].as_array() else {
             return false;
@@ -169,7 +169,7 @@ fn ping_together(rig: &Rig, host: IpAddr) {
 /// timer in this mode.
 pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 5, &[0, 1, 2, 3, 4, 5]);
-    let _agent = rig.steering_agent_with(&ASKED);
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let new = IpAddr::from(ipv4(1));
     let known = IpAddr::from(ipv4(2));
     for host in HOSTS.into_iter().chain([new, known]) {
@@ -179,7 +179,7 @@ pub fn first_pings_succeed_during_reply_flood(version: OvnVersion) {
     for host in HOSTS {
         ping_together(&rig, host);
     }
-    rig.ping(Network(0), known);
+    rig.ping(Network::DEFAULT, known);
 
     // Flood with replies from a neighbour that the source has already learnt, so that OVN's own
     // meter is not involved.
@@ -279,7 +279,7 @@ pub fn known_neighbours_stay_reachable_during_scan_by_default(version: OvnVersio
     let _agent = rig.steering_agent_with(&STEER);
     let host = HOSTS[0];
     rig.lab.add_external_host(host).unwrap();
-    rig.ping(Network(0), host);
+    rig.ping(Network::DEFAULT, host);
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let lab = &rig.lab;
     thread::scope(|scope| {

@@ -22,7 +22,7 @@ use nix::{sys::signal::Signal, unistd::Pid};
 use crate::{
     relay::{ipv4, ipv6},
     rig::{LockHolder, PING, Rig, STEER, TIMEOUT, eventually, is_request, now_ms},
-    scenarios::ASKED,
+    scenarios::MIRROR_ON_DEMAND,
 };
 
 /// Waits for OVN's meters, which allow 25 packets per second, to refill.
@@ -53,9 +53,9 @@ pub fn concurrent_connections_share_one_request_without_retries(version: OvnVers
     for (networks, connections_per_network) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
         let networks: Vec<_> = (1..=networks).map(Network).collect();
         // Try IPv4 and then IPv6, moving on only after an undisturbed attempt.
-        let mut families = [true, false].into_iter().peekable();
-        while let Some(is_ipv4) = families.peek() {
-            let host = hosts.find(|host| host.is_ipv4() == *is_ipv4).unwrap();
+        let mut families = [IpAddr::is_ipv4, IpAddr::is_ipv6].into_iter().peekable();
+        while let Some(is_in_family) = families.peek() {
+            let host = hosts.find(is_in_family).unwrap();
             rig.lab.add_external_host(host).unwrap();
             let announcements_before = announcements();
             wait_for_meters();
@@ -132,7 +132,7 @@ fn send_ns_burst(rig: &Rig, network: Network) {
 
 pub fn ns_flood_bypasses_agent_queue(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
-    let agent = rig.steering_agent_with(&ASKED);
+    let agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.lab.pause_manager().unwrap();
     rig.wait_for_lease(true);
     let host = ipv4(1).into();
@@ -240,7 +240,7 @@ pub fn followers_survive_agent_failure_with_manager(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
     // Once the agent is gone, the manager's next `replace-flows` restores the fan-out.
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    assert_followers_survive_agent_failure(&rig, &ASKED);
+    assert_followers_survive_agent_failure(&rig, &MIRROR_ON_DEMAND);
 }
 
 pub fn followers_survive_agent_failure_without_manager(version: OvnVersion) {
@@ -263,14 +263,17 @@ pub fn followers_survive_agent_failure_without_manager(version: OvnVersion) {
             &[&file],
         )
         .unwrap();
-    assert_followers_survive_agent_failure(&rig, &[&ASKED[..], &["--flows", "complete"]].concat());
+    assert_followers_survive_agent_failure(
+        &rig,
+        &[&MIRROR_ON_DEMAND[..], &["--flows", "complete"]].concat(),
+    );
 }
 
 /// Queries are served on the main thread. Simulate a slow query by stopping just that thread with
 /// ptrace.
 pub fn first_packet_is_not_blocked_by_main_thread(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
-    let agent = rig.steering_agent_with(&ASKED);
+    let agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.lab.pause_manager().unwrap();
     rig.wait_for_lease(true);
     let bypassed = || {
@@ -308,16 +311,20 @@ pub fn late_packet_in_does_not_undo_failover(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 1, &[]);
     let moved = ipv4(1);
     let marker = ipv4(2);
-    for (ip, network) in [(moved, 0), (moved, 1), (marker, 1)] {
+    for (ip, network) in [
+        (moved, Network::DEFAULT),
+        (moved, Network(1)),
+        (marker, Network(1)),
+    ] {
         let ip = ip.to_string();
         let mac = old.to_string();
         rig.lab
-            .insert_mac_binding(Network(network), &ip, &mac, now_ms())
+            .insert_mac_binding(network, &ip, &mac, now_ms())
             .unwrap();
     }
 
     rig.lab.sync().unwrap();
-    let _agent = rig.steering_agent_with(&ASKED);
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.wait_for_lease(true);
     let check_moved = |ip: Ipv4Addr| {
         let rows = rig.lab.mac_bindings(ip.into()).unwrap();
@@ -390,7 +397,7 @@ fn move_a_thousand_addresses(
     }
 
     rig.lab.sync().unwrap();
-    let agent = rig.steering_agent_with(&ASKED);
+    let agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.wait_until_status("the eBPF program's reports", |status| {
         let resolver = &status["resolver"]["br-ex"];
         resolver["lease"] == true && resolver["broadcast_packet_ins"] == false
@@ -417,7 +424,7 @@ fn move_a_thousand_addresses(
 pub fn row_expires_when_probes_are_unanswered(version: OvnVersion) {
     let builder = Lab::builder().version(version).age_threshold(5);
     let rig = Rig::build(builder, 2, &[1, 2]);
-    let _agent = rig.steering_agent_with(&ASKED);
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let host = ipv4(1);
     rig.lab.add_external_host(host.into()).unwrap();
     rig.ping(Network(1), host.into());
@@ -447,7 +454,7 @@ pub fn row_expires_when_probes_are_unanswered(version: OvnVersion) {
 
 pub fn reply_from_host_reaches_waiting_follower(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
-    let _agent = rig.steering_agent_with(&ASKED);
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.lab.pause_manager().unwrap();
     rig.wait_for_lease(true);
     let address = ipv4(1);

@@ -18,7 +18,7 @@ pub use crate::{
     corrections::*, known_neighbours::*, redirects::*, relay::*, resolver::*, scans::*, versions::*,
 };
 
-pub const ASKED: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
+pub const MIRROR_ON_DEMAND: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
 
 pub const HOSTS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7)),
@@ -27,7 +27,7 @@ pub const HOSTS: [IpAddr; 2] = [
 
 pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 4, &[2, 4]);
-    let _agent = rig.steering_agent_with(&ASKED);
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let [first, second] = HOSTS;
     for host in HOSTS {
         rig.lab.add_external_host(host).unwrap();
@@ -56,7 +56,7 @@ pub fn followers_only_learn_hosts_they_contact(version: OvnVersion) {
 pub fn gateway_binding_and_mac_change_reach_all_routers(version: OvnVersion) {
     const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
-    let _agent = rig.steering_agent_with(&ASKED);
+    let _agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     let gateway = GATEWAY_IPV4.into();
     rig.ping(Network(2), gateway);
     // A next hop is mirrored to all routers.
@@ -74,7 +74,7 @@ pub fn gateway_binding_and_mac_change_reach_all_routers(version: OvnVersion) {
 /// Deletes the learn flows, as a manager's `replace-flows` does.
 pub fn resolution_recovers_after_learn_flows_are_restored(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
-    let agent = rig.steering_agent_with(&ASKED);
+    let agent = rig.steering_agent_with(&MIRROR_ON_DEMAND);
     rig.lab.sync().unwrap();
     let signal = |signal| agent.signal(signal).unwrap();
 

@@ -11,7 +11,7 @@ use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, Summary, diagnos
 fn random_histories_show_no_regression() {
     let cases = [1, 3].map(Case::from_seed);
     let summary = play(Release::LATEST, &[Mode::Auto, Mode::All], &cases);
-    assert_eq!(summary.outcomes.len(), 4);
+    assert_eq!(summary.outcomes.len(), 4, "two cases in two modes");
 }
 
 #[test]
@@ -240,5 +240,7 @@ fn blocked_connections_raise_no_incident_after_stale_mac_probe() {
                    age gateway6 0-3; ping gateway6 3; connect gateway6 1 5; ping gateway6 0-3";
     let mut node = Node::start(OvnVersion::newest(), Mode::Observe).unwrap();
     let report = diagnose(&mut node, &history.parse().unwrap()).unwrap();
-    assert_eq!(report.answers, [2, 0, 0], "{report}");
+    let [passed, failed, inconclusive] = report.answers;
+    assert_eq!(passed, 2, "{report}");
+    assert_eq!(failed + inconclusive, 0, "{report}");
 }

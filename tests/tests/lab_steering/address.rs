@@ -5,10 +5,12 @@ use neighsteer_tests::lab::BRIDGE_MAC;
 
 use crate::{
     rig::{STEER, eventually, gateway_reply},
-    seen::{bare_rig, wait_complete, watching_agent},
+    seen::{bare_rig, wait_for_steered_udns, watching_agent},
 };
 
 const OTHER_MAC: &str = "02:42:ac:12:00:77";
+const EXIT_OK: i32 = 0;
+const EXIT_FINDINGS: i32 = 1;
 
 #[test]
 fn mac_mismatch_is_reported_and_steering_continues() {
@@ -25,7 +27,7 @@ fn mac_mismatch_is_reported_and_steering_continues() {
         text.contains(OTHER_MAC) && text.contains("restart ovnkube-node")
     };
     let doctor = [&["doctor"], &STEER[..]].concat();
-    assert!(!reports_mismatch(&doctor, 0));
+    assert!(!reports_mismatch(&doctor, EXIT_OK));
 
     set_bridge_mac(OTHER_MAC);
     rig.wait_until_status("the mismatch to be reported", |status| {
@@ -34,16 +36,16 @@ fn mac_mismatch_is_reported_and_steering_continues() {
         };
         trouble.contains(OTHER_MAC) && status["settled"] == true
     });
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
     let reply = gateway_reply();
     let trace = rig.lab.trace(&rig.lab.uplink(), &reply).unwrap();
     assert_eq!((trace.entered, trace.learned), (1, 1), "{}", trace.raw);
     assert_eq!(
         rig.status_command().output().unwrap().status.code(),
-        Some(1)
+        Some(EXIT_FINDINGS)
     );
-    assert!(reports_mismatch(&doctor, 1));
-    assert!(reports_mismatch(&["audit"], 1));
+    assert!(reports_mismatch(&doctor, EXIT_FINDINGS));
+    assert!(reports_mismatch(&["audit"], EXIT_FINDINGS));
 
     set_bridge_mac(&BRIDGE_MAC.to_string());
     rig.wait_until_status("the mismatch to clear", |status| {
@@ -52,7 +54,7 @@ fn mac_mismatch_is_reported_and_steering_continues() {
 
     // `doctor` also lists the agent's open incident, which takes a moment to close.
     eventually("doctor to stop reporting the mismatch", || {
-        if !reports_mismatch(&doctor, 0) {
+        if !reports_mismatch(&doctor, EXIT_OK) {
             Ok(())
         } else {
             Err(OTHER_MAC)

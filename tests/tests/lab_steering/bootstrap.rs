@@ -10,7 +10,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{PING, Rig, STEER, bridge, eventually},
-    seen::{bare_rig, wait_bare, wait_complete, watching_agent},
+    seen::{bare_rig, wait_for_bare_bridge, wait_for_steered_udns, watching_agent},
 };
 
 const HTTP: &str = "127.0.0.1:9477";
@@ -66,7 +66,7 @@ fn agent_waits_for_ovnkube_after_reboot() {
     let flags = ["--check-interval", "600", "--http", HTTP];
     let _agent = rig.agent(&[&STEER[..], &flags].concat());
     wait_until_blocked_on_manager(&rig);
-    wait_bare(&rig);
+    wait_for_bare_bridge(&rig);
     let readiness = || http_get(rig.lab.node_netns(), HTTP, "/readyz").unwrap_or_default();
     let response = readiness();
     assert!(
@@ -78,9 +78,9 @@ fn agent_waits_for_ovnkube_after_reboot() {
     assert!(status.contains(WAITING_MESSAGE), "{status}");
 
     simulate_ovnkube_start(&rig);
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
     rig.lab.set_flows(FlowSet::Base).unwrap();
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
     eventually("readiness", || {
         let response = readiness();
         if response.contains(" 200 ") {
@@ -103,9 +103,9 @@ fn agent_waits_for_ovnkube_after_vswitchd_restart() {
     let _agent = watching_agent(&rig);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     wait_until_blocked_on_manager(&rig);
-    wait_bare(&rig);
+    wait_for_bare_bridge(&rig);
     simulate_ovnkube_start(&rig);
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn agent_withdraws_when_bridge_loses_all_other_flows() {
     let _agent = watching_agent(&rig);
     reset_flows(&rig);
     wait_until_blocked_on_manager(&rig);
-    wait_bare(&rig);
+    wait_for_bare_bridge(&rig);
     simulate_ovnkube_start(&rig);
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
 }

@@ -64,6 +64,7 @@ fn complete_set_steers_with_gate_and_fans_out_without() {
     agent.terminate(Duration::from_secs(10)).unwrap();
 
     let _agent = start_with_complete_flows(&rig, &STEER[..1]);
+    // Three UDNs plus the default network.
     assert_eq!(receiver_count(&rig, &gateway_reply()), 4);
 }
 

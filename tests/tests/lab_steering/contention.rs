@@ -11,7 +11,7 @@ use neighsteer_tests::lab::wait_until;
 
 use crate::{
     rig::{COOKIE, TIMEOUT, bridge},
-    seen::{bare_rig, bridge_counter, wait_complete, watching_agent},
+    seen::{bare_rig, bridge_counter, wait_for_steered_udns, watching_agent},
 };
 
 /// Delay between deletions.
@@ -71,7 +71,7 @@ fn repairs_continue_under_contention_and_steering_recovers() {
     assert!(agent.log().contains("more than 20 times a second"));
     assert!(agent.log().contains("WARN"));
 
-    wait_complete(&rig, 1, &[1]);
+    wait_for_steered_udns(&rig, &[1]);
     rig.wait_for_bridge("contention to clear", |bridge| bridge["contended"] == false);
     rig.wait_for_lease(true);
     // The rate limit must not delay later repairs.
@@ -80,7 +80,7 @@ fn repairs_continue_under_contention_and_steering_recovers() {
     rig.lab
         .ofctl_on("br-ex", &["del-flows"], &[&format!("cookie={COOKIE}/-1")])
         .unwrap();
-    wait_complete(&rig, 1, &[1]);
+    wait_for_steered_udns(&rig, &[1]);
     rig.wait_until_status("flows that do not last", |status| {
         status["lasting_flows"]["br-ex"] == "no"
     });

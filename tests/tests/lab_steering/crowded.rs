@@ -132,9 +132,10 @@ fn host_receives_steered_frames_untagged_on_gateway_vlan() {
             .lab
             .trace(&rig.lab.uplink(), &tagged(gateway_reply(), 100))
             .unwrap();
+        let steering_priority = 52;
         assert_eq!(
             (trace.priority(), trace.entered),
-            (Some(52), 1),
+            (Some(steering_priority), 1),
             "{release}"
         );
         let actions = trace.datapath_actions.replace('"', "");

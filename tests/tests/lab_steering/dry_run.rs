@@ -4,7 +4,10 @@ use serde_json::Value;
 
 use crate::{
     rig::{FLOWS, Rig, STEER, TIMEOUT, bridge},
-    seen::{ORDINARY, bare_rig, wait_bare, wait_complete, watching_agent, watching_agent_with},
+    seen::{
+        ORDINARY_FLOWS, bare_rig, wait_for_bare_bridge, wait_for_steered_udns, watching_agent,
+        watching_agent_with,
+    },
 };
 
 /// Flows installed on top of `FLOWS`: the fallback flows and their overrides, the VLAN priority
@@ -57,7 +60,7 @@ fn dry_run_lists_exactly_the_pending_changes() {
     );
 
     let mut agent = watching_agent(&rig);
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
     assert_eq!(writes(&dry_run(&rig, &STEER)), Writes::default());
     let steering_off = dry_run(&rig, &[]);
     assert_eq!(
@@ -70,13 +73,13 @@ fn dry_run_lists_exactly_the_pending_changes() {
         },
         "{steering_off}"
     );
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
 
     // Ordinary flows have no lease, so they remain for the next agent to delete.
     agent.terminate(TIMEOUT).unwrap();
-    watching_agent_with(&rig, &[ORDINARY]).kill().unwrap();
+    watching_agent_with(&rig, &[ORDINARY_FLOWS]).kill().unwrap();
     let _agent = rig.agent(&[]);
-    wait_bare(&rig);
+    wait_for_bare_bridge(&rig);
     let applied = rig.wait_for_status("the agent to settle", |status| {
         let bridge = bridge(status, "br-ex")?.clone();
         if status["settled"] == true {

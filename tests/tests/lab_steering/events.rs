@@ -10,18 +10,21 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{STEER, bridge, eventually, packets},
-    seen::{ORDINARY, bare_rig, bridge_counter, check_complete, wait_complete, watching_agent},
+    seen::{
+        ORDINARY_FLOWS, bare_rig, bridge_counter, check_steering, wait_for_steered_udns,
+        watching_agent,
+    },
 };
 
 #[test]
 fn steering_recovers_after_vswitchd_crash() {
     let mut rig = bare_rig(3);
     let _agent = watching_agent(&rig);
-    wait_complete(&rig, 1, &[1, 2, 3]);
+    wait_for_steered_udns(&rig, &[1, 2, 3]);
     rig.lab.kill_daemon(Daemon::Vswitchd).unwrap();
     rig.lab.start_daemon(Daemon::Vswitchd).unwrap();
     eventually("ovnkube-node's flows", || rig.lab.set_flows(FlowSet::Base));
-    wait_complete(&rig, 1, &[1, 2, 3]);
+    wait_for_steered_udns(&rig, &[1, 2, 3]);
 }
 
 #[test]
@@ -29,10 +32,10 @@ fn manual_no_flood_changes_are_reverted() {
     let rig = bare_rig(2);
     let _agent = watching_agent(&rig);
     rig.lab.set_no_flood(Network(2), false).unwrap();
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
     // The agent also clears the flag on the source, which must not have it.
     rig.lab.set_no_flood(Network::DEFAULT, true).unwrap();
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
 }
 
 #[test]
@@ -51,7 +54,7 @@ fn flows_track_renumbered_ports() {
         );
     }
 
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
     eventually("flows to the source's new number", || {
         let ours = rig.our_flows();
         let to_source = ours.iter().filter(|flow| flow.contains("output:72"));
@@ -67,9 +70,9 @@ fn no_flood_tracks_added_and_removed_networks() {
     let mut rig = bare_rig(2);
     let _agent = watching_agent(&rig);
     rig.lab.add_udn(3).unwrap();
-    wait_complete(&rig, 1, &[1, 2, 3]);
+    wait_for_steered_udns(&rig, &[1, 2, 3]);
     rig.lab.remove_udn(1).unwrap();
-    wait_complete(&rig, 1, &[2, 3]);
+    wait_for_steered_udns(&rig, &[2, 3]);
     eventually("a state file without the removed port", || {
         let state = std::fs::read_to_string(rig.lab.state_directory().join("state.json")).unwrap();
         if !state.contains(&Network(1).patch_port()) {
@@ -85,7 +88,10 @@ fn secondary_localnet_is_steered_until_removed() {
     let mut rig = bare_rig(1);
     let _agent = watching_agent(&rig);
     let secondary = rig.lab.add_secondary_localnet("office").unwrap();
-    wait_complete(&rig, 2, &[1]);
+    eventually("the uplink and the localnet to be steered", || {
+        let ingress_ports = 2;
+        check_steering(&rig, ingress_ports, &[1])
+    });
     let number = rig.lab.ofport(&secondary.patch_port()).unwrap();
     let by_port = format!("in_port={number}");
     let ours = rig.our_flows();
@@ -101,20 +107,21 @@ fn secondary_localnet_is_steered_until_removed() {
         .unwrap();
     eventually("only the uplink's flows to remain", || {
         rig.lab.sync().map_err(|error| error.to_string())?;
-        check_complete(&rig, 1, &[1])
+        let ingress_ports = 1;
+        check_steering(&rig, ingress_ports, &[1])
     });
 }
 
 #[test]
 fn idle_agent_with_ordinary_flows_makes_no_changes() {
     let rig = bare_rig(3);
-    let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY]].concat());
+    let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY_FLOWS]].concat());
     rig.wait_until_status("the agent to settle", |status| {
         status["settled"] == true
             && bridge(status, "br-ex")
                 .is_some_and(|bridge| bridge["checks"].as_u64().is_some_and(|count| count > 2))
     });
-    wait_complete(&rig, 1, &[1, 2, 3]);
+    wait_for_steered_udns(&rig, &[1, 2, 3]);
     rig.lab
         .appctl(Daemon::Vswitchd, &["vlog/set", "vconn:file:dbg"])
         .unwrap();

@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::{
     rig::{STEER, bridge},
-    seen::{bare_rig, wait_complete, watching_agent},
+    seen::{bare_rig, wait_for_steered_udns, watching_agent},
 };
 
 #[test]
@@ -40,7 +40,7 @@ fn missing_management_socket_is_reported_and_retried() {
         "{error}"
     );
     fs::rename(&moved_socket, &socket).unwrap();
-    wait_complete(&rig, 1, &[1]);
+    wait_for_steered_udns(&rig, &[1]);
 }
 
 #[test]

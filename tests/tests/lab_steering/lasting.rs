@@ -17,7 +17,8 @@ use nix::sys::signal::Signal;
 use crate::{
     rig::{FLOWS, LONG_GRACE, Rig, TIMEOUT, eventually, is_planned},
     seen::{
-        COOKIE_PREFIX, ORDINARY, bridge_counter, wait_complete, watching_agent, watching_agent_with,
+        COOKIE_PREFIX, ORDINARY_FLOWS, bridge_counter, wait_for_steered_udns, watching_agent,
+        watching_agent_with,
     },
     stopping::restart_during_stream,
 };
@@ -125,7 +126,7 @@ fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
         left => Err(left),
     });
     agent.signal(Signal::SIGCONT).unwrap();
-    wait_complete(&rig, 1, &[1, 2, 3]);
+    wait_for_steered_udns(&rig, &[1, 2, 3]);
     rig.wait_for_lease(true);
     assert_none_lost(&rig, 2);
 }
@@ -135,12 +136,12 @@ fn switch_restart_and_lease_expiry_are_not_counted_as_flow_loss() {
 fn startup_converts_between_ordinary_and_lasting_flows() {
     let rig = Rig::on(Lab::builder().manager(false).start().unwrap());
     for (flags, verdict, vlan_flows) in [
-        (&[ORDINARY][..], "off", 0),
+        (&[ORDINARY_FLOWS][..], "off", 0),
         (&[], "yes", 2 * FLOWS),
-        (&[ORDINARY], "off", 0),
+        (&[ORDINARY_FLOWS], "off", 0),
     ] {
         let mut agent = watching_agent_with(&rig, flags);
-        wait_complete(&rig, 1, &[1, 2, 3]);
+        wait_for_steered_udns(&rig, &[1, 2, 3]);
         let mut flows = rig.lab.flows(BRIDGE).unwrap();
         flows.retain(|flow| is_planned(flow) && flow.contains("vlan_tci="));
         assert_eq!(flows.len(), vlan_flows, "{flows:#?}");
@@ -162,7 +163,7 @@ fn agent_stands_down_when_ovnkube_enables_steering() {
         "{flows:#?}"
     );
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_complete(&rig, 1, &[1, 2, 3]);
+    wait_for_steered_udns(&rig, &[1, 2, 3]);
 }
 
 /// tc cannot offload a datapath flow that matches only part of the VLAN priority (PCP).

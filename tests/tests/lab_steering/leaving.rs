@@ -12,7 +12,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{COOKIE, Rig, TIMEOUT, eventually, now_ms},
-    seen::{ORDINARY, wait_complete, watching_agent, watching_agent_with},
+    seen::{ORDINARY_FLOWS, wait_for_steered_udns, watching_agent, watching_agent_with},
 };
 
 const UDNS: [Network; 2] = [Network(1), Network(2)];
@@ -52,7 +52,7 @@ pub fn assert_udns_work(rig: &Rig, after: &str) {
             || {
                 let rows = lab.mac_bindings(address).unwrap();
                 let moved = rows.iter().filter(|row| row.mac == NEW_MAC.to_string());
-                if moved.count() == 3 {
+                if moved.count() == lab.networks().count() {
                     Ok(())
                 } else {
                     Err(format!("{rows:?}"))
@@ -162,7 +162,7 @@ fn no_flood_ownership_tracks_ovnkube_upgrade_and_rollback() {
         assert_eq!(rig.lab.no_flood_ports().unwrap().len(), flags, "{release}");
         assert_udns_work(&rig, "pause");
         stdout(&mut rig.query(&["resume"]));
-        wait_complete(&rig, 1, &[1, 2]);
+        wait_for_steered_udns(&rig, &[1, 2]);
     }
 }
 
@@ -188,8 +188,8 @@ fn unrecorded_flags_are_cleared_unless_only_observing() {
 fn no_flood_requires_lasting_flows_on_released_ovnkube() {
     let rig = start(Lab::builder().release(Release::V1_3).manager(false));
     watching_agent(&rig).kill().unwrap();
-    let _agent = watching_agent_with(&rig, &[ORDINARY]);
-    wait_complete(&rig, 1, &[]);
+    let _agent = watching_agent_with(&rig, &[ORDINARY_FLOWS]);
+    wait_for_steered_udns(&rig, &[]);
     assert!(!has_cookie(&rig, &FALLBACK_COOKIE.to_string()));
     assert_udns_work(&rig, "the start");
 }

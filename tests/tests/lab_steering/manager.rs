@@ -9,7 +9,7 @@ use neighsteer_tests::{
 };
 
 use crate::seen::{
-    COOKIE_PREFIX, ORDINARY, bare_rig, bridge_counter, wait_complete, watching_agent,
+    COOKIE_PREFIX, ORDINARY_FLOWS, bare_rig, bridge_counter, wait_for_steered_udns, watching_agent,
     watching_agent_with,
 };
 
@@ -41,7 +41,7 @@ fn assert_flows_are_restored(min_flows: usize) {
         manager_flows_before.len()
     );
 
-    let _agent = watching_agent_with(&rig, &[ORDINARY]);
+    let _agent = watching_agent_with(&rig, &[ORDINARY_FLOWS]);
     let added = bridge_counter(&rig, "flows_added");
     let gaps = Gaps::watch(&rig.lab, "br-ex").unwrap();
     let manager = rig.lab.manager(flows, Duration::from_secs(1)).unwrap();
@@ -61,7 +61,7 @@ fn assert_flows_are_restored(min_flows: usize) {
     rig.wait_for_bridge("all lost flows to be restored", |bridge| {
         bridge["flows_lost"] == total_lost && bridge["flows_added"] == total_lost + added
     });
-    wait_complete(&rig, 1, &[1, 2, 3, 4, 5]);
+    wait_for_steered_udns(&rig, &[1, 2, 3, 4, 5]);
     let report = gaps.finish().unwrap();
     assert_eq!(report.missing, 0);
     assert_eq!(report.gaps as u64, total_lost);
@@ -86,7 +86,7 @@ fn flows_are_restored_alongside_5000_manager_flows() {
 fn repair_does_not_trigger_reconcile_loop() {
     const ROUNDS: u64 = 5;
     let rig = bare_rig(2);
-    let _agent = watching_agent_with(&rig, &[ORDINARY]);
+    let _agent = watching_agent_with(&rig, &[ORDINARY_FLOWS]);
     let flows = bridge_counter(&rig, "flows");
     let initial_checks = bridge_counter(&rig, "checks");
 
@@ -104,7 +104,7 @@ fn repair_does_not_trigger_reconcile_loop() {
     }
     let checks = bridge_counter(&rig, "checks") - initial_checks;
     assert!(checks <= 2 * ROUNDS, "{checks} passes for {ROUNDS} repairs");
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
 }
 
 /// `(ingress port, packet)` pairs covering services, conntrack, egress IPs and encapsulation.

@@ -3,7 +3,7 @@
 
 use crate::{
     rig::{Rig, STEER, TIMEOUT, bridge, eventually, gateway_reply, packets},
-    seen::{bare_rig, wait_bare, wait_complete, watching_agent},
+    seen::{bare_rig, wait_for_bare_bridge, wait_for_steered_udns, watching_agent},
 };
 use neighsteer_tests::lab::{FlowSet, UPLINK_BRIDGE};
 use serde_json::Value;
@@ -24,7 +24,7 @@ fn paused_agent_only_counts_frames_even_after_restart() {
     let report = run_to_completion(&rig, "pause");
     assert_eq!(report["paused"], true);
     assert_eq!(report["changed"], true);
-    wait_bare(&rig);
+    wait_for_bare_bridge(&rig);
     assert_eq!(run_to_completion(&rig, "pause")["changed"], false);
     assert_eq!(rig.status()["paused"], true);
     assert!(agent.log().contains("paused"));
@@ -52,7 +52,7 @@ fn paused_agent_only_counts_frames_even_after_restart() {
     rig.wait_until_status("the agent to start paused", |status| {
         status["paused"] == true && status["settled"] == true
     });
-    wait_bare(&rig);
+    wait_for_bare_bridge(&rig);
     let next_hop = "172.18.7.7".parse().unwrap();
     assert_eq!(
         rig.lab.mac_bindings(next_hop).unwrap().len(),
@@ -63,7 +63,7 @@ fn paused_agent_only_counts_frames_even_after_restart() {
     let report = run_to_completion(&rig, "resume");
     assert_eq!(report["paused"], false);
     assert_eq!(report["changed"], true);
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
     rig.wait_for_bindings(next_hop, &[0, 1, 2]);
     assert_eq!(run_to_completion(&rig, "resume")["changed"], false);
 }

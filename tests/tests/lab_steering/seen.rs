@@ -16,7 +16,7 @@ pub fn watching_agent(rig: &Rig) -> AgentProcess {
 
 /// Makes the agent install ordinary flows, which are not leased and are deleted by every
 /// `replace-flows`.
-pub const ORDINARY: &str = "--no-lasting-flows";
+pub const ORDINARY_FLOWS: &str = "--no-lasting-flows";
 
 pub fn watching_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER[..], &["--check-interval", "600"], flags].concat());
@@ -36,7 +36,7 @@ pub fn bridge_counter(rig: &Rig, key: &str) -> u64 {
 
 /// Checks that br-ex is fully steered: our flows cover `ingress_ports` ports, only the
 /// `followers` ports are no-flood, and the static FDB entry exists.
-pub fn check_complete(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Result<(), String> {
+pub fn check_steering(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Result<(), String> {
     let all = rig
         .lab
         .whole_flows("br-ex")
@@ -63,14 +63,16 @@ pub fn check_complete(rig: &Rig, ingress_ports: usize, followers: &[u16]) -> Res
     Err(format!("{ours:?} {no_flood:?} {has_fdb_entry}"))
 }
 
-pub fn wait_complete(rig: &Rig, ingress_ports: usize, followers: &[u16]) {
+/// Waits until br-ex is fully steered for these UDNs, with the uplink as its only ingress port.
+pub fn wait_for_steered_udns(rig: &Rig, followers: &[u16]) {
+    let ingress_ports = 1;
     eventually("the bridge to be fully steered", || {
-        check_complete(rig, ingress_ports, followers)
+        check_steering(rig, ingress_ports, followers)
     });
 }
 
 /// Waits until our flows, all no-flood flags and the static FDB entry are gone from br-ex.
-pub fn wait_bare(rig: &Rig) {
+pub fn wait_for_bare_bridge(rig: &Rig) {
     eventually("our changes to be removed", || {
         let all = rig.lab.flows("br-ex").map_err(|error| error.to_string())?;
         let ours = all

@@ -24,6 +24,10 @@ use crate::{
 
 const SERVICE_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 const SERVICE_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x50);
+/// Priority of our flows for requests that target a service address.
+const REQUEST_PRIORITY: u16 = 111;
+/// Priority of our flows for announcements of a service address.
+const ANNOUNCEMENT_PRIORITY: u16 = 112;
 const ARP_REPLY: [u8; 2] = [0, 2];
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(SERVICE_IPV4), IpAddr::V6(SERVICE_IPV6)];
@@ -55,9 +59,29 @@ fn our_flows(rig: &Rig) -> Vec<String> {
     flows
 }
 
-/// Waits until the agent reports `addresses` service addresses and has installed `flows` flows for
-/// them.
-fn wait_for_service_flows(rig: &Rig, addresses: usize, flows: usize) {
+/// A number of service addresses, and of our flows for them: two per IPv4 address and one per
+/// IPv6 address.
+#[derive(Clone, Copy)]
+struct ServiceCounts {
+    addresses: usize,
+    flows: usize,
+}
+
+const NO_SERVICES: ServiceCounts = ServiceCounts {
+    addresses: 0,
+    flows: 0,
+};
+const IPV6_ONLY: ServiceCounts = ServiceCounts {
+    addresses: 1,
+    flows: 1,
+};
+const DUAL_STACK: ServiceCounts = ServiceCounts {
+    addresses: 2,
+    flows: 3,
+};
+
+/// Waits until the agent reports the service addresses and has installed the flows for them.
+fn wait_for_service_flows(rig: &Rig, ServiceCounts { addresses, flows }: ServiceCounts) {
     // The largest lab needs this long on a busy machine.
     wait_until(10 * TIMEOUT, "our flows for service addresses", || {
         let status = rig.status();
@@ -147,10 +171,13 @@ fn flow_and_resubmit_counts_do_not_grow_with_networks() {
         assert!(before.entered >= 5, "{}", before.entered);
         assert_eq!(before.over_limit, udns == many);
         let _agent = rig.agent(&[&STEER[..], &["--mirror=asked"]].concat());
-        wait_for_service_flows(&rig, 2, 3);
+        wait_for_service_flows(&rig, DUAL_STACK);
         let resubmits = requests().map(|request| {
             let trace = trace(&rig.lab, &request);
-            assert_eq!((trace.priority(), trace.entered), (Some(111), 1));
+            assert_eq!(
+                (trace.priority(), trace.entered),
+                (Some(REQUEST_PRIORITY), 1)
+            );
             trace.lookups
         });
         assert_host_answers(&rig.lab, &requests()[..2]);
@@ -176,19 +203,23 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     assert_eq!(our_flows(&rig), Vec::<String>::new());
 
     let mut agent = watching_agent(&rig);
-    wait_for_service_flows(&rig, 2, 3);
+    wait_for_service_flows(&rig, DUAL_STACK);
     assert_eq!(trace(lab, &requests()[0]).lookups, 1);
     // Keep the services, remove them, then add them again.
-    for (flows, addresses, ours) in [(&*flows, 2, 3), ("", 0, 0), (&*flows, 2, 3)] {
+    for (flows, expected) in [
+        (&*flows, DUAL_STACK),
+        ("", NO_SERVICES),
+        (&*flows, DUAL_STACK),
+    ] {
         replace_flows(lab, flows);
-        wait_for_service_flows(&rig, addresses, ours);
+        wait_for_service_flows(&rig, expected);
     }
 
     // The agent must also notice changes that do not touch its own flows.
     ofctl(lab, "del-flows", "cookie=0x25223f00bbd09464/-1,arp");
-    wait_for_service_flows(&rig, 1, 1);
+    wait_for_service_flows(&rig, IPV6_ONLY);
     ofctl(lab, "add-flow", &service_flows(lab, Network(2), None));
-    wait_for_service_flows(&rig, 2, 3);
+    wait_for_service_flows(&rig, DUAL_STACK);
     eventually("the source to get requests for a UDN's service", || {
         let entered = requests().map(|request| trace(lab, &request).entered);
         if entered == [1; 4] {
@@ -200,9 +231,9 @@ fn flows_track_services_and_are_removed_by_pause_and_cleanup() {
     let differences = rig.run(&["flows", "--diff"]);
     assert!(differences.status.success(), "{differences:?}");
 
-    for (command, addresses, flows) in [("pause", 0, 0), ("resume", 2, 3)] {
+    for (command, expected) in [("pause", NO_SERVICES), ("resume", DUAL_STACK)] {
         stdout(&mut rig.query(&[command]));
-        wait_for_service_flows(&rig, addresses, flows);
+        wait_for_service_flows(&rig, expected);
     }
     agent.terminate(TIMEOUT).unwrap();
     assert!(rig.run(&["cleanup"]).status.success());
@@ -217,7 +248,7 @@ fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
     let lab = &rig.lab;
     ofctl(lab, "add-flow", &service_flows(lab, Network::DEFAULT, None));
     let _agent = watching_agent(&rig);
-    wait_for_service_flows(&rig, 2, 3);
+    wait_for_service_flows(&rig, DUAL_STACK);
 
     for request in requests() {
         let report = rig.json(&["trace", "--hex", &hex(&request)]);
@@ -245,7 +276,7 @@ fn diagnostics_agree_and_audit_reports_unsteered_service_flow() {
         "add-flow",
         &flow.replace("actions=", "actions=set_queue:1,"),
     );
-    wait_for_service_flows(&rig, 1, 1);
+    wait_for_service_flows(&rig, IPV6_ONLY);
     let findings = rig.json(&["audit"])[0]["findings"].clone();
     assert_eq!(findings.as_array().unwrap().len(), 1, "{findings}");
     assert_eq!(findings[0]["finding"], "fan-out");
@@ -288,19 +319,22 @@ fn host_receives_request_untagged_on_gateway_vlan() {
     );
 
     let _agent = watching_agent(&rig);
-    wait_for_service_flows(&rig, 2, 3);
+    wait_for_service_flows(&rig, DUAL_STACK);
     let tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
     let requests = requests().map(tag);
     for request in &requests {
         let trace = trace(lab, request);
-        assert_eq!((trace.priority(), trace.lookups), (Some(111), 1));
+        assert_eq!(
+            (trace.priority(), trace.lookups),
+            (Some(REQUEST_PRIORITY), 1)
+        );
     }
     assert_host_answers(lab, &requests[..2]);
 
     let announcement = trace(lab, &tag(arp_announcement(GATEWAY_MAC, SERVICE_IPV4)));
     assert_eq!(
         (announcement.priority(), announcement.entered),
-        (Some(112), 1)
+        (Some(ANNOUNCEMENT_PRIORITY), 1)
     );
     assert!(
         announcement.lookups > 10,
@@ -335,7 +369,11 @@ fn service_failover_reaches_followers_with_or_without_source_row() {
     }
 
     let _agent = watching_agent(&rig);
-    wait_for_service_flows(&rig, 2, 4);
+    let two_ipv4_services = ServiceCounts {
+        addresses: 2,
+        flows: 4,
+    };
+    wait_for_service_flows(&rig, two_ipv4_services);
     for (address, _) in cases {
         eventually("every row to have the new MAC", || {
             let rows = lab.mac_bindings(address.into()).unwrap();
@@ -374,7 +412,7 @@ fn service_request_from_new_mac_updates_bindings() {
     }
 
     let _agent = watching_agent(&rig);
-    wait_for_service_flows(&rig, 2, 3);
+    wait_for_service_flows(&rig, DUAL_STACK);
     for (host, request) in cases {
         eventually("every row to have the new MAC", || {
             let rows = lab.mac_bindings(host).unwrap();
@@ -396,10 +434,13 @@ fn request_from_bond_reaches_host_but_not_routers() {
         .unwrap();
     ofctl(lab, "add-flow", &service_flows(lab, Network::DEFAULT, None));
     let _agent = watching_agent(&rig);
-    wait_for_service_flows(&rig, 2, 3);
+    wait_for_service_flows(&rig, DUAL_STACK);
     for request in requests() {
         let trace = lab.trace(UPLINK_PATCH, &request).unwrap();
-        assert_eq!((trace.priority(), trace.entered), (Some(111), 0));
+        assert_eq!(
+            (trace.priority(), trace.entered),
+            (Some(REQUEST_PRIORITY), 0)
+        );
     }
     assert_host_answers(lab, &requests()[..2]);
 }
@@ -415,7 +456,11 @@ fn addresses_over_limit_are_counted_and_logged() {
         .map(|number| flow.replace("::50", &format!("::1:{number:x}")));
     replace_flows(&rig.lab, &flows.collect::<String>());
     let mut agent = watching_agent(&rig);
-    wait_for_service_flows(&rig, MAX_SERVICE_ADDRESSES, MAX_SERVICE_ADDRESSES);
+    let at_limit = ServiceCounts {
+        addresses: MAX_SERVICE_ADDRESSES,
+        flows: MAX_SERVICE_ADDRESSES,
+    };
+    wait_for_service_flows(&rig, at_limit);
     assert_eq!(bridge_counter(&rig, "service_addresses_over_max"), 2);
     agent
         .wait_for_log("too many service addresses", TIMEOUT)

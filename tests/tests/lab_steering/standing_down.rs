@@ -3,7 +3,7 @@
 
 use crate::{
     rig::COOKIE,
-    seen::{bare_rig, bridge_counter, wait_complete, watching_agent},
+    seen::{bare_rig, bridge_counter, wait_for_steered_udns, watching_agent},
 };
 
 #[test]
@@ -51,7 +51,7 @@ fn agent_stands_down_while_another_program_steers() {
     rig.lab
         .ofctl_on("br-ex", &["--strict", "del-flows"], &[&foreign_flow])
         .unwrap();
-    wait_complete(&rig, 1, &[1, 2]);
+    wait_for_steered_udns(&rig, &[1, 2]);
     rig.wait_for_bindings(next_hop, &[0, 1, 2]);
     assert_eq!(
         bridge_counter(&rig, "flows_lost"),

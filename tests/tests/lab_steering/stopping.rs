@@ -86,7 +86,7 @@ fn fail_over(lab: &Lab, when: &str) {
     for (ip, _) in announcements().into_iter().filter(|(ip, _)| *ip != SERVICE) {
         eventually(format_args!("the failover of {ip} {when}"), || {
             let updated_ports = updated_ports(lab, ip);
-            if updated_ports.len() == 3 {
+            if updated_ports.len() == lab.networks().count() {
                 Ok(())
             } else {
                 Err(format!("{updated_ports:?}"))
@@ -189,7 +189,7 @@ fn stop_during_startup_removes_leftover_flags_and_flows() {
     eventually("a starting agent", || {
         let printed = rig.status_command().output().unwrap().stderr;
         let printed = String::from_utf8(printed).unwrap();
-        if printed.contains("waits for a database") {
+        if printed.contains("waiting for a database") {
             Ok(())
         } else {
             Err(printed)

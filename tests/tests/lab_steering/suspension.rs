@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use crate::{
     leaving::assert_udns_work,
     rig::{LockHolder, Rig},
-    seen::{bridge_counter, wait_complete},
+    seen::{bridge_counter, wait_for_steered_udns},
 };
 
 /// How long the agent may take to stop steering.
@@ -51,7 +51,7 @@ fn wait_until_steering(rig: &Rig, followers: &[u16]) {
     rig.wait_until_status("steering", |status| {
         status["settled"] == true && status["resolver"][BRIDGE]["lease"] == true
     });
-    wait_complete(rig, 1, followers);
+    wait_for_steered_udns(rig, followers);
 }
 
 #[track_caller]

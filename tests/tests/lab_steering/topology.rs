@@ -77,9 +77,12 @@ async fn bridge_group_tracks_added_networks() {
     assert!(group.node_addresses.contains(&NODE_IPV6.into()));
 
     let ports = lab.openflow_ports().unwrap();
-    for (network, router) in [(0, &group.source), (1, &group.followers[0])] {
-        assert_eq!(*router.patch_port, *Network(network).patch_port());
-        assert_eq!(*router.external_port, *Network(network).external_port());
+    for (network, router) in [
+        (Network::DEFAULT, &group.source),
+        (Network(1), &group.followers[0]),
+    ] {
+        assert_eq!(*router.patch_port, *network.patch_port());
+        assert_eq!(*router.external_port, *network.external_port());
         assert_eq!(ports[&*router.patch_port], u32::from(router.ofport.get()));
         assert!(router.datapath.is_some());
     }
@@ -151,9 +154,10 @@ async fn applied_plan_steers_replies_only_to_source() {
 
     let reply = gateway_reply();
     let trace = lab.trace(&lab.uplink(), &reply).unwrap();
+    let steering_priority = 52;
     assert_eq!(
         (trace.priority(), trace.entered),
-        (Some(52), 1),
+        (Some(steering_priority), 1),
         "{}",
         trace.raw
     );

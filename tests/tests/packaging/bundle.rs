@@ -25,7 +25,7 @@ fn run_json(line: &str) -> Value {
     assert!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
     let note = String::from_utf8(output.stderr).unwrap();
     assert!(note.contains("node worker-7 as it was at 20"), "{note}");
-    assert!(note.contains("a bundle cannot tell"), "{note}");
+    assert!(note.contains("a bundle cannot show"), "{note}");
     serde_json::from_slice(&output.stdout).unwrap()
 }
 

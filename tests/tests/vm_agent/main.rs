@@ -87,7 +87,7 @@ fn steered_ra_count(rig: &Rig) -> u64 {
 fn wait_until_steered(lab: &Lab, frames: u64) {
     eventually("every frame to match the flow", || {
         match lab.flow_counters(&[COOKIE, "icmp_type=134"]).unwrap() {
-            (packets, 1) if packets == frames => Ok(()),
+            (packets, flows) if packets == frames && flows == 1 => Ok(()),
             seen => Err(format!("{seen:?}, not {frames}")),
         }
     });

@@ -69,7 +69,7 @@ fn steering_survives_failure_of_either_bond_member() {
 
     eventually("the replies to match our flow", || {
         match lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap() {
-            (2.., 1) => Ok(()),
+            (packets, flows) if packets >= 2 && flows == 1 => Ok(()),
             seen => Err(format!("{seen:?}")),
         }
     });

@@ -285,7 +285,7 @@ impl KernelBridge {
     }
 
     /// Returns packet counts for flows that match on `pkt_mark`, keyed by mark.
-    pub async fn marked(&self) -> BTreeMap<u32, u64> {
+    pub async fn marked_frames(&self) -> BTreeMap<u32, u64> {
         let flows = self.client.dump_flows(BRIDGE, None).await.unwrap();
         flows
             .iter()
@@ -294,7 +294,7 @@ impl KernelBridge {
     }
 
     /// Counts the steered frames by decision.
-    pub async fn steered(&self) -> BTreeMap<Decision, u64> {
+    pub async fn steered_frames(&self) -> BTreeMap<Decision, u64> {
         let flows = self.client.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
         let mut steered = BTreeMap::new();
         for installed in flows {
@@ -313,7 +313,7 @@ impl KernelBridge {
     }
 
     /// Counts the frames that each router has received.
-    pub async fn received(&self) -> BTreeMap<String, u64> {
+    pub async fn received_frames(&self) -> BTreeMap<String, u64> {
         let flows = self.client.dump_flows(INTEGRATION, None).await.unwrap();
         let router_name = |number: &str| {
             for (name, port) in &self.ports {
@@ -336,7 +336,7 @@ impl KernelBridge {
     }
 
     /// Counts the frames that the switch has delivered to one of its internal interfaces.
-    pub fn delivered(interface: &str) -> u64 {
+    pub fn delivered_frames(interface: &str) -> u64 {
         let file = format!("/sys/class/net/{interface}/statistics/rx_packets");
         fs::read_to_string(file).unwrap().trim().parse().unwrap()
     }

@@ -74,7 +74,7 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
     for (config, entries) in groups {
         bridge.steer(config).await;
         bridge.attach(Hook::Tc);
-        let mut flows_before = bridge.steered().await;
+        let mut flows_before = bridge.steered_frames().await;
         let mut counters_before = packet_counts(&bridge);
         for entry in entries {
             let frame = entry.case.on_the_wire();
@@ -95,7 +95,7 @@ async fn cache_miss_is_steered_by_vswitchd_parser() {
             }
 
             bridge.receive(&[frame]).await;
-            let flows_after = bridge.steered().await;
+            let flows_after = bridge.steered_frames().await;
             let counters_after = packet_counts(&bridge);
             let flows: Vec<_> = growth(&flows_before, &flows_after).into_keys().collect();
             let counters: Vec<_> = growth(&counters_before, &counters_after)
@@ -143,14 +143,14 @@ async fn cache_hit_is_steered_by_kernel_parser() {
                 other => panic!("{}: no well-formed frame for {other}", entry.name),
             };
             bridge.fill_cache(well_formed, flow_pattern(decision)).await;
-            let steered_before = bridge.steered().await;
-            let delivered_before = KernelBridge::delivered(SINK);
+            let steered_before = bridge.steered_frames().await;
+            let delivered_before = KernelBridge::delivered_frames(SINK);
             let frames = vec![entry.case.on_the_wire(); 3];
             bridge.receive(&frames).await;
-            let steered = growth(&steered_before, &bridge.steered().await);
+            let steered = growth(&steered_before, &bridge.steered_frames().await);
             assert_eq!(steered, [(decision, 3)].into(), "{}", entry.name);
             assert_eq!(
-                KernelBridge::delivered(SINK) - delivered_before,
+                KernelBridge::delivered_frames(SINK) - delivered_before,
                 3,
                 "{}",
                 entry.name

@@ -47,7 +47,10 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
 
     bridge.receive(&vec![reply(); 5]).await;
     assert_eq!(reply_count(&bridge), 5);
-    assert_eq!(bridge.steered().await, [(Decision::SteerArp, 5)].into());
+    assert_eq!(
+        bridge.steered_frames().await,
+        [(Decision::SteerArp, 5)].into()
+    );
 
     // On restart, ovs-vswitchd recreates the qdisc, which deletes other programs' filters.
     bridge.switch.daemons_mut().kill_vswitchd();

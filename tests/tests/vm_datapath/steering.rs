@@ -65,10 +65,10 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
         .chain([(Decision::Flood, announcement)]);
 
     for (decision, frame) in frames {
-        let steered_before = bridge.steered().await;
-        let received_before = bridge.received().await;
+        let steered_before = bridge.steered_frames().await;
+        let received_before = bridge.received_frames().await;
         let ebpf_counts_before = ebpf_counts(&bridge);
-        let delivered = [BRIDGE, SINK].map(KernelBridge::delivered);
+        let delivered = [BRIDGE, SINK].map(KernelBridge::delivered_frames);
         bridge.receive_and_keep_flows(&vec![frame; FRAMES]).await;
         if decision != Decision::Flood {
             assert_eq!(
@@ -78,17 +78,17 @@ async fn steered_and_flooded_frames_reach_only_source_and_host() {
             );
         }
         bridge.receive(&[]).await;
-        let steered = growth(&steered_before, &bridge.steered().await);
+        let steered = growth(&steered_before, &bridge.steered_frames().await);
         match decision {
             Decision::Flood => assert_eq!(steered, BTreeMap::new()),
             _ => assert_eq!(steered, [(decision, frame_count)].into()),
         }
         assert_eq!(
-            growth(&received_before, &bridge.received().await),
+            growth(&received_before, &bridge.received_frames().await),
             [(SOURCE.to_owned(), frame_count)].into(),
             "routers, {decision}"
         );
-        let delivered_after = [BRIDGE, SINK].map(KernelBridge::delivered);
+        let delivered_after = [BRIDGE, SINK].map(KernelBridge::delivered_frames);
         assert_eq!(
             delivered_after,
             delivered.map(|before| before + frame_count),

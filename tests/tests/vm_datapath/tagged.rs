@@ -26,14 +26,14 @@ async fn packets_are_marked_with_decision_only_when_tag_is_set() {
         let options = bridge.options(Hook::Tc);
         datapath::attach(&AttachOptions { tag, ..options }).unwrap();
         for (decision, frame) in unicast() {
-            let before = bridge.marked().await;
+            let before = bridge.marked_frames().await;
             bridge.receive(&vec![frame; FRAMES]).await;
             let expected = tag
                 .map(|tag| (tag + decision as u32, FRAMES as u64))
                 .into_iter()
                 .collect();
             assert_eq!(
-                growth(&before, &bridge.marked().await),
+                growth(&before, &bridge.marked_frames().await),
                 expected,
                 "{decision}"
             );

@@ -55,7 +55,7 @@ async fn offloaded_vlan_tag_is_treated_like_inline_tag() {
         }
         bridge.receive(&[reply()]).await;
         let steered = [(Decision::SteerArp, expected)].into();
-        assert_eq!(bridge.steered().await, steered, "{gateway_vlan:?}");
+        assert_eq!(bridge.steered_frames().await, steered, "{gateway_vlan:?}");
         let mut packets = BTreeMap::new();
         let mut bytes = 0;
         for ((kind, decision), (frames, length)) in bridge.counters() {

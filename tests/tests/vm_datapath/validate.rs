@@ -9,6 +9,9 @@ use neighsteer_tests::frames::{BRIDGE_MAC, HOST_IP6, HOST_MAC, Ipv6, NODE_IP6, N
 
 use crate::bridge::*;
 
+const VALID_HOP_LIMIT: u8 = 255;
+const INVALID_HOP_LIMIT: u8 = 64;
+
 const CONFIG: BridgeConfig = BridgeConfig {
     followers: 2,
     mac: BRIDGE_MAC,
@@ -34,10 +37,10 @@ async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
     };
     for hook in [Hook::Tc, Hook::Xdp] {
         for (validate, hop_limit, arrives) in [
-            (Validate::Count, 64, true),
-            (Validate::Drop, 64, false),
-            (Validate::Drop, 255, true),
-            (Validate::Off, 64, true),
+            (Validate::Count, INVALID_HOP_LIMIT, true),
+            (Validate::Drop, INVALID_HOP_LIMIT, false),
+            (Validate::Drop, VALID_HOP_LIMIT, true),
+            (Validate::Off, INVALID_HOP_LIMIT, true),
         ] {
             let options = bridge.options(hook);
             datapath::attach(&AttachOptions {
@@ -46,8 +49,8 @@ async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
             })
             .unwrap();
             let case = format!("{hook} {validate} {hop_limit}");
-            let steered = bridge.steered().await;
-            let received = bridge.received().await;
+            let steered = bridge.steered_frames().await;
+            let received = bridge.received_frames().await;
             bridge.receive(&[solicitation(hop_limit)]).await;
             let mut expected_steered = BTreeMap::new();
             let mut expected_received = BTreeMap::new();
@@ -56,11 +59,11 @@ async fn invalid_solicitation_is_steered_unless_validation_drops_it() {
                 expected_received.insert(SOURCE.to_owned(), 1);
             }
             assert_eq!(
-                growth(&steered, &bridge.steered().await),
+                growth(&steered, &bridge.steered_frames().await),
                 expected_steered,
                 "{case}"
             );
-            let routers = growth(&received, &bridge.received().await);
+            let routers = growth(&received, &bridge.received_frames().await);
             assert_eq!(routers, expected_received, "{case}");
         }
     }

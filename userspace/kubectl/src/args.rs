@@ -95,7 +95,7 @@ pub(crate) enum Command {
     },
     /// Say why a pod cannot reach an address
     Why(Why),
-    /// Say which nodes need steering, from the agents or with --from from a must-gather
+    /// Say which nodes need steering, using the agents or a must-gather (--from)
     Check,
     /// Check on each node that everything is in place for the agent
     Doctor,
@@ -121,7 +121,7 @@ pub(crate) enum Command {
         #[arg(value_name = "FOLDER")]
         folder: Option<PathBuf>,
     },
-    /// Show the plugin's version; `status` shows those of the agents
+    /// Show the plugin's version; `status` shows the agents' versions
     Version {
         /// Accepted as in kubectl
         #[arg(long = "client", hide = true)]
@@ -214,7 +214,7 @@ impl Selection {
             .is_some_and(|labels| !labels.trim().is_empty());
         match (all_nodes, has_selector || !self.nodes.is_empty()) {
             (false, false) => {
-                Err("name the nodes to pause with --node or --node-selector, or give --all-nodes")
+                Err("name the nodes to pause with --node or --node-selector, or pass --all-nodes")
             }
             (true, true) => Err("--all-nodes cannot be used with --node or --node-selector"),
             _ => Ok(()),
@@ -262,7 +262,7 @@ pub(crate) struct Access {
     /// The name that the server's certificate must have
     #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
     pub(crate) tls_server_name: Option<String>,
-    /// The certificate of the server's authority
+    /// The server's CA certificate
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
     pub(crate) certificate_authority: Option<String>,
     /// Do not verify the server's certificate
@@ -358,7 +358,7 @@ fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     match seconds.or_else(with_units) {
         Some(Duration::ZERO) => Ok(MAX_TIMEOUT),
         Some(duration) if duration <= MAX_TIMEOUT => Ok(duration),
-        _ => Err("give a duration of at most 24h, such as 500ms, 20s or 1m30s"),
+        _ => Err("expected a duration of at most 24h, such as 500ms, 20s or 1m30s"),
     }
 }
 

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Passed as the first argument when `kubectl_complete-neighsteer` invokes the plugin.
-pub(crate) const WORD: &str = "__complete";
+pub(crate) const SUBCOMMAND: &str = "__complete";
 // Cobra directives that control whether the shell also completes file names.
 const FILES: u8 = 0;
 const NO_FILES: u8 = 4;

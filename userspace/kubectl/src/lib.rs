@@ -38,7 +38,7 @@ pub fn run_of(commit: Option<&str>) -> ExitCode {
         .collect();
     let command = async {
         match words.split_first() {
-            Some((first, words)) if first == complete::WORD => {
+            Some((first, words)) if first == complete::SUBCOMMAND => {
                 complete::run(words).await;
                 Ok(ExitCode::SUCCESS)
             }

@@ -40,16 +40,16 @@ struct Args {
     /// The same as SCENARIO
     #[arg(long, value_name = "SCENARIO", value_delimiter = ',', hide = true)]
     only: Vec<String>,
-    /// Fewer sizes and rounds: ends within 10 minutes, unless --networks is given
+    /// Use fewer sizes and rounds; finishes within 10 minutes unless --networks is given
     #[arg(long)]
     quick: bool,
     /// Measure with these numbers of UDNs
     #[arg(long, alias = "udns", value_name = "NUMBER", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=500))]
     networks: Vec<u16>,
-    /// The release of OVN [default: newest]
+    /// OVN release [default: newest]
     #[arg(long, value_name = "RELEASE")]
     ovn: Option<OvnVersion>,
-    /// The release of OVN-Kubernetes whose external bridge the lab has
+    /// OVN-Kubernetes release to model the external bridge on
     #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
     ovnkube: Release,
     /// The output format
@@ -58,7 +58,7 @@ struct Args {
     /// Write a page with charts, and its data, instead of printing tables
     #[arg(long)]
     report: bool,
-    /// The folder of the page; implies --report [default: target/performance]
+    /// Where to write the report; implies --report [default: target/performance]
     #[arg(long, value_name = "FOLDER")]
     to: Option<PathBuf>,
     /// Also write docs/reference/performance.md, its charts and its data; implies --report

@@ -177,7 +177,7 @@ pub(crate) fn mirror_status(lab: &Lab) -> anyhow::Result<MirrorStatus> {
     let mirror = wait_until(TIMEOUT, "the agent's status", || status(lab))?
         .mirror
         .remove(BRIDGE);
-    mirror.context("the agent does not mirror")
+    mirror.context("the agent is not mirroring")
 }
 
 /// Waits until every router has a MAC binding for `host`.

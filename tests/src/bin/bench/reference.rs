@@ -66,7 +66,7 @@ pub(crate) struct Reference {
 impl Reference {
     /// Starts the mirror. The bridge must have OVN-Kubernetes' own steering flows.
     pub(crate) fn start(lab: &Lab, age: u32) -> anyhow::Result<Self> {
-        let program = std::env::current_exe().context("cannot find the bench's own program")?;
+        let program = std::env::current_exe().context("cannot find the benchmark executable")?;
         let child = Command::new(program)
             .arg(COMMAND)
             .args(["--southbound", &lab.southbound_remote()])
@@ -160,8 +160,8 @@ struct Mirror {
     /// Maps each follower's external port to its datapath.
     ports: BTreeMap<Arc<str>, Uuid>,
     neighbours: BTreeMap<Arc<str>, Neighbour>,
-    new: Worker,
-    refresh: Worker,
+    change_worker: Worker,
+    refresh_worker: Worker,
     written: u64,
 }
 
@@ -189,8 +189,8 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
         age: Duration::from_secs(args.age.into()),
         ports: BTreeMap::new(),
         neighbours: BTreeMap::new(),
-        new: Worker::default(),
-        refresh: Worker::default(),
+        change_worker: Worker::default(),
+        refresh_worker: Worker::default(),
         written: 0,
     };
 
@@ -207,7 +207,7 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
     let mut is_synced = false;
     loop {
         tokio::select! {
-            event = monitor.next() => match event.context("the client has ended")? {
+            event = monitor.next() => match event.context("the database client has stopped")? {
                 Event::Synced(batch) => {
                     mirror.apply(&batch.changes);
                     is_synced = true;
@@ -215,8 +215,8 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
                 Event::Changes(batch) => mirror.apply(&batch.changes),
                 Event::Disconnected { error } => return Err(error.into()),
             },
-            (ip, response) = mirror.new.finished() => mirror.finish_write(&ip, response),
-            (ip, response) = mirror.refresh.finished() => mirror.finish_write(&ip, response),
+            (ip, response) = mirror.change_worker.finished() => mirror.finish_write(&ip, response),
+            (ip, response) = mirror.refresh_worker.finished() => mirror.finish_write(&ip, response),
             _ = scan.tick() => mirror.scan(),
             request = requests.recv(), if is_synced => {
                 if request.is_none() {
@@ -238,7 +238,7 @@ impl Mirror {
     fn status(&self) -> Status {
         Status {
             written: self.written,
-            is_idle: self.new.is_idle() && self.refresh.is_idle(),
+            is_idle: self.change_worker.is_idle() && self.refresh_worker.is_idle(),
         }
     }
 
@@ -288,7 +288,7 @@ impl Mirror {
             neighbour.mac = mac;
             if !neighbour.is_queued {
                 neighbour.is_queued = true;
-                self.new.queue.push_back(ip);
+                self.change_worker.queue.push_back(ip);
             }
         }
     }
@@ -303,14 +303,14 @@ impl Mirror {
                 .is_some_and(|at| at + self.age < now + next);
             if expires_soon && !neighbour.is_queued {
                 neighbour.is_queued = true;
-                self.refresh.queue.push_back(Arc::clone(ip));
+                self.refresh_worker.queue.push_back(Arc::clone(ip));
             }
         }
     }
 
     /// Starts the next queued write on each idle worker.
     fn start_writes(&mut self) {
-        for worker in [&mut self.new, &mut self.refresh] {
+        for worker in [&mut self.change_worker, &mut self.refresh_worker] {
             while worker.in_flight.is_none() {
                 let Some(ip) = worker.queue.pop_front() else {
                     break;
@@ -336,7 +336,7 @@ impl Mirror {
             // The write conflicted with a row that a router learnt on its own, so retry.
             if !neighbour.is_queued {
                 neighbour.is_queued = true;
-                self.new.queue.push_back(Arc::clone(ip));
+                self.change_worker.queue.push_back(Arc::clone(ip));
             }
             return;
         }

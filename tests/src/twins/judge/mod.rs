@@ -217,7 +217,7 @@ impl Verdict {
                 address,
                 step: history.steps.len().saturating_sub(1),
                 text: format!(
-                    "the node sent {} requests for {target}, and {} without the agent",
+                    "the node sent {} requests for {target}, versus {} without the agent",
                     count.with, count.without
                 ),
             });
@@ -257,7 +257,7 @@ fn describe_regression(
             return None;
         }
         return Some(format!(
-            "had {actual} echoes lost or late, and {baseline} without the agent"
+            "had {actual} echoes lost or late, versus {baseline} without the agent"
         ));
     }
 
@@ -284,7 +284,7 @@ fn describe_regression(
         };
         let baseline = baseline.as_millis();
         Some(format!(
-            "got {outcome}{which}, and one after {baseline} ms without the agent"
+            "got {outcome}{which}, versus a reply after {baseline} ms without the agent"
         ))
     })
 }

@@ -5,6 +5,13 @@ use crate::twins::history::Host;
 use crate::twins::record::Echo;
 
 const NEVER: Option<u64> = None;
+/// The network that sends the pings.
+const FOLLOWER: u8 = 1;
+
+// The host that a row points at: `h1` or `h2` in a history.
+const H1: Option<Host> = Some(Host(1));
+const H2: Option<Host> = Some(Host(2));
+const NO_ROW: Option<Host> = None;
 
 /// Builds synthetic records for both labs. Two-element array arguments are
 /// `[without agent, with agent]`.
@@ -48,7 +55,10 @@ impl Twins {
     /// Adds a ping from network 1 with the given reply times in milliseconds.
     fn echo(self, replies: [Option<u64>; 2]) -> Self {
         self.update_last_step(replies, |seen, reply| {
-            let connections = seen.echoes.entry(1).or_insert_with(|| vec![Vec::new()]);
+            let connections = seen
+                .echoes
+                .entry(FOLLOWER)
+                .or_insert_with(|| vec![Vec::new()]);
             connections.last_mut().unwrap().push(Echo {
                 sent: Duration::ZERO,
                 answered: reply.map(Duration::from_millis),
@@ -58,18 +68,25 @@ impl Twins {
 
     /// Adds a connection from network 1 with a single ping.
     fn connection(self, replies: [Option<u64>; 2]) -> Self {
-        let open = |seen: &mut Observation, ()| seen.echoes.entry(1).or_default().push(Vec::new());
+        let open =
+            |seen: &mut Observation, ()| seen.echoes.entry(FOLLOWER).or_default().push(Vec::new());
         self.update_last_step([(); 2], open).echo(replies)
     }
 
-    /// Points the rows for networks 0 and 1 at the given hosts. Host 0 means that there is no row.
-    fn rows(self, hosts: [[u8; 2]; 2]) -> Self {
-        self.update_last_step(hosts, |seen, hosts| {
-            let rows = (0..).zip(hosts).filter(|(_, host)| *host > 0);
-            seen.rows = rows
-                .map(|(network, host)| (network, Host(host).mac()))
-                .collect();
+    /// Points a network's row at the given hosts, or removes it.
+    fn row(self, network: u8, hosts: [Option<Host>; 2]) -> Self {
+        self.update_last_step(hosts, |seen, host| {
+            seen.rows.remove(&network);
+            seen.rows.extend(host.map(|host| (network, host.mac())));
         })
+    }
+
+    fn source_row(self, hosts: [Option<Host>; 2]) -> Self {
+        self.row(SOURCE, hosts)
+    }
+
+    fn follower_row(self, hosts: [Option<Host>; 2]) -> Self {
+        self.row(FOLLOWER, hosts)
     }
 
     fn requests(self, requests: [usize; 2]) -> Self {
@@ -78,7 +95,7 @@ impl Twins {
         })
     }
 
-    fn stall(self, milliseconds: u64) -> Self {
+    fn stall_ms(self, milliseconds: u64) -> Self {
         self.update_last_step([0, milliseconds], |seen, stall| {
             seen.stall = Duration::from_millis(stall);
         })
@@ -92,21 +109,19 @@ impl Twins {
         self.update_last_step([false, true], |seen, has| seen.shared_lookup = has)
     }
 
-    fn static_binding(self, host: u8) -> Self {
-        self.update_last_step([None, Some(Host(host).mac())], |seen, mac| {
-            seen.static_mac = mac
-        })
+    fn static_binding(self, host: Host) -> Self {
+        self.update_last_step([None, Some(host.mac())], |seen, mac| seen.static_mac = mac)
     }
 
     /// Sets the start time of the last step.
-    fn starting_at(self, seconds: u64) -> Self {
+    fn starting_at_second(self, seconds: u64) -> Self {
         self.update_last_step([Duration::from_secs(seconds); 2], |seen, at| seen.at = at)
     }
 
     /// Copies network 1's ping results to the source.
     fn copy_echoes_to_source(self) -> Self {
         self.update_last_step([(); 2], |seen, ()| {
-            seen.echoes.insert(SOURCE, seen.echoes[&1].clone());
+            seen.echoes.insert(SOURCE, seen.echoes[&FOLLOWER].clone());
         })
     }
 
@@ -135,7 +150,7 @@ fn ping() -> Twins {
 /// points at host 1.
 fn stale(text: &str) -> Twins {
     let twins = Twins::parse(text).echo([Some(5), NEVER]);
-    twins.rows([[2, 2], [2, 1]])
+    twins.source_row([H2, H2]).follower_row([H2, H1])
 }
 
 #[test]
@@ -173,7 +188,12 @@ fn peer_move_behind_fabric_does_not_excuse_loss() {
 
 #[test]
 fn cpu_stall_excuses_delay_but_not_retry() {
-    let verdict = |reply| ping().echo([Some(30), Some(reply)]).stall(5000).verdict();
+    let verdict = |reply| {
+        ping()
+            .echo([Some(30), Some(reply)])
+            .stall_ms(5000)
+            .verdict()
+    };
     assert_eq!(verdict(700), NO_DIFFERENCE);
     assert_eq!(verdict(1030), differs(Kind::Reach));
 }
@@ -199,7 +219,10 @@ fn extra_requests_are_only_tolerated_with_ovn_timers() {
 fn pool_retry_is_only_excused_in_on_demand_mode() {
     let pool = |size, last| {
         let twins = (1..size).fold(ping(), |twins, _| twins.connection([Some(5), Some(30)]));
-        twins.connection([Some(5), last]).rows([[1, 1], [1, 0]])
+        twins
+            .connection([Some(5), last])
+            .source_row([H1, H1])
+            .follower_row([H1, NO_ROW])
     };
     assert_eq!(pool(5, Some(1005)).verdict(), differs(Kind::Reach));
     assert_eq!(
@@ -221,7 +244,9 @@ fn request_from_new_mac_excuses_up_to_three_probes() {
         ("h1 unicast-request", 1, differs(Kind::Requests)),
         ("h2 announcement", 1, differs(Kind::Requests)),
     ] {
-        let twins = Twins::parse(&format!("agent start; stray a4 {frame}")).rows([[1, 1]; 2]);
+        let twins = Twins::parse(&format!("agent start; stray a4 {frame}"))
+            .source_row([H1, H1])
+            .follower_row([H1, H1]);
         assert_eq!(twins.requests([0, requests]).verdict(), expected, "{frame}");
     }
 }
@@ -230,14 +255,23 @@ fn request_from_new_mac_excuses_up_to_three_probes() {
 fn stray_or_proxy_mac_is_not_treated_as_silent_move() {
     for step in ["stray a4 h1 request-for-node", "proxy a4 h1"] {
         let twins = stale(&format!("agent start; move a4 h2; {step}; ping a4 1"));
-        assert_eq!(twins.rows([[1, 0], [1, 1]]).verdict(), differs(Kind::Reach));
+        assert_eq!(
+            twins
+                .source_row([H1, H1])
+                .follower_row([NO_ROW, H1])
+                .verdict(),
+            differs(Kind::Reach)
+        );
     }
 }
 
 #[test]
 fn on_demand_mode_allows_one_request_per_missing_row() {
     let resolved = |requests| {
-        let twins = ping().echo([Some(5), Some(30)]).rows([[1, 1], [1, 0]]);
+        let twins = ping()
+            .echo([Some(5), Some(30)])
+            .source_row([H1, H1])
+            .follower_row([H1, NO_ROW]);
         twins.requests([0, requests])
     };
     assert_eq!(
@@ -265,7 +299,7 @@ fn follower_must_resolve_without_running_agent() {
         ));
         twins
             .echo([Some(5), NEVER])
-            .starting_at(4)
+            .starting_at_second(4)
             .requests([1, 1])
             .verdict()
     };
@@ -276,12 +310,14 @@ fn follower_must_resolve_without_running_agent() {
 #[test]
 fn stale_copy_is_excused_unless_baseline_source_is_correct() {
     let moved = || stale("agent start; move a4 h2; ping a4 1");
-    let copied = moved().rows([[1, 0], [1, 1]]);
+    let copied = moved().source_row([H1, H1]).follower_row([NO_ROW, H1]);
     assert_eq!(copied.verdict(), excused_by(Limit::SilentMove));
     assert_eq!(copied.on_demand().verdict(), differs(Kind::Reach));
-    let outlived = moved().rows([[0, 0], [0, 1]]);
+    let outlived = moved()
+        .source_row([NO_ROW, NO_ROW])
+        .follower_row([NO_ROW, H1]);
     assert_eq!(outlived.verdict(), excused_by(Limit::SilentMove));
-    let own = moved().rows([[2, 0], [1, 1]]);
+    let own = moved().source_row([H2, H1]).follower_row([NO_ROW, H1]);
     assert_eq!(own.verdict(), differs(Kind::Reach));
 }
 
@@ -289,10 +325,10 @@ fn stale_copy_is_excused_unless_baseline_source_is_correct() {
 fn stale_static_binding_only_excuses_unannounced_move() {
     let moved = |then| stale(&format!("agent start; move peer4 h3; {then}; ping peer4 1"));
     let verdict = |then, host| moved(then).static_binding(host).verdict();
-    assert_eq!(verdict("wait 1", 2), excused_by(Limit::StaticBinding));
-    assert_eq!(verdict("wait 1", 3), differs(Kind::Reach));
+    assert_eq!(verdict("wait 1", Host(2)), excused_by(Limit::StaticBinding));
+    assert_eq!(verdict("wait 1", Host(3)), differs(Kind::Reach));
     assert_eq!(
-        verdict("send peer4 h3 announcement", 2),
+        verdict("send peer4 h3 announcement", Host(2)),
         differs(Kind::Reach)
     );
 }
@@ -304,8 +340,9 @@ fn stray_mac_is_excused_until_orphaned_lookup_expires() {
             format!("agent start; move a4 h2; {then}; stray a4 h1 request-for-node; ping a4 1");
         stale(&text)
             .shared_lookup()
-            .rows([[1, 2], [1, 0]])
-            .starting_at(seconds)
+            .source_row([H1, H1])
+            .follower_row([H2, NO_ROW])
+            .starting_at_second(seconds)
             .verdict()
     };
     assert_eq!(verdict("agent stop", 1), excused_by(Limit::AgentDead));
@@ -317,8 +354,13 @@ fn stray_mac_is_excused_until_orphaned_lookup_expires() {
 fn move_back_excuses_loss_only_if_unannounced() {
     let verdict = |then| {
         let history = format!("agent start; move a4 h2; ping a4 1; move a4 h1; {then}; ping a4 1");
-        let mut twins = stale(&history).rows([[1, 1], [2, 2]]);
-        let outage = stale("ping a4 1").rows([[1, 1]; 2]).with.steps.remove(0);
+        let mut twins = stale(&history).source_row([H1, H2]).follower_row([H1, H2]);
+        let outage = stale("ping a4 1")
+            .source_row([H1, H1])
+            .follower_row([H1, H1])
+            .with
+            .steps
+            .remove(0);
         twins.without.steps[2] = outage.clone();
         twins.with.steps[2] = outage;
         twins.verdict()
@@ -335,26 +377,39 @@ fn departed_co_owner_does_not_excuse_loss() {
 
 #[test]
 fn silent_move_is_excused_until_expiry_or_source_update() {
-    let moved = |rows| {
-        stale("threshold 5; agent start; move a4 h2; ping a4 1")
-            .shared_lookup()
-            .rows(rows)
-    };
+    let moved = || stale("threshold 5; agent start; move a4 h2; ping a4 1").shared_lookup();
     assert_eq!(
-        moved([[1, 0]; 2]).starting_at(7).verdict(),
+        moved()
+            .source_row([H1, H1])
+            .follower_row([NO_ROW, NO_ROW])
+            .starting_at_second(7)
+            .verdict(),
         excused_by(Limit::SilentMove)
     );
     assert_eq!(
-        moved([[1, 0]; 2]).starting_at(8).verdict(),
+        moved()
+            .source_row([H1, H1])
+            .follower_row([NO_ROW, NO_ROW])
+            .starting_at_second(8)
+            .verdict(),
         differs(Kind::Reach)
     );
-    assert_eq!(moved([[1, 0], [2, 1]]).verdict(), differs(Kind::Reach));
+    assert_eq!(
+        moved()
+            .source_row([H1, H2])
+            .follower_row([NO_ROW, H1])
+            .verdict(),
+        differs(Kind::Reach)
+    );
 }
 
 #[test]
 fn source_loss_is_judged_against_control_run() {
     let twins = stale("agent start; move a4 h2; ping a4 0,1").shared_lookup();
-    let mut twins = twins.rows([[1, 0]; 2]).copy_echoes_to_source();
+    let mut twins = twins
+        .source_row([H1, H1])
+        .follower_row([NO_ROW, NO_ROW])
+        .copy_echoes_to_source();
     let (kinds, _limits) = twins.verdict();
     assert_eq!(kinds, [Kind::Reach]);
     let control = judge(&twins.history, &twins.without, &twins.with)
@@ -384,14 +439,24 @@ fn pool_may_retry_once_after_shared_lookup_is_removed() {
         let twins = Twins::parse(&format!("agent start; move a4 h1; {then}; ping a4 1 x5"));
         let twins = (0..4).fold(twins, |twins, _| twins.connection([Some(5); 2]));
         let twins = twins.connection([Some(5), Some(reply)]).shared_lookup();
-        assert_eq!(twins.rows([[1, 1], [1, 0]]).verdict(), expected, "{then}");
+        assert_eq!(
+            twins
+                .source_row([H1, H1])
+                .follower_row([H1, NO_ROW])
+                .verdict(),
+            expected,
+            "{then}"
+        );
     }
 }
 
 #[test]
 fn dispute_does_not_excuse_retry() {
     let twins = Twins::parse("agent start; move a4 h2; dispute a4 h1 1; ping a4 1");
-    let twins = twins.echo([Some(5), Some(1005)]).rows([[2, 2], [2, 1]]);
+    let twins = twins
+        .echo([Some(5), Some(1005)])
+        .source_row([H2, H2])
+        .follower_row([H2, H1]);
     assert_eq!(twins.verdict(), differs(Kind::Reach));
 }
 
@@ -399,7 +464,10 @@ fn dispute_does_not_excuse_retry() {
 fn loss_after_kill_is_excused_until_lease_expires() {
     let verdict = |seconds, reply| {
         let twins = Twins::parse("agent start; move a4 h1; agent kill; ping a4 1");
-        twins.starting_at(seconds).echo([Some(5), reply]).verdict()
+        twins
+            .starting_at_second(seconds)
+            .echo([Some(5), reply])
+            .verdict()
     };
     assert_eq!(verdict(0, NEVER), excused_by(Limit::AgentDead));
     assert_eq!(verdict(3, Some(1005)), excused_by(Limit::AgentDead));
@@ -412,7 +480,7 @@ fn node_probes_excuse_retry_but_not_loss() {
     let verdict = |reply| {
         let text = "agent start; move peer4 h3; send peer4 h3 announcement; ping peer4 1";
         Twins::parse(text)
-            .static_binding(2)
+            .static_binding(Host(2))
             .echo([Some(5), reply])
             .verdict()
     };
@@ -424,7 +492,10 @@ fn node_probes_excuse_retry_but_not_loss() {
 fn redirect_only_excuses_move_after_agent_died() {
     let verdict = |steps: &str| {
         let twins = Twins::parse(&format!("agent start; move a4 h1; {steps}; ping a4 1"));
-        let twins = twins.echo([Some(5), NEVER]).rows([[2, 2]; 2]);
+        let twins = twins
+            .echo([Some(5), NEVER])
+            .source_row([H2, H2])
+            .follower_row([H2, H2]);
         twins
             .update_last_step([false, true], |seen, redirected| {
                 seen.redirected = redirected
@@ -462,7 +533,8 @@ fn missed_failover_is_excused_until_lease_expires() {
         let text =
             format!("agent start; agent {leave}; move a4 h2; send a4 h2 announcement; ping a4 1");
         let twins = Twins::parse(&text)
-            .rows([[2, 2], [2, 1]])
+            .source_row([H2, H2])
+            .follower_row([H2, H1])
             .echo([Some(1), NEVER]);
         let verdict = judge(&twins.history, &twins.without, &twins.with);
         assert_eq!(verdict.differences.len(), differences, "{leave}");

@@ -138,7 +138,7 @@ fn sample_shows_healthy_stale_and_over_limit_nodes() {
     case.check(". --node worker-1")
         .expect(0, &["0 of 1 node in need"]);
     case.check(". --node worker-9")
-        .expect(2, &["no readable database of worker-9"]);
+        .expect(2, &["no readable database for worker-9"]);
 }
 
 #[test]

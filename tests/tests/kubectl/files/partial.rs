@@ -205,7 +205,7 @@ fn tty_mangled_archive_error_mentions_tty_flag() {
     let case = Case::new();
     let tar = String::from_utf8(build_tar(&case)).unwrap();
     case.write("n.tar", tar.replace('\n', "\r\n"));
-    case.check("n.tar").expect(1, &["or ssh no -t"]);
+    case.check("n.tar").expect(1, &["or ssh without -t"]);
 }
 
 #[test]

@@ -22,7 +22,10 @@ fn meter_only_affects_egress_ips_in_local_gateway_mode() {
     );
     case.check("n").expect(
         0,
-        &["worker-2 br-ex 46 heal", "only traffic of an EgressIP"],
+        &[
+            "worker-2 br-ex 46 heal",
+            "only EgressIP and external gateway traffic",
+        ],
     );
     let report = case.check("n -o json").json().to_string();
     assert!(
@@ -87,7 +90,13 @@ fn explanations_are_grouped_despite_different_numbers() {
         .output()
         .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
-    assert!((31..=31 + 12).contains(&text.lines().count()), "{text}");
+    // The table has a header and one row for each node.
+    let table_lines = 1 + 30;
+    let max_other_lines = 12;
+    assert!(
+        (table_lines..=table_lines + max_other_lines).contains(&text.lines().count()),
+        "{text}"
+    );
 }
 
 #[test]

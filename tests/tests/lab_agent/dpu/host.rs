@@ -1,7 +1,7 @@
 //! Tests for `--mode dpu-host`. The agent runs on the machine that hosts the DPU, where there are
 //! no OVN databases, so it only observes traffic.
 
-use neighsteer_tests::lab::BRIDGE_MAC;
+use neighsteer_tests::{exit_code::EXIT_ERROR, lab::BRIDGE_MAC};
 
 use super::support::{attached, wait_for_attachments};
 use crate::rig::{Rig, STEER, TIMEOUT, eventually};
@@ -11,7 +11,7 @@ fn steering_gate_is_rejected_in_dpu_host_mode() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.agent(&[&STEER[..], &["--mode", "dpu-host"]].concat());
     let status = agent.wait(TIMEOUT).unwrap();
-    assert_eq!(status.code(), Some(2));
+    assert_eq!(status.code(), Some(EXIT_ERROR));
     let log = agent.log();
     assert!(
         log.contains("disable-udn-arp-ndp-flood cannot be used with --mode dpu-host"),
@@ -69,7 +69,7 @@ fn database_commands_fail_with_hint_to_run_on_dpu() {
     for command in ["flows", "topology", "bindings", "audit"] {
         let output = rig.run(&[command, "--mode", "dpu-host"]);
         let text = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{command}: {text}");
+        assert_eq!(output.status.code(), Some(EXIT_ERROR), "{command}: {text}");
         assert!(text.contains("run this on the DPU"), "{command}: {text}");
     }
     let cleaned = rig.run(&["cleanup", "--mode", "dpu-host"]);

@@ -3,9 +3,15 @@
 
 use std::{process::Stdio, thread, time::Duration};
 
-use neighsteer_tests::lab::{BRIDGE_MAC, FlowSet, Network};
+use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
+    lab::{BRIDGE_MAC, FlowSet, Network},
+};
 
-use super::{MAC_A, add_flow, expect_output, expect_ping, expect_why, run_why, start_node};
+use super::{
+    MAC_A, add_flow, expect_output, expect_reachable, expect_unreachable, expect_why, run_why,
+    start_node,
+};
 use crate::rig::{Rig, now_ms};
 
 /// Runs a command with the agent's state directory.
@@ -22,10 +28,15 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
         format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default},NORMAL");
     let mut observer = rig.agent(&[]);
     add_flow(&rig, &to_default);
-    expect_why(&rig, "tenant-1 172.18.0.1", 1, &["the agent only observes"]);
+    expect_why(
+        &rig,
+        "tenant-1 172.18.0.1",
+        EXIT_FAULT,
+        &["the agent only observes"],
+    );
 
     // Only the source has the row now.
-    expect_output(0, &["missing and stale rows are no fault"], || {
+    expect_output(EXIT_OK, &["missing and stale rows are expected"], || {
         run_with_state_dir(&rig, rig.command(&["bindings"]))
     });
     observer.terminate(super::TIMEOUT).unwrap();
@@ -34,9 +45,9 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
     let _agent = rig.agent(&crate::rig::STEER);
     let mut host = 20;
     expect_output(
-        0,
+        EXIT_OK,
         &[
-            "after a request of its own",
+            "after it sends a request",
             "probe has created the binding of",
         ],
         || {
@@ -46,15 +57,19 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
             run_why(&rig, &format!("tenant-1 {address}"))
         },
     );
-    expect_ping(&rig, 1, &format!("172.18.0.{host}"), true);
-    expect_output(0, &["the agent last saw it at"], || {
+    expect_reachable(&rig, Network(1), &format!("172.18.0.{host}"));
+    expect_output(EXIT_OK, &["the agent last saw it at"], || {
         run_why(&rig, "default 172.18.0.1");
         run_why(&rig, "tenant-1 172.18.0.1 --passive")
     });
-    expect_output(1, &["no host answers", "no-answer is open"], || {
-        expect_ping(&rig, 1, "172.18.0.77", false);
-        run_why(&rig, "tenant-1 172.18.0.77")
-    });
+    expect_output(
+        EXIT_FAULT,
+        &["no host answers", "no-answer is open"],
+        || {
+            expect_unreachable(&rig, Network(1), "172.18.0.77");
+            run_why(&rig, "tenant-1 172.18.0.77")
+        },
+    );
 
     let port = Network(1).external_port();
     rig.lab
@@ -66,7 +81,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
     expect_why(
         &rig,
         "tenant-1 172.18.0.8",
-        1,
+        EXIT_FAULT,
         &["(Static_MAC_Binding)", "neighsteer did not write it"],
     );
 
@@ -83,7 +98,7 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
     expect_why(
         &rig,
         "tenant-1 172.18.0.7",
-        1,
+        EXIT_FAULT,
         &["the agent is paused: run `neighsteer resume`"],
     );
 }
@@ -92,8 +107,8 @@ fn why_reflects_agent_state_incidents_and_probe_effects() {
 fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     let rig = Rig::start(1, &[1]);
     let mut agent = rig.steering_agent_with(&["--steer", crate::rig::LONG_GRACE]);
-    expect_output(0, &["no findings"], || {
-        expect_ping(&rig, 1, "172.18.0.2", false);
+    expect_output(EXIT_OK, &["no findings"], || {
+        expect_unreachable(&rig, Network(1), "172.18.0.2");
         rig.run(&["audit"])
     });
 
@@ -101,9 +116,9 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
     // it does not replace our flows.
     rig.lab.pause_manager().unwrap();
     let holder = neighsteer_tests::rig::LockHolder::start(&rig, "steal");
-    expect_output(0, &["no findings"], || {
+    expect_output(EXIT_OK, &["no findings"], || {
         // `audit` traces a reply from this address.
-        expect_ping(&rig, 1, "172.18.0.2", false);
+        expect_unreachable(&rig, Network(1), "172.18.0.2");
         let mut output = rig.run(&["audit"]);
         let flows = rig.lab.flows("br-ex").unwrap();
         let has_learnt_flow = flows
@@ -119,14 +134,14 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
 
     let learn = |network, ip: &str| {
         rig.lab
-            .insert_mac_binding(Network(network), ip, &MAC_A.to_string(), now_ms())
+            .insert_mac_binding(network, ip, &MAC_A.to_string(), now_ms())
             .unwrap();
     };
     let mut host = 20;
-    expect_output(0, &[], || {
+    expect_output(EXIT_OK, &[], || {
         host += 1;
         let ip = format!("172.18.0.{host}");
-        learn(0, &ip);
+        learn(Network::DEFAULT, &ip);
         let bindings = rig
             .command(&["bindings"])
             .stdout(Stdio::piped())
@@ -134,11 +149,13 @@ fn audit_and_bindings_tolerate_in_flight_requests_and_rows() {
             .unwrap();
         // This sleep simulates a slow mirror.
         thread::sleep(Duration::from_secs(2));
-        learn(1, &ip);
+        learn(Network(1), &ip);
         bindings.wait_with_output().unwrap()
     });
-    learn(0, "172.18.0.19");
-    expect_output(1, &["missing: 172.18.0.19"], || rig.run(&["bindings"]));
+    learn(Network::DEFAULT, "172.18.0.19");
+    expect_output(EXIT_FAULT, &["missing: 172.18.0.19"], || {
+        rig.run(&["bindings"])
+    });
 }
 
 #[test]
@@ -158,7 +175,7 @@ fn audit_reports_steering_flows_without_lease_holder() {
     rig.wait_for_lease(false);
     assert_eq!(lease(), Some(false));
     let expected = ["no agent holds the resolver's lease"];
-    expect_output(0, &expected, || rig.run(&["audit"]));
+    expect_output(EXIT_OK, &expected, || rig.run(&["audit"]));
 }
 
 #[test]
@@ -171,7 +188,7 @@ fn audit_reports_fan_out_and_fallback_flows_after_crash() {
     );
     rig.steering_agent().kill().unwrap();
     let expected = ["fan-out to 2", "are neighsteer's fallback flows"];
-    expect_output(1, &expected, || rig.run(&["audit"]));
+    expect_output(EXIT_FAULT, &expected, || rig.run(&["audit"]));
 }
 
 #[test]
@@ -182,14 +199,14 @@ fn why_checks_that_agent_requests_reach_uplink() {
         "trace --arp-request --from 172.18.0.3/{BRIDGE_MAC} --to 172.18.0.9 --in-port {}",
         Network(1).patch_port()
     );
-    expect_output(0, &["to the agent alone"], || {
+    expect_output(EXIT_OK, &["to the agent alone"], || {
         rig.run(&request.split(' ').collect::<Vec<_>>())
     });
     expect_why(
         &rig,
         "tenant-1 172.18.0.9 --passive",
-        0,
-        &["after a request of its own"],
+        EXIT_OK,
+        &["after it sends a request"],
     );
 
     let uplink = rig.lab.openflow_ports().unwrap()[&rig.lab.uplink()].to_string();
@@ -199,7 +216,7 @@ fn why_checks_that_agent_requests_reach_uplink() {
     expect_why(
         &rig,
         "tenant-1 172.18.0.9 --passive",
-        1,
+        EXIT_FAULT,
         &["ARP requests of", "do not leave br-ex"],
     );
 }
@@ -210,11 +227,11 @@ fn fan_out_fails_audit_unless_agent_is_observing() {
     rig.lab
         .set_flows(neighsteer_tests::lab::FlowSet::Legacy)
         .unwrap();
-    expect_output(1, &["fan-out"], || rig.run(&["audit"]));
+    expect_output(EXIT_FAULT, &["fan-out"], || rig.run(&["audit"]));
     let _agent = rig.agent(&[]);
     let state = rig.lab.state_directory().display().to_string();
     let audit = || rig.run(&["audit", "--state-dir", &state]);
-    expect_output(0, &["fan-out", "\nthe agent does not steer"], audit);
+    expect_output(EXIT_OK, &["fan-out", "\nthe agent does not steer"], audit);
 }
 
 #[test]
@@ -224,7 +241,7 @@ fn why_reports_a_missing_lease_only_while_no_agent_holds_it() {
     rig.lab.pause_manager().unwrap();
     let addresses = ["172.18.0.1", "fd00:18::1"];
     for address in addresses {
-        expect_output(0, &["nothing is wrong"], || {
+        expect_output(EXIT_OK, &["nothing is wrong"], || {
             let mut output = run_why(&rig, &format!("tenant-1 {address}"));
             // A stalled agent loses its lease for a moment.
             if String::from_utf8_lossy(&output.stdout).contains("lease") {
@@ -239,6 +256,11 @@ fn why_reports_a_missing_lease_only_while_no_agent_holds_it() {
             "no agent holds the resolver's lease on br-ex",
             "no agent answers",
         ];
-        expect_why(&rig, &format!("tenant-1 {address}"), 0, &expected_lines);
+        expect_why(
+            &rig,
+            &format!("tenant-1 {address}"),
+            EXIT_OK,
+            &expected_lines,
+        );
     }
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
     frames::who_has,
     lab::{BRIDGE_MAC, Network},
 };
 
-use super::{add_flow, expect_output, expect_ping, run_checked, run_why, start_node};
+use super::{add_flow, expect_output, expect_reachable, run_checked, run_why, start_node};
 
 #[test]
 fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
@@ -30,7 +31,8 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
         &rig,
         &format!("{advertisements},actions=output:{default},NORMAL"),
     );
-    let pod = rig.lab.pod_netns(Network(u16::MAX));
+    let first_localnet = Network(u16::MAX);
+    let pod = rig.lab.pod_netns(first_localnet);
     run_checked(pod.command("ip"), "link set eth0 up");
     let machine = rig.lab.add_peer_node(1).unwrap();
     let mac = machine.mac();
@@ -42,15 +44,15 @@ fn stale_localnet_fdb_entry_is_reported_and_repaired_by_probe() {
             "WRONG    forwarding  the FDB of br-ex had {mac} on the localnet port {localnet}"
         );
         let repair_message = format!("moved the FDB entry of {mac} from {localnet} to {uplink}");
-        expect_output(1, &[&stale_message, &repair_message], || {
-            expect_ping(&rig, 0, &address, true);
+        expect_output(EXIT_FAULT, &[&stale_message, &repair_message], || {
+            expect_reachable(&rig, Network::DEFAULT, &address);
             rig.lab
                 .send(&pod, "eth0", &last_frame, Duration::ZERO)
                 .unwrap();
             run_why(&rig, &format!("default {address}"))
         });
-        expect_ping(&rig, 0, &address, true);
-        expect_output(0, &["nothing is wrong"], || {
+        expect_reachable(&rig, Network::DEFAULT, &address);
+        expect_output(EXIT_OK, &["nothing is wrong"], || {
             run_why(&rig, &format!("default {address}"))
         });
     }
@@ -66,9 +68,13 @@ fn flow_without_normal_is_reported_even_if_router_bypasses_fdb() {
         let flow = format!("priority=200,{protocol},dl_dst={BRIDGE_MAC} actions=output:");
         add_flow(&rig, &format!("cookie=0x7,{flow}{udn},LOCAL"));
         let flow_message = format!("lacks NORMAL (cookie=0x7, table=0, {flow}patch-");
-        expect_output(0, &["br-ex floods the packets for", &flow_message], || {
-            rig.lab.flush_fdb().unwrap();
-            run_why(&rig, &format!("tenant-1 {address}"))
-        });
+        expect_output(
+            EXIT_OK,
+            &["br-ex floods the packets for", &flow_message],
+            || {
+                rig.lab.flush_fdb().unwrap();
+                run_why(&rig, &format!("tenant-1 {address}"))
+            },
+        );
     }
 }

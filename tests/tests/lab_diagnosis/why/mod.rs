@@ -74,12 +74,20 @@ fn expect_why(rig: &Rig, arguments: &str, code: i32, expected: &[&str]) {
     expect_output(code, expected, || run_why(rig, arguments));
 }
 
+fn expect_reachable(rig: &Rig, network: Network, address: &str) {
+    ping_until(rig, network, address, true);
+}
+
+fn expect_unreachable(rig: &Rig, network: Network, address: &str) {
+    ping_until(rig, network, address, false);
+}
+
 /// Pings `address` from a pod until the outcome matches `is_answered`.
-fn expect_ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
+fn ping_until(rig: &Rig, network: Network, address: &str, is_answered: bool) {
     let ping = || {
         let timeout = Duration::from_secs(1);
         rig.lab
-            .ping(Network(network), address.parse().unwrap(), timeout)
+            .ping(network, address.parse().unwrap(), timeout)
             .unwrap()
     };
     // Retry, because cached datapath flows briefly outlive a configuration change.
@@ -118,7 +126,7 @@ fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
 
 /// Runs `test` while an external host sends `frames` in response to every ARP request for `address`
 /// on `vlan`.
-fn with_host(rig: &Rig, (address, vlan): (Ipv4Addr, u16), frames: &[Vec<u8>], test: impl FnOnce()) {
+fn with_host(rig: &Rig, address: Ipv4Addr, vlan: u16, frames: &[Vec<u8>], test: impl FnOnce()) {
     let outside = rig.lab.external_netns();
     let socket = outside
         .enter(|| PacketSocket::open(EXTERNAL_INTERFACE).unwrap())

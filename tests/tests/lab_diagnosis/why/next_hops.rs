@@ -9,10 +9,14 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_tests::lab::{Network, POD_IPV4, POD_IPV6, PeerNode};
+use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
+    lab::{Network, POD_IPV4, POD_IPV6, PeerNode},
+};
 
 use super::{
-    MAC_A, add_flow, expect_output, expect_ping, expect_why, nbctl, run_checked, start_node,
+    MAC_A, add_flow, expect_output, expect_reachable, expect_unreachable, expect_why, nbctl,
+    run_checked, start_node,
 };
 use crate::rig::{Rig, now_ms};
 
@@ -109,7 +113,7 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
         expect_why(
             &rig,
             &format!("lab/pod {remote}"),
-            0,
+            EXIT_OK,
             &[&format!("through {first}, {second} on")],
         );
     }
@@ -123,13 +127,18 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
     for (remote, first, second) in families() {
         let route = format!("through {second} on");
         let bfd_down = format!("BFD to {first} is down");
-        expect_why(&rig, &format!("lab/pod {remote}"), 0, &[&route, &bfd_down]);
-        expect_ping(&rig, 0, remote, true);
+        expect_why(
+            &rig,
+            &format!("lab/pod {remote}"),
+            EXIT_OK,
+            &[&route, &bfd_down],
+        );
+        expect_reachable(&rig, Network::DEFAULT, remote);
     }
     expect_why(
         &rig,
         "default 192.0.2.1",
-        0,
+        EXIT_OK,
         &["checked only if it is named"],
     );
 
@@ -141,11 +150,11 @@ fn why_and_incidents_use_bfd_state_of_external_gateways() {
         expect_why(
             &rig,
             &format!("lab/pod {remote}"),
-            1,
+            EXIT_FAULT,
             &[route_removed, "Instead, GR_"],
         );
-        expect_ping(&rig, 0, remote, false);
-        expect_output(1, &["bfd-down", &bfd_down, route_removed], || {
+        expect_unreachable(&rig, Network::DEFAULT, remote);
+        expect_output(EXIT_FAULT, &["bfd-down", &bfd_down, route_removed], || {
             query_agent(&rig, &["incidents"])
         });
     }
@@ -165,7 +174,7 @@ fn stale_ecmp_route_and_ignored_policy_are_reported() {
         expect_why(
             &rig,
             &format!("lab/pod {remote}"),
-            1,
+            EXIT_FAULT,
             &["no host answers", &ecmp_message],
         );
     }
@@ -184,8 +193,13 @@ fn stale_ecmp_route_and_ignored_policy_are_reported() {
             &format!("lr-policy-add {router} 10 {field}.dst=={remote} reroute {hop}"),
         );
         let policy_message = format!("northd ignores the next hop {hop} of the reroute policy");
-        expect_why(&rig, &format!("tenant-1 {remote}"), 0, &[&policy_message]);
-        expect_ping(&rig, 1, remote, true);
+        expect_why(
+            &rig,
+            &format!("tenant-1 {remote}"),
+            EXIT_OK,
+            &[&policy_message],
+        );
+        expect_reachable(&rig, Network(1), remote);
     }
 }
 
@@ -207,12 +221,12 @@ fn assert_only_dead_router_raises_incident(rig: &Rig, node: [&str; 2], flags: &[
     }
     let _agent = rig.agent(flags);
     expect_output(
-        1,
+        EXIT_FAULT,
         &["the next hop 172.18.0.78", "the next hop fd00:18::78"],
         || {
             thread::scope(|scope| {
                 for (address, _) in &routes {
-                    scope.spawn(|| expect_ping(rig, 0, address, false));
+                    scope.spawn(|| expect_unreachable(rig, Network::DEFAULT, address));
                 }
             });
             let output = query_agent(rig, &["incidents"]);
@@ -226,7 +240,7 @@ fn assert_only_dead_router_raises_incident(rig: &Rig, node: [&str; 2], flags: &[
         rig.lab
             .insert_mac_binding(Network::DEFAULT, address, &MAC_A.to_string(), now_ms())
             .unwrap();
-        expect_output(0, &["  node\n"], || {
+        expect_output(EXIT_OK, &["  node\n"], || {
             query_agent(rig, &["neighbors", address])
         });
     }

@@ -1,9 +1,14 @@
 //! Tests that `why` follows routes and policies to find the next hop, and recognises addresses that
 //! belong to a pod, a Service or the node itself.
 
-use neighsteer_tests::lab::{NODE, Network};
+use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK, EXIT_UNKNOWN},
+    lab::{NODE, Network},
+};
 
-use super::{add_flow, expect_ping, expect_why, nbctl, run_checked, start_node};
+use super::{
+    add_flow, expect_reachable, expect_unreachable, expect_why, nbctl, run_checked, start_node,
+};
 
 #[test]
 fn why_follows_routing_and_identifies_cluster_addresses() {
@@ -18,12 +23,12 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         "through 172.18.0.1 on br-ex",
         "beyond it is not checked",
     ];
-    expect_why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
-    expect_ping(&rig, 1, "192.0.2.1", true);
+    expect_why(&rig, "tenant-1 192.0.2.1", EXIT_OK, &through_gateway);
+    expect_reachable(&rig, Network(1), "192.0.2.1");
     expect_why(
         &rig,
         "default 2001:db8::1",
-        0,
+        EXIT_OK,
         &["through fd00:18::1 on br-ex"],
     );
 
@@ -34,17 +39,17 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     expect_why(
         &rig,
         "tenant-1 192.0.2.1",
-        1,
+        EXIT_FAULT,
         &["no host answers for 172.18.0.77"],
     );
-    expect_ping(&rig, 1, "192.0.2.1", false);
+    expect_unreachable(&rig, Network(1), "192.0.2.1");
 
     nbctl(
         &rig,
         &format!("lr-policy-add {router} 10 ip4.dst==192.0.2.1 reroute 172.18.0.1"),
     );
-    expect_why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
-    expect_ping(&rig, 1, "192.0.2.1", true);
+    expect_why(&rig, "tenant-1 192.0.2.1", EXIT_OK, &through_gateway);
+    expect_reachable(&rig, Network(1), "192.0.2.1");
 
     let port = Network(1).pod_port();
     let network = Network(1).name();
@@ -59,17 +64,20 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     expect_why(
         &rig,
         "lab/pod 192.0.2.1",
-        1,
+        EXIT_FAULT,
         &["by the drop policy `ip4.src==10.100.0.2` at priority 20"],
     );
-    expect_ping(&rig, 1, "192.0.2.1", false);
+    expect_unreachable(&rig, Network(1), "192.0.2.1");
 
     nbctl(&rig, &format!("lr-policy-add {router} 30 tcp.dst==80 drop"));
     expect_why(
         &rig,
         "lab 192.0.2.1",
-        2,
-        &["network tenant-1 to", "addresses alone do not decide"],
+        EXIT_UNKNOWN,
+        &[
+            "network tenant-1 to",
+            "cannot be evaluated from addresses alone",
+        ],
     );
 
     nbctl(&rig, &format!("lr-policy-del {router}"));
@@ -77,14 +85,14 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     expect_why(
         &rig,
         "tenant-1 2001:db8::1",
-        1,
+        EXIT_FAULT,
         &["has no route to 2001:db8::1"],
     );
 
     expect_why(
         &rig,
         "tenant-1 10.100.0.7",
-        2,
+        EXIT_UNKNOWN,
         &[
             "in 10.100.0.0/16, a pod subnet",
             "error: the result is unknown",
@@ -96,9 +104,19 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         "lb-add web 10.96.0.9:80 10.100.0.2:80 -- set load_balancer web \
          external_ids:k8s.ovn.org/owner=shop/web",
     );
-    expect_why(&rig, "tenant-1 10.96.0.9", 2, &["the Service shop/web"]);
-    expect_why(&rig, "default 172.18.0.3", 0, &["this node's own address"]);
-    expect_ping(&rig, 0, "172.18.0.3", true);
+    expect_why(
+        &rig,
+        "tenant-1 10.96.0.9",
+        EXIT_UNKNOWN,
+        &["the Service shop/web"],
+    );
+    expect_why(
+        &rig,
+        "default 172.18.0.3",
+        EXIT_OK,
+        &["this node's own address"],
+    );
+    expect_reachable(&rig, Network::DEFAULT, "172.18.0.3");
 
     run_checked(
         rig.lab.node_netns().command("ip"),
@@ -107,7 +125,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     expect_why(
         &rig,
         "tenant-1 172.18.0.60",
-        2,
+        EXIT_UNKNOWN,
         &["this node's own address on br-ex"],
     );
 
@@ -118,7 +136,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     expect_why(
         &rig,
         "tenant-1 172.18.0.62",
-        2,
+        EXIT_UNKNOWN,
         &["this node's own EgressIP"],
     );
 
@@ -136,7 +154,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
         expect_why(
             &rig,
             &format!("{name} 172.18.0.1"),
-            0,
+            EXIT_OK,
             &["from the network shop/blue-net to"],
         );
     }
@@ -160,14 +178,14 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     expect_why(
         &rig,
         "shop 172.18.0.1",
-        2,
+        EXIT_UNKNOWN,
         &["gateway mode local", "172.18.0.1 answers from"],
     );
-    expect_ping(&rig, 1, "172.18.0.1", false);
+    expect_unreachable(&rig, Network(1), "172.18.0.1");
     expect_why(
         &rig,
         "shop 172.18.0.77",
-        1,
+        EXIT_FAULT,
         &["gateway mode local", "no host answers"],
     );
 
@@ -176,7 +194,7 @@ fn why_follows_routing_and_identifies_cluster_addresses() {
     expect_why(
         &rig,
         "tenant-2 172.18.0.1",
-        1,
+        EXIT_FAULT,
         &["with the masquerade address 169.254.0.13"],
     );
 }

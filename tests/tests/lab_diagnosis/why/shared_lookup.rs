@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
+    exit_code::{EXIT_FAULT, EXIT_OK},
     frames::who_has,
-    lab::{AgentProcess, Daemon, GATEWAY_IPV4, Lab, NODE_IPV4, Release},
+    lab::{AgentProcess, Daemon, GATEWAY_IPV4, Lab, NODE_IPV4, Network, Release},
     monitoring::http_get,
 };
 
-use super::{MAC_B, expect_output, expect_ping, expect_why};
+use super::{MAC_B, expect_output, expect_reachable, expect_unreachable, expect_why};
 use crate::rig::{Rig, STEER};
 
 const HOST: &str = "172.18.0.9";
@@ -22,7 +23,7 @@ fn start_node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
         status["shared_lookup"]["br-ex"]["state"] == state
     });
     rig.lab.add_external_host(HOST.parse().unwrap()).unwrap();
-    expect_ping(&rig, 0, HOST, true);
+    expect_reachable(&rig, Network::DEFAULT, HOST);
     rig.wait_for_bindings(HOST.parse().unwrap(), &[0]);
     (rig, agent)
 }
@@ -30,26 +31,30 @@ fn start_node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
 /// Checks the output on the live node, then repeats `why` and `bindings` against a bundle. `lookup`
 /// is expected from `status` and `doctor`, `binding` from `why`, and `rows` from `bindings`.
 fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
-    expect_output(0, &[lookup], || {
+    expect_output(EXIT_OK, &[lookup], || {
         rig.query(&["status", "--details"]).output().unwrap()
     });
     let check = format!("ok      shared lookup on br-ex: {lookup}");
-    expect_output(0, &[&check], || rig.run(&["doctor", STEER[0], STEER[1]]));
-    expect_output(0, &["no findings"], || rig.run(&["audit"]));
-    expect_why(rig, &format!("tenant-1 {HOST}"), 0, &[binding]);
+    expect_output(EXIT_OK, &[&check], || {
+        rig.run(&["doctor", STEER[0], STEER[1]])
+    });
+    expect_output(EXIT_OK, &["no findings"], || rig.run(&["audit"]));
+    expect_why(rig, &format!("tenant-1 {HOST}"), EXIT_OK, &[binding]);
     let state = rig.lab.state_directory().display().to_string();
-    expect_output(0, &[rows], || rig.run(&["bindings", "--state-dir", &state]));
+    expect_output(EXIT_OK, &[rows], || {
+        rig.run(&["bindings", "--state-dir", &state])
+    });
 
     let file = rig.lab.directory().join("bundle.tar.gz");
     let file = file.to_str().unwrap();
-    expect_output(0, &[], || rig.run(&["bundle", file]));
+    expect_output(EXIT_OK, &[], || rig.run(&["bundle", file]));
     for (arguments, text) in [
         (&["why", "tenant-1", HOST][..], binding),
         (&["bindings"], rows),
     ] {
         let mut command = rig.lab.neighsteer(arguments).unwrap();
         command.args(["--from", file]);
-        expect_output(0, &[text], || command.output().unwrap());
+        expect_output(EXIT_OK, &[text], || command.output().unwrap());
     }
 }
 
@@ -71,10 +76,10 @@ fn followers_share_source_binding_even_when_stale() {
         .unwrap();
     rig.source_learns(moved_ip);
     rig.lab.sync().unwrap();
-    expect_ping(&rig, 1, moved_ip, false);
+    expect_unreachable(&rig, Network(1), moved_ip);
     let expected = [binding, "the probe has corrected the row"];
-    expect_why(&rig, &format!("tenant-1 {moved_ip}"), 1, &expected);
-    expect_ping(&rig, 1, moved_ip, true);
+    expect_why(&rig, &format!("tenant-1 {moved_ip}"), EXIT_FAULT, &expected);
+    expect_reachable(&rig, Network(1), moved_ip);
 }
 
 #[test]
@@ -93,11 +98,11 @@ fn disabled_lookup_reports_only_rows_without_warning() {
 #[test]
 fn followers_keeping_mac_after_stray_frame_is_not_a_fault() {
     let (rig, _agent) = start_node(&[], "active");
-    expect_ping(&rig, 0, &GATEWAY_IPV4.to_string(), true);
+    expect_reachable(&rig, Network::DEFAULT, &GATEWAY_IPV4.to_string());
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
     let stray = [who_has(MAC_B, GATEWAY_IPV4, NODE_IPV4)];
     let state = rig.lab.state_directory().display().to_string();
-    expect_output(0, &["several MACs answer"], || {
+    expect_output(EXIT_OK, &["several MACs answer"], || {
         // Resend on each attempt: about 5 s after the ping, the gateway sends a request that
         // restores the correct MAC on the source.
         rig.lab.send_from_outside(&stray, Duration::ZERO).unwrap();
@@ -118,7 +123,9 @@ fn unavailable_lookup_warns_and_zeroes_metric() {
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
     let expected = ["warning shared lookup on br-ex", "may wait a second"];
-    expect_output(1, &expected, || rig.run(&["doctor", STEER[0], STEER[1]]));
+    expect_output(EXIT_FAULT, &expected, || {
+        rig.run(&["doctor", STEER[0], STEER[1]])
+    });
     assert_metric(&rig, 0);
     let (neighbours, _) = rig.query_json(&["neighbors", HOST]);
     assert_eq!(neighbours[0]["routers"], 1);

@@ -12,6 +12,7 @@ use std::{
 use neighsteer::datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
 use neighsteer_tests::{
     control_plane::wait_for_refill,
+    exit_code::{EXIT_ERROR, EXIT_FAULT},
     lab::{Daemon, EXTERNAL_INTERFACE, FlowSet, Lab, Network, packet_socket},
     responder::{reply, with_responders},
     stream::with_background_task,
@@ -22,7 +23,7 @@ use nix::{
     unistd::{Pid, read},
 };
 
-use super::{MAC_A, MAC_B, expect_ping, expect_why, run_checked, run_why, start_node};
+use super::{MAC_A, MAC_B, expect_reachable, expect_why, run_checked, run_why, start_node};
 use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
 /// Returns the router ports whose row for `address` has a MAC other than `mac`.
@@ -40,8 +41,8 @@ fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac().to_string();
     for (address, delay_ms) in server.addresses().into_iter().zip([600, 20]) {
-        for id in 0..2 {
-            expect_ping(rig, id, &address.to_string(), true);
+        for network in [Network::DEFAULT, Network(1)] {
+            expect_reachable(rig, network, &address.to_string());
         }
         wait_for_refill();
         let firewall = [(MAC_B, address)];
@@ -54,8 +55,8 @@ fn assert_late_firewall_does_not_steal_traffic(rig: &Rig) {
                 Vec::<String>::new(),
                 "{text}"
             );
-            for id in 0..2 {
-                rig.ping(Network(id), address);
+            for network in [Network::DEFAULT, Network(1)] {
+                rig.ping(network, address);
             }
             assert!(text.contains("2 hosts answer"), "{text}");
             assert!(text.contains(&format!("went to {mac} alone")), "{text}");
@@ -89,7 +90,7 @@ fn count_probe_broadcasts(
     address: IpAddr,
     on_broadcast: impl Fn(usize, Vec<u8>) + Sync,
 ) -> usize {
-    expect_ping(rig, 1, &address.to_string(), true);
+    expect_reachable(rig, Network(1), &address.to_string());
     rig.wait_for_bindings(address, &[0, 1, 2]);
 
     let open = || packet_socket(EXTERNAL_INTERFACE).unwrap();
@@ -210,7 +211,7 @@ fn concurrent_probes_detect_firewall_and_preserve_bindings() {
     let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
-    expect_ping(&rig, 1, &address.to_string(), true);
+    expect_reachable(&rig, Network(1), &address.to_string());
     rig.wait_for_bindings(address, &[0, 1, 2]);
     let firewall = [(MAC_B, address)];
     let delay = Duration::from_millis(300);
@@ -237,7 +238,7 @@ fn interrupted_probe_preserves_bindings() {
     let rig = start_node();
     let server = rig.lab.add_peer_node(1).unwrap();
     let [address, _] = server.addresses();
-    expect_ping(&rig, 1, &address.to_string(), true);
+    expect_reachable(&rig, Network(1), &address.to_string());
     rig.wait_for_bindings(address, &[0, 1, 2]);
 
     for signal in [Signal::SIGINT, Signal::SIGHUP] {
@@ -264,8 +265,11 @@ fn interrupted_probe_preserves_bindings() {
         })
         .unwrap();
         let errors = String::from_utf8(output.stderr).unwrap();
-        assert!(errors.contains("a signal has ended the checks"), "{errors}");
-        assert_eq!(output.status.code(), Some(2));
+        assert!(
+            errors.contains("the checks were interrupted by a signal"),
+            "{errors}"
+        );
+        assert_eq!(output.status.code(), Some(EXIT_ERROR));
         assert_eq!(
             ports_with_other_mac(&rig, address, &server.mac().to_string()),
             Vec::<String>::new()
@@ -279,15 +283,15 @@ fn why_reports_unicast_only_host_and_every_changed_row() {
     let mut host = rig.lab.add_peer_node(1).unwrap();
     let [ipv4, ipv6] = host.addresses();
     for address in [ipv4, ipv6] {
-        expect_ping(&rig, 1, &address.to_string(), true);
+        expect_reachable(&rig, Network(1), &address.to_string());
         rig.wait_for_bindings(address, &[0, 1, 2]);
     }
 
     let without_multicast = "-6 route flush table local type multicast";
     run_checked(host.namespace().command("ip"), without_multicast);
     let expected = ["answers unicast only", "MLD snooping"];
-    expect_why(&rig, &format!("tenant-1 {ipv6}"), 1, &expected);
-    expect_ping(&rig, 1, &ipv6.to_string(), true);
+    expect_why(&rig, &format!("tenant-1 {ipv6}"), EXIT_FAULT, &expected);
+    expect_reachable(&rig, Network(1), &ipv6.to_string());
 
     host.set_mac(MAC_B).unwrap();
     let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {ipv4}")).stdout).unwrap();

@@ -6,17 +6,20 @@ use std::net::Ipv4Addr;
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     chart::Pod,
+    exit_code::{EXIT_FAULT, EXIT_OK, EXIT_UNKNOWN},
     frames::{arp_announcement, arp_reply},
     lab::{BRIDGE_MAC, Daemon, FlowSet, NODE_IPV4, Network, binary},
 };
 
 use super::{
-    MAC_A, MAC_B, add_flow, expect_output, expect_ping, expect_why, nbctl, run_checked, run_why,
-    start_node, tagged, with_host,
+    MAC_A, MAC_B, add_flow, expect_output, expect_reachable, expect_unreachable, expect_why, nbctl,
+    run_checked, run_why, start_node, tagged, with_host,
 };
 use crate::rig::now_ms;
 
 const HOST: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+const UNTAGGED: u16 = 0;
+const GATEWAY_VLAN: u8 = 100;
 
 #[test]
 fn why_requires_valid_reply_from_exactly_one_host() {
@@ -36,9 +39,9 @@ fn why_requires_valid_reply_from_exactly_one_host() {
             "sends its replies to 52:00:00:00:00:0b",
         ),
     ] {
-        with_host(&rig, (HOST, 0), &frames, || {
-            expect_why(&rig, "tenant-1 172.18.0.9", 1, &[message]);
-            expect_ping(&rig, 1, "172.18.0.9", false);
+        with_host(&rig, HOST, UNTAGGED, &frames, || {
+            expect_why(&rig, "tenant-1 172.18.0.9", EXIT_FAULT, &[message]);
+            expect_unreachable(&rig, Network(1), "172.18.0.9");
         });
         assert!(
             rig.lab.mac_bindings(HOST.into()).unwrap().is_empty(),
@@ -49,11 +52,11 @@ fn why_requires_valid_reply_from_exactly_one_host() {
     // Add a second host that either replies as well, like a proxy, or defends the address with an
     // announcement.
     for second in [reply(MAC_B), arp_announcement(MAC_B, HOST)] {
-        with_host(&rig, (HOST, 0), &[reply(MAC_A), second], || {
+        with_host(&rig, HOST, UNTAGGED, &[reply(MAC_A), second], || {
             expect_why(
                 &rig,
                 "tenant-1 172.18.0.9",
-                1,
+                EXIT_FAULT,
                 &["2 hosts answer for 172.18.0.9"],
             );
         });
@@ -68,9 +71,9 @@ fn why_requires_valid_reply_from_exactly_one_host() {
             "the probe has corrected the row",
             "probe has changed the binding of",
         ];
-        expect_output(1, &expected, || {
+        expect_output(EXIT_FAULT, &expected, || {
             // Change the host's MAC without announcing it.
-            expect_ping(&rig, 1, &address, true);
+            expect_reachable(&rig, Network(1), &address);
             number += 1;
             peer.set_mac(Mac([0x52, 0, 0, 0, 1, number])).unwrap();
             run_why(&rig, &format!("tenant-1 {address}"))
@@ -78,10 +81,10 @@ fn why_requires_valid_reply_from_exactly_one_host() {
         expect_why(
             &rig,
             &format!("tenant-1 {address}"),
-            0,
+            EXIT_OK,
             &["nothing is wrong"],
         );
-        expect_ping(&rig, 1, &address, true);
+        expect_reachable(&rig, Network(1), &address);
     }
 }
 
@@ -106,24 +109,24 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     };
 
     let mut capabilities = Pod::steering().capabilities();
-    expect_output(0, &["172.18.0.1 answers from"], || {
+    expect_output(EXIT_OK, &["172.18.0.1 answers from"], || {
         with_capabilities(&capabilities)
     });
     capabilities.retain(|capability| capability != "net_raw");
     expect_output(
-        2,
+        EXIT_UNKNOWN,
         &["unknown  wire", "lacks the capability NET_RAW"],
         || with_capabilities(&capabilities),
     );
     expect_why(
         &rig,
         "tenant-1 172.18.0.1 --passive",
-        0,
+        EXIT_OK,
         &["unknown  wire", "--passive is given"],
     );
 
     let ports = rig.lab.openflow_ports().unwrap();
-    let default = ports[&Network(0).patch_port()];
+    let default = ports[&Network::DEFAULT.patch_port()];
     let udn = ports[&Network(1).patch_port()];
     add_flow(
         &rig,
@@ -136,7 +139,7 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     let peer = rig.lab.add_peer_node(1).unwrap();
     let address = peer.ipv4();
     expect_output(
-        1,
+        EXIT_FAULT,
         &[
             "floods every packet",
             "lacks NORMAL (cookie=0x0, table=0, priority=200,arp,",
@@ -149,17 +152,17 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     expect_why(
         &rig,
         &format!("tenant-1 {address}"),
-        1,
+        EXIT_FAULT,
         &["leaves this router out", "start the agent"],
     );
-    expect_ping(&rig, 1, &address.to_string(), false);
+    expect_unreachable(&rig, Network(1), &address.to_string());
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
 
     add_flow(
         &rig,
         &format!("priority=200,arp,in_port={udn},actions=drop"),
     );
-    expect_output(1, &["ARP requests of GR_"], || {
+    expect_output(EXIT_FAULT, &["ARP requests of GR_"], || {
         rig.lab.clear_mac_bindings().unwrap();
         run_why(&rig, &format!("tenant-1 {address}"))
     });
@@ -168,33 +171,34 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     expect_why(
         &rig,
         &format!("default {address}"),
-        2,
+        EXIT_UNKNOWN,
         &["do not take the host's request to the uplink"],
     );
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
 
     // UDN traffic is sent to the uplink even though the localnet pod is on this node.
     rig.lab.add_secondary_localnet("phys").unwrap();
-    let pod = rig.lab.pod_netns(Network(u16::MAX));
+    let first_localnet = Network(u16::MAX);
+    let pod = rig.lab.pod_netns(first_localnet);
     run_checked(pod.command("ip"), "addr add 172.18.0.129/16 dev eth0");
     run_checked(pod.command("ip"), "link set eth0 up");
     expect_why(
         &rig,
         "tenant-1 172.18.0.129",
-        1,
+        EXIT_FAULT,
         &["but 172.18.0.129 is behind patch-cluster_udn_phys"],
     );
-    expect_ping(&rig, 1, "172.18.0.129", false);
+    expect_unreachable(&rig, Network(1), "172.18.0.129");
 
     rig.lab.add_external_host(HOST.into()).unwrap();
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     expect_why(
         &rig,
         "tenant-1 172.18.0.9",
-        1,
+        EXIT_FAULT,
         &["ovn-controller is not running"],
     );
-    expect_ping(&rig, 1, "172.18.0.9", false);
+    expect_unreachable(&rig, Network(1), "172.18.0.9");
 
     rig.lab
         .insert_mac_binding(Network(1), "172.18.0.9", &MAC_B.to_string(), now_ms())
@@ -202,11 +206,11 @@ fn why_reports_faulty_flows_and_marks_skipped_checks_unknown() {
     expect_why(
         &rig,
         "tenant-1 172.18.0.9",
-        1,
+        EXIT_FAULT,
         &["to do: run the agent with --heal"],
     );
     run_checked(rig.lab.external_netns().command("ip"), "link set ext0 down");
-    expect_why(&rig, "tenant-1 172.18.0.1", 1, &["has no carrier"]);
+    expect_why(&rig, "tenant-1 172.18.0.1", EXIT_FAULT, &["has no carrier"]);
 }
 
 #[test]
@@ -216,31 +220,31 @@ fn probe_on_gateway_vlan_is_tagged_like_host_requests() {
         nbctl(
             &rig,
             &format!(
-                "set logical_switch_port {} tag_request=100",
+                "set logical_switch_port {} tag_request={GATEWAY_VLAN}",
                 network.localnet_port()
             ),
         );
     }
 
-    let reply = tagged(arp_reply(MAC_A, HOST, BRIDGE_MAC, NODE_IPV4), 100);
-    with_host(&rig, (HOST, 100), &[reply], || {
+    let reply = tagged(arp_reply(MAC_A, HOST, BRIDGE_MAC, NODE_IPV4), GATEWAY_VLAN);
+    with_host(&rig, HOST, GATEWAY_VLAN.into(), &[reply], || {
         // Try the bridge's internal port both as a trunk and as an access port.
         for tag in ["tag=[]", "tag=100"] {
             rig.lab.vsctl(["set", "port", "br-ex", tag]).unwrap();
             expect_why(
                 &rig,
                 "tenant-1 172.18.0.9",
-                0,
+                EXIT_OK,
                 &["172.18.0.9 answers from 52:00:00:00:00:0a"],
             );
         }
     });
     let untagged = arp_reply(MAC_A, HOST, BRIDGE_MAC, NODE_IPV4);
-    with_host(&rig, (HOST, 100), &[untagged], || {
+    with_host(&rig, HOST, GATEWAY_VLAN.into(), &[untagged], || {
         expect_why(
             &rig,
             "tenant-1 172.18.0.9",
-            1,
+            EXIT_FAULT,
             &["untagged, but the gateway routers accept frames only on VLAN 100"],
         );
     });
@@ -254,5 +258,5 @@ fn reply_dropped_in_br_int_does_not_suggest_steering() {
     let flow = "priority=60000,arp,arp_op=2,actions=drop";
     rig.lab.ofctl_on("br-int", &["add-flow"], &[flow]).unwrap();
     let expected = ["do not reach", "lost behind the patch port"];
-    expect_why(&rig, &format!("tenant-1 {address}"), 1, &expected);
+    expect_why(&rig, &format!("tenant-1 {address}"), EXIT_FAULT, &expected);
 }

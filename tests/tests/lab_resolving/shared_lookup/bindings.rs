@@ -17,30 +17,34 @@ use neighsteer_tests::{
 };
 
 use super::{
-    MACS, Sent, absent_hosts, agent, datagrams, known_hosts, learn, lookup_flows, on_two_releases,
-    row_count, sent, sent_on, start,
+    MACS, NodeSize, SentFrame, absent_hosts, agent, datagrams, first_frame_on, first_frames,
+    known_hosts, learn, lookup_flows, on_two_releases, row_count, start,
 };
 use crate::rig::{Rig, TIMEOUT, eventually};
 
 #[test]
 fn follower_only_uses_current_dynamic_bindings() {
     on_two_releases(|builder| {
-        let rig = start(builder, 2, 1);
+        let rig = start(builder, NodeSize { udns: 2, pods: 1 });
         let excluded = absent_hosts(1);
         let [ipv4, ipv6] = excluded.map(|ip| format!("--node-address={ip}"));
         let _agent = agent(&rig, &[&ipv4, &ipv6]);
         learn(&rig, Network::DEFAULT, &excluded, MACS[0]);
-        assert_eq!(sent(&rig, excluded), [Sent::Request; 2], "--node-address");
         assert_eq!(
-            sent(&rig, absent_hosts(2)),
-            [Sent::Request; 2],
+            first_frames(&rig, excluded),
+            [SentFrame::Request; 2],
+            "--node-address"
+        );
+        assert_eq!(
+            first_frames(&rig, absent_hosts(2)),
+            [SentFrame::Request; 2],
             "unknown hosts"
         );
 
         learn(&rig, Network::DEFAULT, &absent_hosts(7), BROADCAST);
         assert_eq!(
-            sent(&rig, absent_hosts(7)),
-            [Sent::Request; 2],
+            first_frames(&rig, absent_hosts(7)),
+            [SentFrame::Request; 2],
             "a broadcast MAC"
         );
 
@@ -53,7 +57,7 @@ fn follower_only_uses_current_dynamic_bindings() {
 
 #[test]
 fn clean_shutdown_removes_retained_mac_flows() {
-    let rig = start(Lab::builder(), 2, 1);
+    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     let mut agent = agent(&rig, &[]);
     let host = known_hosts(&rig, 1..=1)[1];
     let IpAddr::V6(sender) = host else {
@@ -95,22 +99,28 @@ fn check_static_bindings_are_not_shared(rig: &Rig) {
         }
     }
     learn(rig, Network::DEFAULT, &follower_hosts, MACS[0]);
-    assert_eq!(sent(rig, follower_hosts), [Sent::DatagramTo(MACS[1]); 2]);
-    wait_until_sent(rig, source_hosts, Sent::Request);
+    assert_eq!(
+        first_frames(rig, follower_hosts),
+        [SentFrame::DatagramTo(MACS[1]); 2]
+    );
+    wait_until_sent(rig, source_hosts, SentFrame::Request);
     assert_eq!(row_count(rig, Network(1), &source_hosts), 0);
 }
 
 fn check_deleted_binding_is_not_used(rig: &Rig) {
     let hosts = absent_hosts(5);
     learn(rig, Network::DEFAULT, &hosts, MACS[0]);
-    assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[0]); 2]);
+    assert_eq!(
+        first_frames(rig, hosts),
+        [SentFrame::DatagramTo(MACS[0]); 2]
+    );
     for host in hosts {
         rig.lab
             .delete_mac_binding(Network::DEFAULT, &host.to_string())
             .unwrap();
     }
     rig.lab.sync_datapath().unwrap();
-    assert_eq!(sent(rig, hosts), [Sent::Request; 2]);
+    assert_eq!(first_frames(rig, hosts), [SentFrame::Request; 2]);
 }
 
 /// While the agent is down, followers receive ARP requests meant for other hosts. A router only
@@ -143,7 +153,10 @@ fn check_unrelated_request_creates_no_row(rig: &Rig) {
 fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
     let hosts = absent_hosts(6);
     learn(rig, Network::DEFAULT, &hosts, MACS[0]);
-    assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[0]); 2]);
+    assert_eq!(
+        first_frames(rig, hosts),
+        [SentFrame::DatagramTo(MACS[0]); 2]
+    );
     let announcements = hosts.map(|host| match host {
         IpAddr::V4(ip) => arp_announcement(MACS[1], ip),
         IpAddr::V6(ip) => unsolicited_advertisement(MACS[1], ip),
@@ -151,9 +164,9 @@ fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
     rig.lab
         .send_from_outside(&announcements, Duration::ZERO)
         .unwrap();
-    wait_until_sent(rig, hosts, Sent::DatagramTo(MACS[1]));
+    wait_until_sent(rig, hosts, SentFrame::DatagramTo(MACS[1]));
     eventually("the follower's rows", || {
-        assert_eq!(datagrams(rig, hosts), [Sent::DatagramTo(MACS[1]); 2]);
+        assert_eq!(datagrams(rig, hosts), [SentFrame::DatagramTo(MACS[1]); 2]);
         let rows = row_count(rig, Network(1), &hosts);
         if rows == 2 { Ok(()) } else { Err(rows) }
     });
@@ -171,13 +184,13 @@ fn check_mac_change_before_row_is_mirrored(rig: &Rig) {
 /// The deadline is short enough that neither a periodic flow refresh nor a mirrored row can satisfy
 /// it.
 #[track_caller]
-fn wait_until_sent(rig: &Rig, hosts: [IpAddr; 2], expected: Sent) {
+fn wait_until_sent(rig: &Rig, hosts: [IpAddr; 2], expected: SentFrame) {
     for host in hosts {
         wait_until(
             Duration::from_secs(4),
             format_args!("{expected:?} for {host}"),
             || {
-                let sent = sent_on(rig, EXTERNAL_INTERFACE, Network(1), host);
+                let sent = first_frame_on(rig, EXTERNAL_INTERFACE, Network(1), host);
                 if sent == expected {
                     Ok(())
                 } else {

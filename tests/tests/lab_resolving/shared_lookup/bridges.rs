@@ -8,7 +8,9 @@ use neighsteer_tests::{
     tools::stdout,
 };
 
-use super::{MACS, Sent, absent_hosts, agent, learn, on_two_releases, sent_on, start};
+use super::{
+    MACS, NodeSize, SentFrame, absent_hosts, agent, first_frame_on, learn, on_two_releases, start,
+};
 use crate::rig::{Rig, eventually};
 
 /// The source networks for br-ex and the second bridge, in the same order as [`MACS`].
@@ -25,7 +27,7 @@ fn request_tunnel_keys(rig: &Rig, keys: [u32; 2]) {
 #[test]
 fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
     on_two_releases(|builder| {
-        let mut rig = start(builder, 3, 3);
+        let mut rig = start(builder, NodeSize { udns: 3, pods: 3 });
         request_tunnel_keys(&rig, [1001, 1002]);
         rig.lab.move_to_uplink(&[2, 3]).unwrap();
         let second_interface = format!("{}p", rig.lab.second_uplink());
@@ -44,8 +46,8 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
         for host in only_on_br_ex {
             for network in [SOURCES[1], FOLLOWERS[1]] {
                 assert_eq!(
-                    sent_on(&rig, &second_interface, network, host),
-                    Sent::Request
+                    first_frame_on(&rig, &second_interface, network, host),
+                    SentFrame::Request
                 );
             }
         }
@@ -61,9 +63,9 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
                 }
                 for host in hosts {
                     for bridge in 0..2 {
-                        match sent_on(rig, interfaces[bridge], FOLLOWERS[bridge], host) {
-                            Sent::DatagramTo(mac) => assert_eq!(mac, MACS[bridge], "{host}"),
-                            Sent::Request => return Err(rig.status()["shared_lookup"].take()),
+                        match first_frame_on(rig, interfaces[bridge], FOLLOWERS[bridge], host) {
+                            SentFrame::DatagramTo(mac) => assert_eq!(mac, MACS[bridge], "{host}"),
+                            SentFrame::Request => return Err(rig.status()["shared_lookup"].take()),
                         }
                     }
                 }
@@ -82,7 +84,7 @@ fn bridges_sharing_a_mac_stay_isolated_after_tunnel_key_swap() {
 
 #[test]
 fn egress_gateway_port_only_uses_bindings_from_its_bridge() {
-    let rig = start(Lab::builder(), 2, 2);
+    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 2 });
     rig.lab.add_egress_gateway_bridge().unwrap();
     let _agent = agent(&rig, &[]);
     rig.wait_for_lookup(EGRESS_BRIDGE, "active");
@@ -90,7 +92,10 @@ fn egress_gateway_port_only_uses_bindings_from_its_bridge() {
     // OVN learns any address from a reply, so a host on br-ex can create this row.
     let host = IpAddr::from([172, 19, 7, 7]);
     learn(&rig, Network::DEFAULT, &[host], MACS[0]);
-    assert_eq!(sent_on(&rig, "ext1", Network(1), host), Sent::Request);
+    assert_eq!(
+        first_frame_on(&rig, "ext1", Network(1), host),
+        SentFrame::Request
+    );
 
     let row = rig.lab.mac_bindings(host).unwrap().remove(0);
     stdout(
@@ -107,7 +112,7 @@ fn egress_gateway_port_only_uses_bindings_from_its_bridge() {
     );
     rig.lab.sync_datapath().unwrap();
     assert_eq!(
-        sent_on(&rig, "ext1", Network(2), host),
-        Sent::DatagramTo(MACS[1])
+        first_frame_on(&rig, "ext1", Network(2), host),
+        SentFrame::DatagramTo(MACS[1])
     );
 }

@@ -9,22 +9,25 @@ use neighsteer_tests::{
 };
 
 use super::{
-    COOKIE, MACS, Sent, absent_hosts, agent, known_hosts, learn, lookup_flows, lookup_meters, sent,
-    start,
+    COOKIE, MACS, NodeSize, SentFrame, absent_hosts, agent, first_frames, known_hosts, learn,
+    lookup_flows, lookup_meters, start,
 };
 use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
 #[track_caller]
-fn assert_lookup_works(rig: &Rig, number: u8) {
+fn assert_lookup_works(rig: &Rig, host_number: u8) {
     rig.wait_for_lookup(BRIDGE, "active");
-    let hosts = absent_hosts(number);
+    let hosts = absent_hosts(host_number);
     learn(rig, Network::DEFAULT, &hosts, MACS[0]);
-    assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[0]); 2]);
+    assert_eq!(
+        first_frames(rig, hosts),
+        [SentFrame::DatagramTo(MACS[0]); 2]
+    );
 }
 
 #[track_caller]
-fn assert_resolves_on_demand(rig: &Rig, number: u8) {
-    for host in known_hosts(rig, number..=number) {
+fn assert_resolves_on_demand(rig: &Rig, host_number: u8) {
+    for host in known_hosts(rig, host_number..=host_number) {
         rig.ping(Network(1), host);
         rig.wait_for_bindings(host, &[0, 1]);
     }
@@ -32,7 +35,7 @@ fn assert_resolves_on_demand(rig: &Rig, number: u8) {
 
 #[test]
 fn lookup_flows_require_steering_in_default_mode() {
-    let rig = start(Lab::builder(), 2, 1);
+    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     // Rows for the unspecified address must not break the lookup's self-check.
     let unspecified = ["0.0.0.0", "::"].map(|ip| ip.parse().unwrap());
     for network in rig.lab.networks() {
@@ -46,7 +49,7 @@ fn lookup_flows_require_steering_in_default_mode() {
     assert_eq!(lookup_flows(&rig), Vec::<String>::new());
     observer.terminate(TIMEOUT).unwrap();
 
-    for (number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
+    for (host_number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
         agent(&rig, &[]).terminate(TIMEOUT).unwrap();
         let remaining = lookup_flows(&rig);
         assert!(!remaining.is_empty(), "the flows must survive a restart");
@@ -64,7 +67,7 @@ fn lookup_flows_require_steering_in_default_mode() {
                 None => Ok(()),
             },
         );
-        assert_resolves_on_demand(&rig, number);
+        assert_resolves_on_demand(&rig, host_number);
     }
 
     let _agent = agent(&rig, &[]);
@@ -77,7 +80,7 @@ fn lookup_flows_require_steering_in_default_mode() {
 
 #[test]
 fn shadowed_lookup_is_reported_and_falls_back_to_resolving() {
-    let rig = start(Lab::builder(), 2, 1);
+    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     let _agent = agent(&rig, &[]);
     // The dump is sorted by table, and OVN's table has the lowest number.
     let flows = lookup_flows(&rig);
@@ -113,7 +116,7 @@ fn shadowed_lookup_is_reported_and_falls_back_to_resolving() {
 /// must not be first.
 #[test]
 fn deleted_flows_are_restored_only_after_ovn_flows() {
-    let mut rig = start(Lab::builder(), 2, 1);
+    let mut rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     let mut first = agent(&rig, &[]);
     let ours = format!("cookie={COOKIE}/-1");
     rig.lab
@@ -124,14 +127,14 @@ fn deleted_flows_are_restored_only_after_ovn_flows() {
 
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
-    let assert_empty = |number: u8| {
+    let assert_empty = |host_number: u8| {
         rig.wait_until_status("a lookup that is not active", |status| {
             status["shared_lookup"][BRIDGE]["state"]
                 .as_str()
                 .is_some_and(|state| state != "active")
         });
         // A mirrored row proves that the agent has run since the deletion.
-        let next_hop = format!("172.18.7.{number}");
+        let next_hop = format!("172.18.7.{host_number}");
         rig.source_learns_next_hop(&next_hop);
         rig.wait_for_bindings(next_hop.parse().unwrap(), &[0, 1, 2]);
         assert_eq!(rig.lab.flows("br-int").unwrap(), Vec::<String>::new());
@@ -148,7 +151,7 @@ fn deleted_flows_are_restored_only_after_ovn_flows() {
 
 #[test]
 fn trace_timeout_does_not_delete_flows() {
-    let rig = start(Lab::builder(), 2, 1);
+    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     let mut agent = agent(&rig, &[]);
     let flows = lookup_flows(&rig);
     let pid = rig.lab.pid(Daemon::Vswitchd).unwrap();
@@ -166,7 +169,7 @@ fn trace_timeout_does_not_delete_flows() {
 /// br-int would be left empty.
 #[test]
 fn saved_flows_can_be_restored_without_meters() {
-    let rig = start(Lab::builder(), 2, 1);
+    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     agent(&rig, &[]).kill().unwrap();
     let ofctl = |arguments: &[&str], more: &[&str]| {
         let arguments = [&["-OOpenFlow15"], arguments].concat();

@@ -25,7 +25,7 @@ use neighsteer_tests::{
 
 use crate::{
     idle::in_parallel,
-    known_neighbours::{add_host, host, rig_of, warm_up},
+    known_neighbours::{NodeSize, add_host, host, rig_of, warm_up},
     rig::{Rig, STEER, eventually, is_request_of_any_mac, now_ms},
 };
 
@@ -41,10 +41,11 @@ fn on_two_releases(test: impl Fn(Builder) + Sync) {
     in_parallel([Lab::builder(), newest], test);
 }
 
-/// Starts a node with a pod in each of the first `pods` UDNs, and has each pod resolve its router.
-fn start(builder: Builder, udns: u16, pods: u16) -> Rig {
-    let rig = rig_of(builder.release(Release::LATEST), udns, pods);
-    warm_up(&rig, &(1..=pods).map(Network).collect::<Vec<_>>());
+/// Starts a node with a pod in each of the first `size.pods` UDNs, and has each pod resolve its
+/// router.
+fn start(builder: Builder, size: NodeSize) -> Rig {
+    let rig = rig_of(builder.release(Release::LATEST), size);
+    warm_up(&rig, &(1..=size.pods).map(Network).collect::<Vec<_>>());
     rig
 }
 
@@ -110,21 +111,28 @@ fn lookup_meters(rig: &Rig) -> usize {
 
 /// The frame a router emits when a pod sends a datagram.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Sent {
+enum SentFrame {
     DatagramTo(Mac),
     Request,
 }
 
 /// Sends one datagram, and returns what arrives on an interface of the external host.
-fn sent_on(rig: &Rig, interface: &str, network: Network, to: IpAddr) -> Sent {
-    first_frame(rig, interface, network, to, true)
+fn first_frame_on(rig: &Rig, interface: &str, network: Network, to: IpAddr) -> SentFrame {
+    first_frame(rig, interface, network, to, Requests::Include)
 }
 
-/// Like [`sent`], but ignores ARP/NDP requests, since healing also probes absent hosts that keep
-/// receiving traffic. A request from the router itself still fails the test, because the datagram
-/// never arrives.
-fn datagrams(rig: &Rig, hosts: [IpAddr; 2]) -> [Sent; 2] {
-    hosts.map(|host| first_frame(rig, EXTERNAL_INTERFACE, Network(1), host, false))
+/// Like [`first_frames`], but ignores ARP/NDP requests, since healing also probes absent hosts that
+/// keep receiving traffic. A request from the router itself still fails the test, because the
+/// datagram never arrives.
+fn datagrams(rig: &Rig, hosts: [IpAddr; 2]) -> [SentFrame; 2] {
+    hosts.map(|host| first_frame(rig, EXTERNAL_INTERFACE, Network(1), host, Requests::Ignore))
+}
+
+/// Whether [`first_frame`] may return an ARP request or NS.
+#[derive(Clone, Copy, PartialEq)]
+enum Requests {
+    Include,
+    Ignore,
 }
 
 fn first_frame(
@@ -132,8 +140,8 @@ fn first_frame(
     interface: &str,
     network: Network,
     to: IpAddr,
-    accepts_request: bool,
-) -> Sent {
+    requests: Requests,
+) -> SentFrame {
     const PAYLOAD: &[u8] = b"shared lookup";
     let capture = rig
         .lab
@@ -143,21 +151,22 @@ fn first_frame(
     eventually(format_args!("a frame from {network:?} for {to}"), || {
         for frame in capture.frames() {
             if frame.ends_with(PAYLOAD) {
-                return Ok(Sent::DatagramTo(Mac(*frame.first_chunk().unwrap())));
+                return Ok(SentFrame::DatagramTo(Mac(*frame.first_chunk().unwrap())));
             }
             let is_multicast = frame[0] & 1 == 1;
             // A unicast request is a probe of an existing row.
-            if accepts_request && is_multicast && is_request_of_any_mac(&frame, to) {
-                return Ok(Sent::Request);
+            if requests == Requests::Include && is_multicast && is_request_of_any_mac(&frame, to) {
+                return Ok(SentFrame::Request);
             }
         }
         Err("none")
     })
 }
 
-/// Calls [`sent_on`] for each host, sending from the first UDN and capturing on the br-ex uplink.
-fn sent(rig: &Rig, hosts: [IpAddr; 2]) -> [Sent; 2] {
-    hosts.map(|host| sent_on(rig, EXTERNAL_INTERFACE, Network(1), host))
+/// Calls [`first_frame_on`] for each host, sending from the first UDN and capturing on the br-ex
+/// uplink.
+fn first_frames(rig: &Rig, hosts: [IpAddr; 2]) -> [SentFrame; 2] {
+    hosts.map(|host| first_frame_on(rig, EXTERNAL_INTERFACE, Network(1), host))
 }
 
 fn pod_socket(rig: &Rig, network: Network) -> UdpSocket {

@@ -16,7 +16,9 @@ use neighsteer_tests::{
     tools::stdout,
 };
 
-use super::{agent, known_hosts, lookup_meters, on_two_releases, pod_socket, row_count, start};
+use super::{
+    NodeSize, agent, known_hosts, lookup_meters, on_two_releases, pod_socket, row_count, start,
+};
 use crate::rig::{PING, Rig, eventually};
 
 const PAYLOAD: &[u8] = b"a tenant's secret";
@@ -66,7 +68,7 @@ fn sink(rig: &Rig) -> UdpSocket {
 
 #[test]
 fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
-    let rig = start(Lab::builder(), 2, 2);
+    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 2 });
     let agent = agent(&rig, &["--log=trace"]);
     let hosts = known_hosts(&rig, 1..=1);
     let _sink = sink(&rig);
@@ -108,7 +110,7 @@ fn slow_stream_is_not_starved_and_payloads_are_not_recorded() {
 #[test]
 fn packets_over_meter_rate_are_still_delivered() {
     on_two_releases(|builder| {
-        let rig = start(builder, 2, 1);
+        let rig = start(builder, NodeSize { udns: 2, pods: 1 });
         let _agent = agent(&rig, &[]);
         let hosts = known_hosts(&rig, 1..=1);
         let sink = sink(&rig);
@@ -123,7 +125,7 @@ fn packets_over_meter_rate_are_still_delivered() {
 
 #[test]
 fn packet_ins_stay_limited_after_meter_loss_and_controller_restart() {
-    let mut rig = start(Lab::builder(), 2, 1);
+    let mut rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     let _agent = agent(&rig, &[]);
     // Use enough hosts that most of them still have no row when the test finishes.
     let hosts = known_hosts(&rig, 1..=100);

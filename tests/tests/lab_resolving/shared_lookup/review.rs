@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use neighsteer_tests::{lab::Lab, tools::stdout};
 use serde_json::Value;
 
-use super::{agent, lookup_flows, lookup_meters, start};
+use super::{NodeSize, agent, lookup_flows, lookup_meters, start};
 use crate::rig::Rig;
 
 /// Returns the br-int section of the dry-run report.
@@ -27,7 +27,7 @@ fn count(list: &Value) -> usize {
 
 #[test]
 fn previews_match_installed_flows() {
-    let rig = start(Lab::builder(), 2, 1);
+    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 1 });
     let planned = dry_run(&rig, &["--steer"]);
     let planned_flows: BTreeSet<&str> = planned["add_flows"]
         .as_array()

@@ -5,7 +5,7 @@ use std::{net::IpAddr, thread, time::Duration};
 
 use neighsteer_tests::lab::{Daemon, GATEWAY_IPV4, Lab, Network};
 
-use super::{MACS, agent, known_hosts, lookup_flows, on_two_releases, row_count, start};
+use super::{MACS, NodeSize, agent, known_hosts, lookup_flows, on_two_releases, row_count, start};
 use crate::{
     known_neighbours::assert_no_retry,
     rig::{Rig, eventually, now_ms},
@@ -31,7 +31,7 @@ fn use_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool
 #[test]
 fn only_sustained_traffic_creates_rows() {
     on_two_releases(|builder| {
-        let rig = start(builder, 10, 3);
+        let rig = start(builder, NodeSize { udns: 10, pods: 3 });
         let _agent = agent(&rig, &[]);
         let hosts = known_hosts(&rig, 1..=25);
         let pool = Network(1);
@@ -63,14 +63,15 @@ fn only_sustained_traffic_creates_rows() {
 
 #[test]
 fn capped_follower_uses_lookup_without_blocking_others() {
-    let rig = start(Lab::builder(), 2, 2);
+    let rig = start(Lab::builder(), NodeSize { udns: 2, pods: 2 });
     let _agent = agent(&rig, &["--mirror-neighbours=6"]);
     let hosts = known_hosts(&rig, 1..=8);
     let busy = Network(1);
     let other = Network(2);
     let mut used = pairs(busy, &hosts);
     use_until(&rig, &used, || row_count(&rig, busy, &hosts) > 0);
-    used.extend(pairs(other, &hosts[14..]));
+    let last_two_hosts = &hosts[hosts.len() - 2..];
+    used.extend(pairs(other, last_two_hosts));
     use_until(&rig, &used, || row_count(&rig, other, &hosts) == 2);
     let rows = row_count(&rig, busy, &hosts);
     assert!(rows <= 6, "{rows} rows");
@@ -86,17 +87,21 @@ fn capped_follower_uses_lookup_without_blocking_others() {
 /// last.
 #[test]
 fn expired_rows_are_not_refreshed_or_copied_after_boot() {
-    let mut rig = start(Lab::builder(), 3, 1);
+    let mut rig = start(Lab::builder(), NodeSize { udns: 3, pods: 1 });
     rig.lab.clear_mac_bindings().unwrap();
     rig.lab.stop_daemon(Daemon::Northd).unwrap();
     let gateway = IpAddr::from(GATEWAY_IPV4);
     let yesterday = now_ms() - 24 * 3_600_000;
 
-    for (network, offset_ms) in [(0, 60_000), (1, 0), (2, 120_000)] {
+    for (network, offset_ms) in [
+        (Network::DEFAULT, 60_000),
+        (Network(1), 0),
+        (Network(2), 120_000),
+    ] {
         let ip = gateway.to_string();
         let mac = MACS[0].to_string();
         rig.lab
-            .insert_mac_binding(Network(network), &ip, &mac, yesterday + offset_ms)
+            .insert_mac_binding(network, &ip, &mac, yesterday + offset_ms)
             .unwrap();
     }
 

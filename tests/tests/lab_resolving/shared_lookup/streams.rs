@@ -14,7 +14,7 @@ use neighsteer_tests::{
     tools::stdout,
 };
 
-use super::{agent, known_hosts, lookup_flows, pod_socket, row_count, start};
+use super::{NodeSize, agent, known_hosts, lookup_flows, pod_socket, row_count, start};
 use crate::{
     idle::in_parallel,
     rig::{Rig, TIMEOUT, eventually},
@@ -164,7 +164,7 @@ fn stream_survives_controller_restart_and_agent_shutdown() {
         (newest(), &[Cleanup]),
     ];
     in_parallel(labs, |(builder, methods)| {
-        let mut rig = start(builder, 2, 1);
+        let mut rig = start(builder, NodeSize { udns: 2, pods: 1 });
         if !matches!(methods, [Stop | Kill]) {
             restart_ovn_controller(&mut rig);
         }

@@ -6,11 +6,11 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, GATEWAY_IPV6, GATEWAY_MAC, NODE_IPV6, Network, OvnVersion},
 };
 
-use super::rig;
+use super::rig_with_udns;
 use crate::rig::{FLOWS, TIMEOUT, gateway_reply};
 
 pub fn agent_steers_and_cleanup_restores_bridge(version: OvnVersion) {
-    let rig = rig(version, 3);
+    let rig = rig_with_udns(version, 3);
     // Pause the manager, so that our flows outlive the agent.
     rig.lab.pause_manager().unwrap();
     for network in rig.lab.udns() {
@@ -31,7 +31,8 @@ pub fn agent_steers_and_cleanup_restores_bridge(version: OvnVersion) {
         neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6),
     ] {
         let trace = rig.lab.trace(&rig.lab.uplink(), &frame).unwrap();
-        assert_eq!(trace.priority(), Some(52), "{}", trace.raw);
+        let steering_priority = 52;
+        assert_eq!(trace.priority(), Some(steering_priority), "{}", trace.raw);
         assert_eq!((trace.entered, trace.learned), (1, 1), "{}", trace.raw);
         let to_source = format!("output:\"{}\"", Network::DEFAULT.patch_port());
         assert!(trace.raw.contains(&to_source), "{}", trace.raw);

@@ -12,7 +12,7 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Network, OvnVersion},
 };
 
-use super::rig;
+use super::rig_with_udns;
 use crate::rig::{Rig, eventually};
 
 /// An unassigned IPv4 address on the external network.
@@ -83,7 +83,7 @@ fn wait_until_known(rig: &Rig, neighbour: Neighbour, expected: &[Option<String>;
 }
 
 pub fn arp_request_creates_binding_but_ns_only_updates(version: OvnVersion) {
-    let rig = rig(version, 1);
+    let rig = rig_with_udns(version, 1);
     let _agent = rig.steering_agent();
     let broadcaster = Neighbour::new(1);
     let unicaster = Neighbour::new(2);

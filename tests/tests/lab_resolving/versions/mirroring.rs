@@ -11,7 +11,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use super::rig;
+use super::rig_with_udns;
 use crate::rig::{Rig, eventually, gateway_reply};
 
 const HOSTS: [IpAddr; 2] = [
@@ -64,7 +64,7 @@ fn wait_for_mac(rig: &Rig, address: IpAddr, mac: Mac) {
 }
 
 pub fn first_packet_to_unresolved_host_is_answered(version: OvnVersion) {
-    let rig = rig(version, 3);
+    let rig = rig_with_udns(version, 3);
     let _agent = rig.steering_agent();
     for host in HOSTS {
         rig.lab.add_external_host(host).unwrap();
@@ -75,7 +75,7 @@ pub fn first_packet_to_unresolved_host_is_answered(version: OvnVersion) {
 }
 
 pub fn gateway_mac_change_reaches_every_follower(version: OvnVersion) {
-    let rig = rig(version, 3);
+    let rig = rig_with_udns(version, 3);
     let _agent = rig.steering_agent();
     for gateway in GATEWAYS {
         rig.ping(Network(3), gateway);
@@ -94,7 +94,7 @@ pub fn gateway_mac_change_reaches_every_follower(version: OvnVersion) {
 }
 
 pub fn deleted_follower_row_is_restored(version: OvnVersion) {
-    let rig = rig(version, 2);
+    let rig = rig_with_udns(version, 2);
     let _agent = rig.steering_agent();
     for gateway in GATEWAYS {
         rig.ping(Network(2), gateway);
@@ -108,7 +108,7 @@ pub fn deleted_follower_row_is_restored(version: OvnVersion) {
 }
 
 pub fn source_update_restores_all_follower_rows(version: OvnVersion) {
-    let rig = rig(version, 6);
+    let rig = rig_with_udns(version, 6);
     let _agent = rig.steering_agent();
     let gateway = IpAddr::V4(GATEWAY_IPV4);
     let all = [0, 1, 2, 3, 4, 5, 6];

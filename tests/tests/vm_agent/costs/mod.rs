@@ -101,8 +101,9 @@ fn measure(rig: &Rig, has_agent: bool) -> Costs {
     })
     .unwrap();
     let _agent = has_agent.then(|| start_agent(rig));
+    let unscanned_subnet = if has_agent { 51 } else { 50 };
     Costs {
-        scan_revalidations: scan(lab, if has_agent { 51 } else { 50 }),
+        scan_revalidations: scan(lab, unscanned_subnet),
         broadcast_upcalls: broadcast_requests(lab),
         tunnel_flows: tunnels_in_failover(lab, &failovers, has_agent),
     }
@@ -249,7 +250,8 @@ fn unrelated_broadcasts_do_not_upcall_per_packet() {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn redirect_does_not_split_tunnel_megaflows() {
-    compare("datapath flows for tunnels", 2, |costs| {
+    let max_added = 2;
+    compare("datapath flows for tunnels", max_added, |costs| {
         costs.tunnel_flows.try_into().unwrap()
     });
 }

@@ -234,7 +234,7 @@ impl Load {
             });
             if Cost::estimate(0, ports).resubmits > cost.resubmits / 2 {
                 load.localnet_advice = Some(format!(
-                    "{ports} ports of localnet networks take most of them: {SPREAD_LOCALNETS}"
+                    "{ports} localnet ports account for most of them: {SPREAD_LOCALNETS}"
                 ));
             }
         }
@@ -328,25 +328,22 @@ impl Load {
             self.observed.meter_loss && self.routers > 1 && !self.setup.is_local_gateway;
         let is_curable = self.localnet_advice.is_none();
         let is_close = |cost: Option<Cost>| cost.is_some_and(|cost| cost.limit() != Limit::Below);
+        let exceeds_meter = capacity.is_some_and(|capacity| self.routers > capacity);
+        let exceeds_resubmits = frame_limit == Some(Limit::Over);
+        let is_near_meter = capacity.is_some_and(|capacity| is_near(self.routers, capacity));
+        let is_near_resubmits = is_close(self.frames) || is_close(self.limiting_request());
+        let has_unchecked_limit = self.setup.meter == Meter::NotRead
+            || self.frames.is_none_or(|cost| cost.room.is_none());
 
         if self.is_steered() {
             Answer::Steered
-        } else if capacity.is_some_and(|capacity| self.routers > capacity)
-            || has_meter_loss
-            || frame_limit == Some(Limit::Over) && is_curable
-        {
+        } else if exceeds_meter || has_meter_loss || (exceeds_resubmits && is_curable) {
             Answer::Yes
-        } else if frame_limit == Some(Limit::Over) {
+        } else if exceeds_resubmits {
             Answer::NoCure
-        } else if capacity.is_some_and(|capacity| is_near(self.routers, capacity))
-            || is_curable && (is_close(self.frames) || is_close(self.limiting_request()))
-        {
+        } else if is_near_meter || (is_near_resubmits && is_curable) {
             Answer::Soon
-        } else if self.is_partial
-            || self.observed.resubmit_limit
-            || self.setup.meter == Meter::NotRead
-            || self.frames.is_none_or(|cost| cost.room.is_none())
-        {
+        } else if self.is_partial || self.observed.resubmit_limit || has_unchecked_limit {
             Answer::Unknown
         } else {
             Answer::No

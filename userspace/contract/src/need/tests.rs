@@ -3,14 +3,17 @@
 use super::{Answer, Cost, Load, Meter, Step};
 
 const DEFAULT_METER: Meter = Meter::Packets { rate: 25, burst: 0 };
+/// Per-router cost of a request for the node's address.
+const REQUEST_RESUBMITS: usize = 121;
+const ROUTERS_WITHIN_LIMIT: usize = 4_096 / REQUEST_RESUBMITS;
 
 fn traced_load(routers: usize, meter: Meter) -> Load {
     let mut load = Load::estimated(&[(routers, 0)], Some(false));
     load.is_estimate = false;
     load.setup.meter = meter;
     load.node_request = Some(Cost {
-        resubmits: routers * 121,
-        room: Some(33_usize.saturating_sub(routers)),
+        resubmits: routers * REQUEST_RESUBMITS,
+        room: Some(ROUTERS_WITHIN_LIMIT.saturating_sub(routers)),
     });
     load
 }
@@ -132,6 +135,7 @@ fn meter_affects_all_pods_only_in_shared_gateway_mode() {
 fn verdict_reports_single_resubmit_count() {
     let text = traced_load(31, DEFAULT_METER).need().to_string();
     assert_eq!(text.matches("of 4096").count(), 1, "{text}");
+    // 31 routers at 121 resubmits each.
     assert!(text.contains("3751 of 4096"), "{text}");
 }
 
@@ -142,6 +146,7 @@ fn localnet_ports_are_counted_per_vlan() {
         load.setup.meter = DEFAULT_METER;
         load.need().answer
     };
+    // One (routers, localnet ports) pair per VLAN. At 20 resubmits per port, 300 exceed the limit.
     assert_eq!(answer(&[(3, 300)]), Answer::NoCure);
     assert_eq!(answer(&[(3, 0), (0, 300)]), Answer::NoCure);
     assert_eq!(answer(&[(3, 150), (0, 150)]), Answer::No);

@@ -59,8 +59,8 @@ impl Load {
             reasons.push(self.meter_reason());
             if self.setup.is_local_gateway {
                 reasons.push(
-                    "in local gateway mode pods leave by the host, so only traffic of an EgressIP or to an external \
-                     gateway needs the routers' MAC bindings".to_owned(),
+                    "in local gateway mode pod traffic leaves through the host, so only EgressIP and external gateway \
+                     traffic needs the routers' MAC bindings".to_owned(),
                 );
             }
         }
@@ -78,7 +78,7 @@ impl Load {
         let Self { routers, setup, .. } = *self;
         let rate = match setup.meter {
             Meter::NotRead => return "OVN's meter was not checked".to_owned(),
-            Meter::Unlimited => return "no meter of OVN limits announcements".to_owned(),
+            Meter::Unlimited => return "no OVN meter limits announcements".to_owned(),
             Meter::Packets { rate, .. } => rate,
         };
         let mut meter = format!("OVN's meter of {rate} packets a second");
@@ -167,7 +167,7 @@ impl Load {
         match cost.limit() {
             Limit::Over => Some(format!(
                 "{cost_description}, because every router answers it: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", but the first \
-                 answers still leave, so pods lose no packet by that"
+                 replies are still sent, so pods lose no packets"
             )),
             _ if self.is_steered() || frames.room.is_none() => None,
             _ => Some(cost_description),

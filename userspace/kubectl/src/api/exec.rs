@@ -132,7 +132,7 @@ impl Api {
         let command = ["neighsteer"].iter().chain(arguments);
         let query = form_urlencoded::Serializer::new(String::new())
             .extend_pairs([
-                ("container", &**name),
+                ("container", name.as_str()),
                 ("stdout", "true"),
                 ("stderr", "true"),
             ])

@@ -32,7 +32,7 @@ const MAX_TOKEN: u64 = 1 << 20;
 pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
     ensure!(
         !(access.insecure_skip_tls_verify && access.certificate_authority.is_some()),
-        "--insecure-skip-tls-verify and --certificate-authority exclude each other"
+        "--insecure-skip-tls-verify and --certificate-authority are mutually exclusive"
     );
     let mut config = config(access)
         .map_err(|error| anyhow!(describe(&error)))
@@ -42,8 +42,8 @@ pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
     neighsteer_kubeclient::client(config, warn_once).map_err(|error| match error {
         ClientError::Setting(text) => anyhow!(text),
         error => {
-            let other = "the kubeconfig's certificates or key cannot be used";
-            anyhow!(redacted(&error).unwrap_or_else(|| other.to_owned()))
+            let fallback = "the kubeconfig's certificates or key cannot be used";
+            anyhow!(redacted(&error).unwrap_or_else(|| fallback.to_owned()))
         }
     })
 }
@@ -136,7 +136,7 @@ fn config(access: &Access) -> Result<Config, ClientError> {
         .find(|item| item.name == user_name);
     if user.is_none() && access.user.is_some() {
         warn_once(
-            "the kubeconfig does not have the user of --user, so none of its credentials are used",
+            "the kubeconfig has no user matching --user, so none of its credentials are used",
         );
     }
     let mut cluster = cluster.and_then(|item| item.cluster).unwrap_or_default();

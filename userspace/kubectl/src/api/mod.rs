@@ -35,7 +35,7 @@ const ONLY_METADATA: &str =
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     #[error(
-        "you lack the right to {verb} {resource} {scope}: docs/reference/plugin.md has the Role"
+        "you lack permission to {verb} {resource} {scope}: see the Role in docs/reference/plugin.md"
     )]
     Forbidden {
         verb: Text,
@@ -49,7 +49,7 @@ pub(crate) enum Error {
     Unauthorized,
     #[error("{0}")]
     NotFound(Text),
-    #[error("the agent's pod names no HTTP port")]
+    #[error("the agent's pod does not specify an HTTP port")]
     NoPort,
     #[error("no answer within {0:?}")]
     Timeout(Duration),
@@ -192,7 +192,7 @@ impl Api {
                 .collect()
                 .await
                 .map_err(|error| {
-                    Error::other(format!("the API server's answer failed: {error}"))
+                    Error::other(format!("cannot read the API server's answer: {error}"))
                 })?;
             serde_json::from_slice(&body.to_bytes()).map_err(|error| {
                 Error::other(format!("the API server's answer is invalid: {error}"))

@@ -13,19 +13,19 @@ pub(crate) const EGRESS_IPS: &str = "/apis/k8s.ovn.org/v1/egressips";
 /// A Kubernetes object of any kind.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Object<Spec: Default = Unread, Status: Default = Unread> {
+pub(crate) struct Object<Spec: Default = IgnoredFields, Status: Default = IgnoredFields> {
     pub(crate) metadata: Metadata,
     pub(crate) spec: Spec,
     pub(crate) status: Status,
 }
 
 pub(crate) type Pod = Object<PodSpec, PodStatus>;
-pub(crate) type Node = Object<Unread, NodeStatus>;
+pub(crate) type Node = Object<IgnoredFields, NodeStatus>;
 pub(crate) type Service = Object<ServiceSpec, ServiceStatus>;
 pub(crate) type EgressIp = Object<EgressIpSpec, EgressIpStatus>;
 
 #[derive(Debug, Default, Deserialize)]
-pub(crate) struct Unread {}
+pub(crate) struct IgnoredFields {}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

@@ -18,7 +18,7 @@ use crate::{
     fleet::{Agent, Fleet},
     merge::{
         Coverage,
-        bundle::{BundleReport, Saved, validate_archive},
+        bundle::{BundleReport, SavedBundle, validate_archive},
     },
     output,
     text::Text,
@@ -91,7 +91,7 @@ fn save_error(error: impl Into<io::Error>) -> Error {
     Error::other(format!("cannot save the answer: {}", error.into()))
 }
 
-async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Error> {
+async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<SavedBundle, Error> {
     if !is_name(&agent.node) {
         return Err(Error::other("the node's name is not valid as a file name"));
     }
@@ -126,16 +126,20 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
     let file = file
         .persist_noclobber(folder.join(&path))
         .map_err(save_error)?;
-    Ok(Saved {
+    Ok(SavedBundle {
         path,
         bytes: file.metadata().map_err(save_error)?.len(),
         notes: Vec::new(),
     })
 }
 
-async fn save_fallback_output(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Error> {
+async fn save_fallback_output(
+    fleet: &Fleet,
+    agent: &Agent,
+    folder: &Path,
+) -> Result<SavedBundle, Error> {
     let note = "the agent is too old for `bundle`: the JSON of its commands is saved instead";
-    let mut saved = Saved {
+    let mut saved = SavedBundle {
         path: format!("{}.answers", agent.node),
         bytes: 0,
         notes: vec![Text::new(note)],

@@ -15,7 +15,7 @@ use neighsteer_bundles::{Error, Input, PlainFiles};
 
 use crate::{
     args::{Args, Format},
-    files::{Collector, Found, Node},
+    files::{CollectedData, Collector, Node},
     merge::files::FilesReport,
     output::print,
     text::{Text, names},
@@ -61,7 +61,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         "a database has no labels: choose nodes with --node"
     );
     let mut found = collect_files(args)?;
-    print_skipped_paths("warning: not searched", &found.unsearched, args);
+    print_skipped_paths("warning: not searched", &found.unsearched_paths, args);
     if found.nodes.is_empty() {
         let (report, _) = FilesReport::new(found);
         for line in report.other_logs_and_unread_sections(true) {
@@ -69,7 +69,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         }
         let paths = names(args.from.iter().map(|path| path.display()), false);
         bail!(
-            "no node can be judged: {paths} has no readable database of OVN and no bundle. Give \
+            "no node can be judged: {paths} contains no readable OVN database or bundle. Pass \
              a must-gather with network_logs, a sosreport, or a node's ovnnb_db.db and \
              ovnsb_db.db"
         );
@@ -80,7 +80,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 }
 
 /// Reads every `--from` path, showing progress on the terminal.
-fn collect_files(args: &Args) -> anyhow::Result<Found> {
+fn collect_files(args: &Args) -> anyhow::Result<CollectedData> {
     let inputs = args
         .from
         .iter()
@@ -123,7 +123,7 @@ fn collect_files(args: &Args) -> anyhow::Result<Found> {
 }
 
 /// Drops everything unrelated to the nodes selected with `--node`, if any.
-fn retain_selected_nodes(found: &mut Found, args: &Args) -> anyhow::Result<()> {
+fn retain_selected_nodes(found: &mut CollectedData, args: &Args) -> anyhow::Result<()> {
     let selected_nodes: Vec<_> = args.selection.nodes.iter().map(Text::new).collect();
     if selected_nodes.is_empty() {
         return Ok(());
@@ -134,8 +134,8 @@ fn retain_selected_nodes(found: &mut Found, args: &Args) -> anyhow::Result<()> {
         .filter(|node| !found.nodes.contains_key(node));
     let missing = names(missing, false);
     if !missing.is_empty() {
-        print_skipped_paths("not read", &found.unread, args);
-        bail!("the files have no readable database of {missing}");
+        print_skipped_paths("not read", &found.unread_paths, args);
+        bail!("the files have no readable database for {missing}");
     }
     found.nodes.retain(|node, _| selected_nodes.contains(node));
     // Keep logs whose node is unknown: they may belong to a selected node.
@@ -154,7 +154,7 @@ fn retain_selected_nodes(found: &mut Found, args: &Args) -> anyhow::Result<()> {
     {
         let sources = || found.nodes.values().flat_map(Node::sources);
         found
-            .unread
+            .unread_paths
             .retain(|path, _| sources().any(|source| source.path.starts_with(&**path)));
     }
     Ok(())

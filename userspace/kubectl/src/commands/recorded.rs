@@ -55,19 +55,22 @@ pub(super) fn run(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
         args.selection.node_selector.is_none(),
         "a bundle has no labels: choose nodes with --node"
     );
-    let open = || {
+    let open_bundles = || {
         BundleSet::open(path, &args.selection.nodes)
             .with_context(|| format!("cannot read {}", path.display()))
     };
     let format = args.output;
     match &args.command {
-        Command::Status => print(format, open()?.status()),
-        Command::Incidents { all } => print(format, open()?.incidents(*all)),
-        Command::Neighbors { wanted } => print(format, open()?.neighbors(*wanted)),
-        Command::Audit(audit) => print(format, open()?.audit(&audit.arguments("audit"))?),
-        Command::Bindings(flags) => print(format, open()?.bindings(&flags.arguments("bindings"))?),
-        Command::Why(why) => print(format, open()?.why(why, args.pod_namespace())?),
-        _ => bail!("--from is for status, incidents, neighbors, check, audit, bindings and why"),
+        Command::Status => print(format, open_bundles()?.status()),
+        Command::Incidents { all } => print(format, open_bundles()?.incidents(*all)),
+        Command::Neighbors { wanted } => print(format, open_bundles()?.neighbors(*wanted)),
+        Command::Audit(audit) => print(format, open_bundles()?.audit(&audit.arguments("audit"))?),
+        Command::Bindings(flags) => print(
+            format,
+            open_bundles()?.bindings(&flags.arguments("bindings"))?,
+        ),
+        Command::Why(why) => print(format, open_bundles()?.why(why, args.pod_namespace())?),
+        _ => bail!("--from supports status, incidents, neighbors, check, audit, bindings and why"),
     }
 }
 
@@ -88,13 +91,13 @@ impl BundleSet {
             let node = Text::new(&found.node);
             if let Some(other) = bundles.get(&node) {
                 let paths = names([other, &found].map(|bundle| bundle.path.display()), true);
-                bail!("it has several bundles of {node}: choose one with --from, such as {paths}");
+                bail!("it has several bundles for {node}: choose one with --from, such as {paths}");
             }
             bundles.insert(node, found);
         }
         let missing = nodes.iter().map(Text::new);
         let missing = names(missing.filter(|node| !bundles.contains_key(node)), false);
-        ensure!(missing.is_empty(), "it has no bundle of {missing}");
+        ensure!(missing.is_empty(), "it has no bundle for {missing}");
 
         let mut unidentified_bundles = BTreeMap::new();
         if nodes.is_empty() {
@@ -158,7 +161,7 @@ impl BundleSet {
                 Ok(answer) => {
                     let recorded = age(now_ms, found.at_ms);
                     let caveat =
-                        format!("recorded {recorded}; a bundle cannot tell what has changed since");
+                        format!("recorded {recorded}; a bundle cannot show what has changed since");
                     coverage.add_caveats(&node, [Text::new(caveat)]);
                     coverage.add_caveats(&node, merge(&node, answer));
                     coverage.unanswered.remove(&node);
@@ -262,7 +265,7 @@ impl BundleSet {
     fn why(&self, args: &Why, namespace: Option<&str>) -> anyhow::Result<(WhyReport, Coverage)> {
         let [(node, found)] = *self.bundles.iter().collect::<Vec<_>>() else {
             let nodes = names(self.bundles.keys(), true);
-            bail!("there are bundles of {nodes}: name the pod's node with --node");
+            bail!("there are bundles for {nodes}: name the pod's node with --node");
         };
         let pod = match namespace {
             Some(namespace) if !args.pod.contains('/') => format!("{namespace}/{}", args.pod),

@@ -63,7 +63,7 @@ pub(super) async fn locate(
         return Ok((pod.to_owned(), agents));
     }
     let namespace = flag_namespace.unwrap_or(context_namespace);
-    ensure!(is_name(namespace), "give the pod as NAMESPACE/POD");
+    ensure!(is_name(namespace), "specify the pod as NAMESPACE/POD");
     Ok((format!("{namespace}/{pod}"), agents))
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<(WhyReport, Coverage)> {
     let (namespace, name) = pod
         .split_once('/')
-        .context("give the pod as NAMESPACE/POD")?;
+        .context("specify the pod as NAMESPACE/POD")?;
     let pod = Text::new(pod);
     let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
     let spec = fleet

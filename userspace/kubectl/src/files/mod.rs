@@ -58,19 +58,19 @@ struct FlowDump {
 
 /// The data collected from all files.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct CollectedData {
     pub(crate) nodes: BTreeMap<Text, Node>,
     pub(crate) logs: Vec<HostLog>,
     /// Errors for databases, bundles and archives that could not be read, keyed by path.
-    pub(crate) unread: BTreeMap<Text, Text>,
+    pub(crate) unread_paths: BTreeMap<Text, Text>,
     /// Errors for all other files that could not be searched, keyed by path.
-    pub(crate) unsearched: BTreeMap<Text, Text>,
+    pub(crate) unsearched_paths: BTreeMap<Text, Text>,
 }
 
 /// Accumulates node data from a stream of files.
 #[derive(Default)]
 pub(crate) struct Collector {
-    found: Found,
+    found: CollectedData,
     names: Names,
     /// Partially read bundles, keyed by directory.
     bundles: BTreeMap<PathBuf, bundle::Parts>,
@@ -126,7 +126,7 @@ impl Collector {
             let reason = if head.is_empty() {
                 "it is empty; copy it again"
             } else {
-                "it is not an archive: a download has failed, or a shell's `>` has changed it; copy \
+                "it is not an archive: the download failed, or a shell's `>` corrupted it; copy \
                  it with `kubectl cp` or scp"
             };
             self.add_unread_archive(path, reason, is_explicit);
@@ -155,29 +155,33 @@ impl Collector {
         }
         let is_archive = matches!(error, Error::CutOff | Error::NoEndMarker | Error::LargeZip);
         let sources = || self.found.nodes.values().flat_map(Node::sources);
+        let contains_node_data = || sources().any(|source| source.path.starts_with(path));
+        let may_link_to_databases = || {
+            matches!(error, Error::Link)
+                && (path.is_dir() || (!path.exists() && paths::may_have_databases(path)))
+        };
         if self.last_obfuscated.starts_with(path) {
-            add_reason(&mut self.found.unread, path, obfuscation::REASON);
+            add_reason(&mut self.found.unread_paths, path, obfuscation::REASON);
         } else if is_named_like_archive(path) || is_archive {
             // Copying through a TTY rewrites line endings, which looks like any other corruption.
             let advice = match error {
-                Error::Damaged | Error::CutOff => ", and give `kubectl exec` or ssh no -t",
+                Error::Damaged | Error::CutOff => ", and run `kubectl exec` or ssh without -t",
                 _ => "",
             };
             self.add_unread_archive(path, format_args!("{error}{advice}"), is_explicit);
         } else if is_explicit
             || is_named_like_database(path)
-            || matches!(error, Error::Link)
-                && (path.is_dir() || !path.exists() && paths::may_have_databases(path))
-            || sources().any(|source| source.path.starts_with(path))
+            || may_link_to_databases()
+            || contains_node_data()
         {
-            add_reason(&mut self.found.unread, path, error);
+            add_reason(&mut self.found.unread_paths, path, error);
         } else {
-            add_reason(&mut self.found.unsearched, path, error);
+            add_reason(&mut self.found.unsearched_paths, path, error);
         }
     }
 
     fn add_unread_archive(&mut self, path: &Path, reason: impl Display, is_explicit: bool) {
-        add_reason(&mut self.found.unread, path, reason);
+        add_reason(&mut self.found.unread_paths, path, reason);
         if !is_explicit && self.unread_archives.len() < MAX_ITEMS {
             self.unread_archives
                 .insert(Text::new(path.to_string_lossy()));
@@ -186,7 +190,7 @@ impl Collector {
 
     /// Records that a directory or archive passed on the command line is empty.
     pub(crate) fn record_empty(&mut self, path: &Path) {
-        add_reason(&mut self.found.unread, path, "it has no files");
+        add_reason(&mut self.found.unread_paths, path, "it has no files");
     }
 
     fn add_database(&mut self, path: &Path, content: &mut dyn Read, is_explicit: bool) {
@@ -205,12 +209,12 @@ impl Collector {
             return;
         };
         if !is_needed {
-            add_reason(&mut self.found.unsearched, path, error);
+            add_reason(&mut self.found.unsearched_paths, path, error);
         } else if obfuscation::has_placeholders(&start) {
             path.clone_into(&mut self.last_obfuscated);
-            add_reason(&mut self.found.unread, path, obfuscation::REASON);
+            add_reason(&mut self.found.unread_paths, path, obfuscation::REASON);
         } else {
-            add_reason(&mut self.found.unread, path, error);
+            add_reason(&mut self.found.unread_paths, path, error);
         }
     }
 
@@ -248,7 +252,7 @@ impl Collector {
         );
         ensure!(
             !nodes.is_empty(),
-            "it has no gateway router of OVN-Kubernetes"
+            "it contains no OVN-Kubernetes gateway router"
         );
         for (name, node) in nodes {
             self.add_node(&name, node)?;
@@ -268,12 +272,12 @@ impl Collector {
     fn finish_bundle(&mut self, dir: &Path, parts: bundle::Parts) {
         let node = parts.finish(dir, &mut self.names);
         if let Err(error) = node.and_then(|(name, node)| self.add_node(&name, node)) {
-            add_reason(&mut self.found.unread, dir, error);
+            add_reason(&mut self.found.unread_paths, dir, error);
         }
     }
 
     /// Attributes each log and flow dump to a node and returns the results.
-    pub(crate) fn finish(mut self) -> Found {
+    pub(crate) fn finish(mut self) -> CollectedData {
         for (dir, parts) in std::mem::take(&mut self.bundles) {
             if parts.is_bundle() {
                 self.finish_bundle(&dir, parts);
@@ -286,7 +290,7 @@ impl Collector {
             }
         }
 
-        let Found { nodes, logs, .. } = &mut self.found;
+        let CollectedData { nodes, logs, .. } = &mut self.found;
         for FlowDump {
             path,
             bridge,
@@ -299,31 +303,16 @@ impl Collector {
         }
 
         for HostLog { host, path, .. } in logs.iter_mut() {
-            // Hostnames in the journal may or may not be fully qualified.
-            let is_host = |node: &&Text| {
-                host.as_ref().is_some_and(|host| {
-                    node.split('.').next() == Some(host) || host.split('.').next() == Some(node)
-                })
-            };
-            let node = host
-                .clone()
-                .filter(|host| nodes.contains_key(host))
-                .or_else(|| exactly_one(nodes.keys().filter(is_host)).cloned());
-            let in_sosreport = || sosreport_root(path).and_then(|_| colocated_node(nodes, path));
-            *host = node
-                .or_else(in_sosreport)
-                .or(host.take())
-                .or_else(|| colocated_node(nodes, path))
-                .or_else(|| nearest_node(nodes, path));
+            *host = log_owner(nodes, host.take(), path);
         }
         logs.sort_by(|one, other| one.path.cmp(&other.path));
         self.found
     }
 }
 
-impl Found {
-    /// Moves unrelated archives and obsolete databases from `unread` to `unsearched`, since they
-    /// don't contain node data.
+impl CollectedData {
+    /// Moves unrelated archives and obsolete databases from `unread_paths` to `unsearched_paths`,
+    /// since they don't contain node data.
     fn ignore_unrelated(&mut self, archives: &BTreeSet<Text>) {
         let sources = || {
             self.nodes
@@ -332,7 +321,7 @@ impl Found {
                 .map(|source| &*source.path)
         };
         let reports: BTreeSet<_> = sources().filter_map(paths::report_root).collect();
-        let unrelated = self.unread.extract_if(.., |path, _| {
+        let unrelated = self.unread_paths.extract_if(.., |path, _| {
             let is_archive = archives.contains(path);
             let path = Path::new(&**path);
             if !is_archive {
@@ -343,8 +332,28 @@ impl Found {
                 && !paths::may_have_databases(path)
                 && !sources().any(|source| source.starts_with(path))
         });
-        self.unsearched.extend(unrelated);
+        self.unsearched_paths.extend(unrelated);
     }
+}
+
+/// Returns the node that wrote a log, or the journal's hostname if no node matches.
+fn log_owner(nodes: &BTreeMap<Text, Node>, host: Option<Text>, log: &Path) -> Option<Text> {
+    let Some(host) = host else {
+        return colocated_node(nodes, log).or_else(|| nearest_node(nodes, log));
+    };
+    if nodes.contains_key(&host) {
+        return Some(host);
+    }
+    // Hostnames in the journal may or may not be fully qualified.
+    let is_short_form = |short: &str, full: &str| full.split('.').next() == Some(short);
+    let matching_nodes = nodes
+        .keys()
+        .filter(|node| is_short_form(&host, node) || is_short_form(node, &host));
+    if let Some(node) = exactly_one(matching_nodes) {
+        return Some(node.clone());
+    }
+    let sosreport_node = sosreport_root(log).and_then(|_| colocated_node(nodes, log));
+    Some(sosreport_node.unwrap_or(host))
 }
 
 fn exactly_one<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
@@ -388,7 +397,8 @@ fn nearest_node(nodes: &BTreeMap<Text, Node>, log: &Path) -> Option<Text> {
         let mut owners = nodes
             .iter()
             .filter(|(name, node)| {
-                dir.ends_with(&***name) || node.sources().any(|source| source.path.starts_with(dir))
+                let name: &str = name;
+                dir.ends_with(name) || node.sources().any(|source| source.path.starts_with(dir))
             })
             .peekable();
         if owners.peek().is_some() {

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use memchr::memmem;
 
 pub(super) const REASON: &str =
-    "it is obfuscated, as by must-gather-clean; run this command on the original";
+    "it is obfuscated, e.g. by must-gather-clean; run this command on the original";
 /// Prefixes of the placeholders that must-gather-clean writes in its consistent and static modes.
 const PLACEHOLDERS: [&str; 5] = [
     "x-ipv4-",

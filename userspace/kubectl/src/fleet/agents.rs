@@ -217,7 +217,7 @@ pub(super) async fn select_nodes(
             .is_ok()
     };
     let missing = names(explicit_nodes.iter().filter(|node| !has_agent(node)), false);
-    ensure!(missing.is_empty(), "no agent's pod is on {missing}");
+    ensure!(missing.is_empty(), "there is no agent pod on {missing}");
     let Some(selector) = &selection.node_selector else {
         return Ok(if explicit_nodes.is_empty() {
             None
@@ -231,7 +231,7 @@ pub(super) async fn select_nodes(
     nodes.retain(|node| explicit_nodes.is_empty() || explicit_nodes.contains(node));
     ensure!(
         nodes.iter().any(has_agent),
-        "no agent's pod is on a selected node with the labels {selector}"
+        "there is no agent pod on a selected node with the labels {selector}"
     );
     Ok(Some(nodes))
 }

@@ -87,7 +87,7 @@ impl Fleet {
         match answer {
             Ok((200, body)) => serde_json::from_slice(&body).map_err(invalid),
             Ok((404, _)) => Err(Error::other(
-                "the agent is too old to answer this without the right to create pods/exec",
+                "the agent is too old to answer this without permission to create pods/exec",
             )),
             Ok((_, body)) => Err(Error::other(String::from_utf8_lossy(&body).trim())),
             Err(refusal @ Error::Forbidden { .. }) => {

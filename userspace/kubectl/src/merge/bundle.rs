@@ -18,12 +18,12 @@ const MAX_LONG_NAME_BYTES: u64 = 4_096;
 #[derive(Debug, Serialize)]
 pub(crate) struct BundleReport {
     pub(crate) folder: Text,
-    pub(crate) nodes: BTreeMap<Text, Saved>,
+    pub(crate) nodes: BTreeMap<Text, SavedBundle>,
 }
 
 /// The output saved for one node.
 #[derive(Debug, Serialize)]
-pub(crate) struct Saved {
+pub(crate) struct SavedBundle {
     /// Path to the archive or fallback output directory, relative to the report's `folder`.
     pub(crate) path: String,
     pub(crate) bytes: u64,

@@ -16,7 +16,7 @@ use crate::text::{Text, count};
 pub(crate) fn for_status(status: &Status) -> Vec<Text> {
     let mut caveats = Vec::new();
     if status.problems.is_none() {
-        let message = "its problems are unknown: such an old agent lists them only in `neighsteer status` \
+        let message = "its problems are unknown: an agent this old lists them only in `neighsteer status` \
              on the node";
         caveats.push(message.to_owned());
     }
@@ -55,9 +55,7 @@ pub(crate) fn for_incidents(incidents: &Incidents) -> Vec<Text> {
 pub(crate) fn for_neighbor(neighbor: &Neighbor) -> Option<Text> {
     let bridge = &neighbor.bridge;
     let routers = neighbor.routers_not_read;
-    let text = format!(
-        "{bridge}: gateway routers whose rows are not read, and not compared here: {routers}"
-    );
+    let text = format!("{bridge}: gateway routers whose rows were not read or compared: {routers}");
     (routers > 0).then(|| Text::new(text))
 }
 

@@ -263,13 +263,13 @@ impl CheckReport {
                 |check: &&NodeCheck| check.bridges.iter().any(|bridge| bridge.answer() == answer);
             self.nodes.values().filter(has_answer).count()
         };
-        let yes = count_nodes(Some(Answer::Yes));
+        let needing_steering = count_nodes(Some(Answer::Yes));
         let soon = count_nodes(Some(Answer::Soon));
         let unjudged = match count_nodes(None) {
             0 => String::new(),
-            older => format!("; {older} not judged, with an agent that does not know OVN's meter"),
+            older => format!("; {older} not judged: the agent is too old to check OVN's meter"),
         };
-        format!("{yes} of {total} in need of steering, {soon} soon{unjudged}")
+        format!("{needing_steering} of {total} in need of steering, {soon} soon{unjudged}")
     }
 }
 

@@ -29,12 +29,12 @@ pub(super) struct Disagreement {
     pub(super) is_next_hop: bool,
     /// Most recently written first. The newest MAC isn't necessarily correct, because OVN refreshes
     /// any row that is in use.
-    pub(super) macs: Vec<Holders>,
+    pub(super) macs: Vec<MacHolders>,
 }
 
 /// A MAC and the networks that resolve the address to it.
 #[derive(Serialize)]
-pub(super) struct Holders {
+pub(super) struct MacHolders {
     mac: Mac,
     /// When OVN last wrote a row with this MAC, in ms since the epoch, or 0 if unknown.
     at_ms: i64,
@@ -46,7 +46,7 @@ impl Disagreement {
     pub(super) fn conflicting_macs(
         ports: &BTreeMap<&str, &Port>,
         rows: &[Binding],
-    ) -> Option<Vec<Holders>> {
+    ) -> Option<Vec<MacHolders>> {
         let mut macs = BTreeMap::new();
         for row in rows {
             if let Some(port) = ports.get(&*row.stem) {
@@ -57,7 +57,7 @@ impl Disagreement {
         }
         let mut macs: Vec<_> = macs
             .into_iter()
-            .map(|(mac, (at_ms, networks))| Holders {
+            .map(|(mac, (at_ms, networks))| MacHolders {
                 mac,
                 at_ms,
                 networks: networks.into_iter().collect(),
@@ -84,7 +84,7 @@ impl Disagreement {
         let macs = macs
             .iter()
             .take(MAX_MACS)
-            .map(|Holders { mac, networks, .. }| {
+            .map(|MacHolders { mac, networks, .. }| {
                 let list = names(networks, is_wide || networks.len() <= FEW_NETWORKS);
                 format!("{mac} on {} ({list})", count(networks.len(), "network"))
             });

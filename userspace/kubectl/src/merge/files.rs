@@ -16,7 +16,7 @@ use super::{
     verdicts::{self, COLUMNS},
 };
 use crate::{
-    files::{Found, HostLog, Node, northbound::Port, text::LogSummary},
+    files::{CollectedData, HostLog, Node, northbound::Port, text::LogSummary},
     text::{Text, count},
 };
 
@@ -180,7 +180,7 @@ impl NodeReport {
             load.observed.stale_macs |= report
                 .disagreements
                 .iter()
-                .any(|found| found.bridge == bridge);
+                .any(|disagreement| disagreement.bridge == bridge);
             load.observed.resubmit_limit |=
                 logs.iter().any(|(_, summary)| summary.neighbour_lines > 0);
             report.bridges.push(Bridge::new(bridge, &load));
@@ -189,11 +189,11 @@ impl NodeReport {
         // List next hops first.
         report
             .disagreements
-            .sort_by_key(|found| (!found.is_next_hop, found.address));
+            .sort_by_key(|disagreement| (!disagreement.is_next_hop, disagreement.address));
         report.errors = report
             .disagreements
             .iter()
-            .map(|found| found.sentence(false))
+            .map(|disagreement| disagreement.sentence(false))
             .collect();
         report.errors.extend(database_problem.map(Text::new));
         report.add_caveats_for_missing_data(node);
@@ -233,7 +233,7 @@ impl NodeReport {
         }
         if node.routers.is_none() {
             self.add_limitation(
-                "next hops, networks' names and further bridges: no northbound database was \
+                "next hops, network names and other bridges: no northbound database was \
                  read, so all routers are assumed to share one bridge",
             );
         }
@@ -256,7 +256,7 @@ impl NodeReport {
         if logs.is_empty() {
             self.add_limitation(
                 "whether ovs-vswitchd has logged \"over 4096\": no such line was found, but its \
-                 log may be missing. A must-gather has only those of the control plane",
+                 log may be missing. A must-gather only includes control plane logs",
             );
         }
     }
@@ -304,9 +304,9 @@ fn log_messages(path: &Path, summary: &LogSummary) -> [Option<Text>; 2] {
 }
 
 impl FilesReport {
-    pub(crate) fn new(found: Found) -> (Self, Coverage) {
+    pub(crate) fn new(found: CollectedData) -> (Self, Coverage) {
         let mut report = Self {
-            unread: found.unread,
+            unread: found.unread_paths,
             ..Self::default()
         };
         let mut coverage = Coverage {
@@ -440,7 +440,7 @@ impl Report for FilesReport {
                 .filter(|node| node.has_answer(answer))
                 .count()
         };
-        let now = count_nodes(Answer::Yes);
+        let needing_steering = count_nodes(Answer::Yes);
         let soon = count_nodes(Answer::Soon);
         let all = count(self.nodes.len(), "node");
         let is_unknown =
@@ -454,7 +454,7 @@ impl Report for FilesReport {
             paths => format!("; {} not read", count(paths, "path")),
         };
         lines.push(format!(
-            "\n{now} of {all} in need of steering, {soon} soon{unknown}{unread}"
+            "\n{needing_steering} of {all} in need of steering, {soon} soon{unknown}{unread}"
         ));
         let bridges = self.nodes.iter().flat_map(|(name, node)| {
             node.bridges
@@ -469,11 +469,11 @@ impl Report for FilesReport {
             .filter(|node| !node.disagreements.is_empty());
         let show_networks = is_wide || conflicting_nodes.count() == 1;
         lines.extend(self.section("errors:", is_wide, |node| {
-            let sentences = node.disagreements.iter().map(|found| {
+            let sentences = node.disagreements.iter().map(|disagreement| {
                 if show_networks {
-                    found.sentence(is_wide)
+                    disagreement.sentence(is_wide)
                 } else {
-                    found.short_sentence()
+                    disagreement.short_sentence()
                 }
             });
             let others = node.errors.iter().skip(node.disagreements.len()).cloned();
@@ -488,7 +488,7 @@ impl Report for FilesReport {
         } else {
             lines.push(
                 "\nRESUBMITS is an estimate, and databases show neither whether a node is steered already nor which MAC is right.\n\
-                 `-o wide` has the reasons, and all that these files cannot show.".to_owned(),
+                 `-o wide` lists the reasons and everything these files cannot show.".to_owned(),
             );
         }
         lines

@@ -259,9 +259,7 @@ impl Report for IncidentsReport {
         }
         if !self.left_out.is_empty() {
             let nodes = names(self.left_out.keys(), is_wide);
-            lines.push(format!(
-                "\nthere are more incidents than an agent tracks on {nodes}"
-            ));
+            lines.push(format!("\ntoo many incidents to track on {nodes}"));
         }
         lines
     }

@@ -95,7 +95,7 @@ impl Coverage {
         }
         match group_by_message(self.unanswered.iter(), false).next() {
             Some(reason) => Some(format!("no node answered; {reason}")),
-            None => Some("the selected nodes are hosts of DPUs: select their DPUs".to_owned()),
+            None => Some("the selected nodes are DPU hosts: select their DPUs".to_owned()),
         }
     }
 }

@@ -305,7 +305,7 @@ impl Report for NeighborsReport {
             let mac = self.wanted;
             let more = names(&self.more_addresses, is_wide);
             lines.push(format!(
-                "{mac} also has {more}: give an address to compare it"
+                "{mac} also has {more}: pass an address to compare it"
             ));
         }
         lines.extend(self.notes.iter().map(|note| format!("note: {note}")));

@@ -6,6 +6,8 @@ use serde_json::{Value, from_value, json, to_value};
 use super::{Report as _, incidents, neighbors, owners::Owners};
 use crate::text::Text;
 
+const NOW_MS: i64 = 2;
+
 fn incident(cause: &str, bridge: &str, subject: &str) -> Value {
     json!({
         "cause": cause, "bridge": bridge, "subject": subject, "what": cause, "effect": "", "advice": "",
@@ -70,14 +72,14 @@ fn mac_mismatch_is_a_finding_only_on_gateway_routers() {
         (new, "others", json!(3), true),
         (new, "source", json!(old), true),
     ] {
-        let mut other = view(frame_mac, 1);
+        let mut other = view(frame_mac, NOW_MS - 1);
         other[field] = value;
         let mut merger = neighbors::Merger::default();
-        for (node, view) in [("a", other), ("b", view(new, 2))] {
+        for (node, view) in [("a", other), ("b", view(new, NOW_MS))] {
             merger.add(&Text::new(node), vec![from_value(view).unwrap()]);
         }
         let wanted = Wanted::Address([10, 0, 0, 9].into());
-        let report = merger.finish(wanted, &Owners::default(), 2);
+        let report = merger.finish(wanted, &Owners::default(), NOW_MS);
         assert_eq!(report.has_findings(), is_finding, "{frame_mac}, {field}");
         let report = to_value(report).unwrap();
         assert_eq!(report["neighbors"][0]["mac"], new);
@@ -99,7 +101,7 @@ fn load_sharing_macs_may_differ_between_nodes() {
             merger.add(&Text::new(node), vec![from_value(view).unwrap()]);
         }
         let wanted = Wanted::Address([10, 0, 0, 9].into());
-        let report = merger.finish(wanted, &Owners::default(), 2);
+        let report = merger.finish(wanted, &Owners::default(), NOW_MS);
         assert_eq!(report.has_findings(), is_finding);
     }
 }

@@ -70,7 +70,7 @@ fn messages<T>(need: &Need<T>) -> Vec<&'static str> {
     }];
     if need.is_local_gateway {
         messages.push(
-            "in local gateway mode, only traffic of an EgressIP or to an external gateway needs \
+            "in local gateway mode, only EgressIP and external gateway traffic needs \
              the routers' MAC bindings",
         );
     }

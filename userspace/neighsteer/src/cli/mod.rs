@@ -44,7 +44,7 @@ Examples:
   neighsteer stats                 what the eBPF program has counted
   neighsteer incidents             what is wrong on the external network
   neighsteer neighbors             the hosts there, with their MACs
-  neighsteer events                ARP and NDP events, as they come
+  neighsteer events                ARP and NDP events, as they happen
   neighsteer why blue 172.18.0.9   why a network cannot reach an address
   neighsteer bindings              which followers lack which binding
   neighsteer audit                 whether this node needs steering
@@ -105,16 +105,16 @@ enum Command {
     Flows(commands::flows::FlowsArgs),
     /// Show the source's bindings, and which followers lack them
     Bindings(commands::bindings::BindingsArgs),
-    /// Show the hosts of the external network, and their MAC bindings
+    /// Show the hosts on the external network, and their MAC bindings
     ///
     /// The eBPF program counts the ARP and NDP frames of each host by the address that it claims.
     /// This command queries the running agent, and sends nothing.
     Neighbors(commands::neighbors::NeighborsArgs),
     /// Show rates, incidents and neighbours, refreshed every two seconds
     Top(commands::top::TopArgs),
-    /// Show ARP and NDP events as they come: new hosts, changed MACs, invalid frames
+    /// Show ARP and NDP events as they happen: new hosts, changed MACs, invalid frames
     Events(commands::events::EventsArgs),
-    /// Show what is wrong on the external network, what it does to pods, and what to do
+    /// Show what is wrong on the external network, how it affects pods, and what to do
     ///
     /// The running agent checks every two seconds.
     Incidents(commands::incidents::IncidentsArgs),
@@ -133,9 +133,9 @@ enum Command {
     /// multicast traffic to several gateway routers, or a frame that needs more than Open vSwitch's
     /// limit of 4096 resubmits.
     Audit(commands::audit::AuditArgs),
-    /// Show what happens to a frame: the classifier's decision beside the flows that it takes
+    /// Show what happens to a frame: the classifier's decision and the flows that it matches
     ///
-    /// The frame comes as hex, as a capture, or as a neighbour's message. Open vSwitch gets the
+    /// Supply the frame as hex, as a capture, or as a neighbour's message. Open vSwitch gets the
     /// fields of the frame and never the frame itself: nothing is sent, learned or changed. The
     /// answer names the parts of the frame that have no field. Exit code 1 if the decision and the
     /// flows disagree.
@@ -146,7 +146,7 @@ enum Command {
     /// router's binding, the bridge's forwarding table, its flows. It stops at the first thing that
     /// is wrong, and says what to do. Open incidents about the address are always listed.
     Why(Box<commands::why::WhyArgs>),
-    /// Check that the agent finds what it needs here
+    /// Check that this node has what the agent needs
     ///
     /// This command checks the kernel, the databases, ovn-northd, the bridges and the running
     /// agent. It changes nothing. Each line is ok, warning or error, and says what to do.
@@ -155,16 +155,16 @@ enum Command {
     ///
     /// The file has the agent's status, incidents, neighbours and recent frames; the flows, ports
     /// and traces of the bridges; the database rows that neighsteer reads; versions and settings.
-    /// It names networks, pods and addresses, and has no key or token. This command changes nothing
-    /// on the node.
+    /// It names networks, pods and addresses, but contains no keys or tokens. This command changes
+    /// nothing on the node.
     ///
     /// `topology`, `audit`, `bindings`, `incidents` and `why` read the file with --from.
     Bundle(commands::bundle::BundleArgs),
     /// Show the agent's settings, and where each comes from
     ///
-    /// A setting has the name of the agent's flag, without the dashes in front. The command line
-    /// overrides the environment, and the environment overrides the file. The agent reads the file
-    /// again at SIGHUP.
+    /// A setting has the name of the agent's flag, without the leading dashes. The command line
+    /// overrides the environment, and the environment overrides the file. The agent rereads the
+    /// file on SIGHUP.
     Config(commands::config::ConfigArgs),
     /// Remove neighsteer's flows, flags, entries, programs and pins
     Cleanup(commands::cleanup::CleanupArgs),

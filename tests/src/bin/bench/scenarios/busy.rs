@@ -32,11 +32,13 @@ pub(crate) fn measure(lab: &Lab, figures: &mut Vec<Figure>) -> anyhow::Result<()
     // baseline.
     thread::sleep(node::ANNOUNCEMENTS);
     report_activity(variant::LEGACY);
-    let phases = BusyNode::new(lab, LIVE_FLOWS, true)?.measure(PHASE_SECONDS)?;
+    let is_fanned_out = true;
+    let phases = BusyNode::new(lab, LIVE_FLOWS, is_fanned_out)?.measure(PHASE_SECONDS)?;
     add_figures(variant::LEGACY, phases, figures);
 
     report_activity(variant::DEFAULT);
-    let busy = BusyNode::new(lab, LIVE_FLOWS, false)?;
+    let is_fanned_out = false;
+    let busy = BusyNode::new(lab, LIVE_FLOWS, is_fanned_out)?;
     let _agent = node::start_agent(lab, &[])?;
     node::wait_for_shared_lookup(lab)?;
     add_figures(variant::DEFAULT, busy.measure(PHASE_SECONDS)?, figures);

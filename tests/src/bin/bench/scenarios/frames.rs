@@ -38,14 +38,19 @@ fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()>
     let variant = kind.name();
     report_activity(variant);
     let has_agent = kind == Kind::Default;
+    // Each variant has its own run number, so that its neighbours are new to the node.
     let addresses = Addresses::for_run(if has_agent { 101 } else { 1 });
     let trace = arp_reply(lab, &addresses)?;
-    let new = new_neighbours(lab, &addresses, false)?;
+    let neighbours = new_neighbours(lab, &addresses)?;
 
     let udns = lab.state().udns;
     let figure = |name, unit, value| Figure::new(name, variant, udns, unit, vec![value]);
-    figures.push(figure("vswitchd-cpu-new", "s", new.cpu_seconds_per_1000));
-    let router_fraction = f64::from(u32::try_from(new.routers)?) / (f64::from(udns) + 1.0);
+    figures.push(figure(
+        "vswitchd-cpu-new",
+        "s",
+        neighbours.cpu_seconds_per_1000,
+    ));
+    let router_fraction = f64::from(u32::try_from(neighbours.routers)?) / (f64::from(udns) + 1.0);
     let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
     figures.extend([
         figure("lookups", "", f64::from(u32::try_from(trace.lookups)?)).note(note),

@@ -144,7 +144,7 @@ fn set_gateway_mac(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
     ]);
     ensure!(
         ip.status()?.success(),
-        "cannot give the gateway the MAC {mac}"
+        "cannot set the gateway's MAC to {mac}"
     );
     Ok(())
 }

@@ -15,6 +15,9 @@ use crate::{node, plan::Plan};
 /// Longest outage to wait for. Linux recovers within 53 s, whereas OVN without the agent takes
 /// minutes and is left to time out.
 const LIMIT: Duration = Duration::from_secs(60);
+/// A baseline round can last up to [`LIMIT`], so it is not repeated.
+const BASELINE_ROUNDS: usize = 1;
+const HEALING_ROUNDS: usize = 3;
 
 pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let udns = lab.state().udns;
@@ -39,7 +42,7 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
         anyhow::Ok(())
     };
     let default_pod = lab.pod_netns(Network::DEFAULT);
-    measure_outages(variant::OVN_ALONE, &default_pod, 1)?;
+    measure_outages(variant::OVN_ALONE, &default_pod, BASELINE_ROUNDS)?;
 
     let mut agent = lab.agent(["--heal", &format!("--bpffs={}", lab.pins().display())])?;
     wait_until(TIMEOUT, "healing", || {
@@ -47,15 +50,19 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
         anyhow::ensure!(status["healing"][BRIDGE]["state"] == "active", "{status}");
         Ok(())
     })?;
-    measure_outages(variant::HEALING_ALONE, &default_pod, 3)?;
+    measure_outages(variant::HEALING_ALONE, &default_pod, HEALING_ROUNDS)?;
     agent.terminate(TIMEOUT)?;
 
     // On a large node, replies only reach the host when steering is enabled.
     let mut agent = node::start_agent(lab, &["--heal=false"])?;
-    measure_outages(variant::LINUX, lab.node_netns(), 1)?;
+    measure_outages(variant::LINUX, lab.node_netns(), BASELINE_ROUNDS)?;
     agent.terminate(TIMEOUT)?;
 
     let _agent = node::start_agent(lab, &[])?;
     node::wait_for_shared_lookup(lab)?;
-    measure_outages(variant::DEFAULT, &lab.pod_netns(Network(udns)), 3)
+    measure_outages(
+        variant::DEFAULT,
+        &lab.pod_netns(Network(udns)),
+        HEALING_ROUNDS,
+    )
 }

@@ -105,7 +105,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
                 ));
                 // Without a mirror, UDN routers depend on the fan-out flows to receive replies.
                 let fan_out = &mut Mirror::start(lab, Kind::Legacy, AGE_S)?;
-                pings.together(variant::OVN_ALONE, fan_out, count)?;
+                pings.measure_simultaneous(variant::OVN_ALONE, fan_out, count)?;
             }
         }
         for ((chart, variant), samples) in pings.samples {
@@ -155,18 +155,18 @@ impl Pings<'_> {
             wait_until_idle(lab)?;
             return node::under_load(
                 |stop| refresh(lab, stop),
-                || self.pings(kind, pod, mirror, count),
+                || self.measure_pings(kind, pod, mirror, count),
             );
         }
-        self.pings(kind, pod, mirror, count)?;
+        self.measure_pings(kind, pod, mirror, count)?;
         if self.load == Load::Nothing && kind != Kind::None {
-            self.together(kind.name(), mirror, count)?;
+            self.measure_simultaneous(kind.name(), mirror, count)?;
         }
         Ok(())
     }
 
     /// Connects to an unresolved neighbour from pods on several networks simultaneously.
-    fn together(
+    fn measure_simultaneous(
         &mut self,
         variant: &'static str,
         mirror: &mut Mirror<'_>,
@@ -187,7 +187,7 @@ impl Pings<'_> {
         self.samples.entry((chart, variant)).or_default().push(time);
     }
 
-    fn pings(
+    fn measure_pings(
         &mut self,
         kind: Kind,
         pod: Network,

@@ -67,7 +67,7 @@ fn sample(
     plan: &Plan,
     mirror: &mut Mirror<'_>,
 ) -> anyhow::Result<Vec<(String, &'static str, f64)>> {
-    let mut processes = vec![(MIRROR, mirror.pid().context("no mirror runs")?)];
+    let mut processes = vec![(MIRROR, mirror.pid().context("no mirror is running")?)];
     for (name, daemon) in DAEMONS {
         processes.push((name, lab.pid(daemon)?));
     }

@@ -306,8 +306,7 @@ impl Samples {
 
         for bridge in &status.steering {
             let name = [&*bridge.bridge];
-            let is_steering = status.steering_gate
-                && !status.paused
+            let is_steering = status.should_steer()
                 && !status.suspended.contains_key(&*bridge.bridge)
                 && !bridge.standing_down
                 && !bridge.waits_for_manager;

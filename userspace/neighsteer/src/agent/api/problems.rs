@@ -155,7 +155,7 @@ fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
         if !source.synced {
             add("the nodes have not been read yet, so no static bindings are written for them");
         } else if !source.nodes.current {
-            add("the nodes cannot be read now, so the agent uses those that it read last");
+            add("the nodes cannot be read now, so the agent uses the last known ones");
         }
         let bad_objects = source.nodes.bad_objects + source.uplink_states.bad_objects;
         if bad_objects > 0 {

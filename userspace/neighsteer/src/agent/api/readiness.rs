@@ -48,17 +48,20 @@ mod tests {
 
     #[test]
     fn readiness_requires_connected_databases_and_convergence() {
-        let not_ready_reason = |connected, settled| {
-            let databases = json!({ "OVN_Southbound": { "connected": connected } });
-            parse_status(&json!({ "settled": settled, "databases": databases })).not_ready_reason()
-        };
-        assert_eq!(not_ready_reason(true, true), None);
+        let not_ready_reason = |status| parse_status(&status).not_ready_reason();
+        let connected = json!({ "OVN_Southbound": { "connected": true } });
+        let disconnected = json!({ "OVN_Southbound": { "connected": false } });
+
+        let ready = json!({ "settled": true, "databases": connected });
+        assert_eq!(not_ready_reason(ready), None);
+        let offline = json!({ "settled": true, "databases": disconnected });
         assert!(
-            not_ready_reason(false, true)
+            not_ready_reason(offline)
                 .unwrap()
                 .contains("OVN_Southbound")
         );
-        assert!(not_ready_reason(true, false).is_some());
+        let converging = json!({ "settled": false, "databases": connected });
+        assert!(not_ready_reason(converging).is_some());
     }
 
     #[test]

@@ -181,7 +181,7 @@ pub enum ControlError {
         reason: String,
     },
     /// The connection was lost, the request timed out, or this version can't parse the response.
-    #[error("the agent on {path} sent no readable answer ({source}); it may hang, or be of an incompatible version", path = .path.display())]
+    #[error("the agent on {path} sent no readable answer ({source}); it may be hung or an incompatible version", path = .path.display())]
     Answer {
         /// The socket's path.
         path: PathBuf,
@@ -281,7 +281,7 @@ impl Control {
             tokio::select! {
                 biased;
                 () = self.heartbeat.tick() => {}
-                ended = self.server.join_next() => anyhow::bail!("a task that listens for clients has ended: {ended:?}"),
+                ended = self.server.join_next() => anyhow::bail!("a listener task has exited: {ended:?}"),
                 Some(call) = self.calls.recv() => return Ok(call),
             }
         }
@@ -289,7 +289,7 @@ impl Control {
 
     /// Rejects every command with a "still starting" error. Only returns if a listener exits.
     pub(crate) async fn reject_while_starting(&mut self) -> anyhow::Error {
-        let why = "it is starting, and waits for a database or for the kernel (see its log)";
+        let why = "it is starting and waiting for a database or the kernel (see its log)";
         loop {
             match self.next().await {
                 Ok(call) => call.answer(|_| anyhow::bail!(why)),

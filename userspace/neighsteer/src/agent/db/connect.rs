@@ -108,7 +108,8 @@ impl Followed {
         let database = Database::OpenVSwitch;
         let remotes = connection.ovs.clone();
         let tls = connection.tls.as_ref();
-        Self::start(database, remotes, request(database, ""), tls, false)
+        let writes = false;
+        Self::start(database, remotes, request(database, ""), tls, writes)
     }
 
     /// Switches to `remotes` and logs the change. Does nothing if they are already in use.
@@ -472,27 +473,29 @@ mod tests {
         }
     }
 
-    fn databases(follow_ovn_remote: bool) -> Databases {
+    fn databases() -> Databases {
         let start = |database: Database| {
             let remotes = vec!["unix:/nowhere".parse().unwrap()];
-            Followed::start(database, remotes, request(database, "a"), None, false)
+            let writes = false;
+            Followed::start(database, remotes, request(database, "a"), None, writes)
         };
         Databases {
             ovs: start(Database::OpenVSwitch),
             northbound: start(Database::Northbound),
             southbound: start(Database::Southbound),
             chassis: "a".to_owned(),
-            follow_ovn_remote,
+            follow_ovn_remote: true,
             ovs_run_directory: PathBuf::new(),
         }
     }
 
     #[tokio::test]
     async fn southbound_follows_ovn_remote_unless_overridden() {
-        let mut explicit = databases(false);
+        let mut explicit = databases();
+        explicit.follow_ovn_remote = false;
         explicit.follow_ovn_remote(&[ovs_row(Some("unix:/a"))]);
         assert_eq!(explicit.southbound.format_remotes(), "unix:/nowhere");
-        let mut followed = databases(true);
+        let mut followed = databases();
         // A recreated row arrives as a delete and an insert.
         followed.follow_ovn_remote(&[ovs_row(None), ovs_row(Some("unix:/a,tcp:b:1"))]);
         assert_eq!(followed.southbound.format_remotes(), "unix:/a,tcp:b:1");

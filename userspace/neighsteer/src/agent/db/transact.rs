@@ -147,7 +147,7 @@ where
             LockState::Held => tracing::info!(lock, "this agent holds the chassis' database lock"),
             LockState::Waiting => tracing::warn!(
                 lock,
-                "another client has the lock (another agent, or a former connection of this one); \
+                "another client has the lock (another agent, or this agent's previous connection); \
                  waiting for it"
             ),
             LockState::Stolen => tracing::warn!(

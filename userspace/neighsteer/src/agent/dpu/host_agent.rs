@@ -41,7 +41,7 @@ pub fn interfaces(config: &HostConfig) -> anyhow::Result<Vec<Arc<str>>> {
     let routes = fs::read_to_string(ROUTES).with_context(|| format!("cannot read {ROUTES}"))?;
     let interface = default_interface(&routes).context(
         "no interface was named and there is no IPv4 default route: name the interface that leads to \
-         the DPU by --host-interface",
+         the DPU with --host-interface",
     )?;
     Ok(vec![interface.into()])
 }

@@ -179,7 +179,8 @@ impl HostSide {
     }
 
     async fn learn(&mut self, rows: &Rows) -> Result<(), JoinError> {
-        self.read_again(false);
+        let include_plain_interfaces = false;
+        self.read_again(include_plain_interfaces);
         while self.read_unknown(rows) || !self.reader.is_empty() {
             self.read().await?;
         }
@@ -255,6 +256,11 @@ mod tests {
     use super::*;
     use crate::{datapath::netlink::Link, fixtures::Node};
 
+    const UNREADABLE_ONLY: bool = false;
+    const INCLUDE_PLAIN_INTERFACES: bool = true;
+    const DEFAULT_NETWORK: bool = true;
+
+    /// Builds a link table from `(ifindex, name)` pairs.
     fn table(links: &[(u32, &str)]) -> LinkTable {
         links
             .iter()
@@ -280,7 +286,7 @@ mod tests {
     fn host_port(host: &HostSide, ports: &[&str]) -> Option<String> {
         host.dpu
             .representors
-            .host_of("br-ex", true, ports)
+            .host_of("br-ex", DEFAULT_NETWORK, ports)
             .ok()
             .map(str::to_owned)
     }
@@ -317,10 +323,10 @@ mod tests {
         let (mut host, rows) = setup(sysfs.path());
         host.learn(&rows).await.unwrap();
         assert_eq!(host_port(&host, &["pf0hpf"]), None);
-        assert!(host.read_again(false));
+        assert!(host.read_again(UNREADABLE_ONLY));
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
         host.learn(&rows).await.unwrap();
-        assert!(!host.read_again(false));
+        assert!(!host.read_again(UNREADABLE_ONLY));
         assert_eq!(host_port(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
     }
 
@@ -339,7 +345,7 @@ mod tests {
             None,
             "the earlier result is cached"
         );
-        assert!(host.read_again(true));
+        assert!(host.read_again(INCLUDE_PLAIN_INTERFACES));
         assert!(
             !host.read_unknown(&rows),
             "a reread must not block a rebuild"

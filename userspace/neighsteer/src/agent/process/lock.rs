@@ -35,7 +35,7 @@ pub enum LockError {
         holder: String,
     },
     /// The lock file cannot be created or locked.
-    #[error("cannot lock {path}: {source}; is its file system writable for this user (root may), and not full?", path = .path.display())]
+    #[error("cannot lock {path}: {source}; is its file system writable by this user (try root) and not full?", path = .path.display())]
     Io {
         /// The lock file.
         path: PathBuf,

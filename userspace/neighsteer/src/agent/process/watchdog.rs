@@ -147,11 +147,13 @@ mod tests {
 
     #[test]
     fn hang_requires_thirty_consecutive_missed_feeds() {
+        // Each feed arrives on the last check before the limit, and restarts the count.
+        let fed_at_checks = [30, 60];
         let mut checks = 0;
         wait_for_silence(|| {
             checks += 1;
-            [30, 60].contains(&checks)
+            fed_at_checks.contains(&checks)
         });
-        assert_eq!(checks, 90);
+        assert_eq!(checks, 60 + 30);
     }
 }

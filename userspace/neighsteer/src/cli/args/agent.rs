@@ -28,9 +28,9 @@ use crate::{
 pub struct AgentSettings {
     #[command(flatten)]
     gates: GateArgs,
-    /// Heal stale MACs: probe a neighbour from which nothing comes back, and announce an EgressIP
-    /// to which nothing comes back. Without --steer, this writes no flow and no row [default: on if
-    /// the agent steers]
+    /// Heal stale MACs: probe neighbours that send no return traffic, and announce EgressIPs that
+    /// receive none. Without --steer, this writes no flows or rows [default: on if the agent
+    /// steers]
     #[arg(long, env = "NEIGHSTEER_HEAL", switch(), default_value = Resettable::Reset, help_heading = "Feature gates")]
     heal: Option<bool>,
     /// overlay: install steering flows above those of ovnkube-node. complete: install all ARP and
@@ -108,24 +108,24 @@ pub struct AgentSettings {
     )]
     startup_timeout: u64,
     /// If another agent runs on this node, check that this one could take its place, and take over.
-    /// An agent with this flag hands over, and comes back if the new one ends; any other must end
-    /// first. If a check fails, the exit code is 2
+    /// An agent with this flag hands over, and resumes if the new one exits; one without it must
+    /// exit first. If a check fails, the exit code is 2
     #[arg(long, env = "NEIGHSTEER_WAIT_FOR_LOCK", switch())]
     pub(crate) wait_for_lock: bool,
     /// Give a gateway router that scans for addresses its own meter for ARP requests, so that other
-    /// networks can still resolve new neighbours. This writes the router's column copp, which
+    /// networks can still resolve new neighbours. This writes the router's copp column, which
     /// ovnkube owns
     #[arg(long, env = "NEIGHSTEER_SCAN_LIMIT", switch())]
     scan_limit: bool,
-    /// Give no router a meter of its own, even with --scan-limit
+    /// Never give a router its own meter, even with --scan-limit
     #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT", switch())]
     no_scan_limit: bool,
-    /// Add no flows that rewrite a neighbour's old MAC after a failover. Each router then sends to
-    /// the old MAC until ovn-controller has applied its row
+    /// Do not add flows that rewrite a neighbour's old MAC after a failover. Each router then sends
+    /// to the old MAC until ovn-controller has applied its row
     #[arg(long, env = "NEIGHSTEER_NO_REDIRECT", switch())]
     no_redirect: bool,
     /// Write ordinary flows, which ovnkube-node deletes at each sync. Steering then has a short gap
-    /// each time, and beside OVN-Kubernetes up to v1.3 broadcasts are not steered
+    /// each time, and with OVN-Kubernetes up to v1.3, broadcasts are not steered
     #[arg(long, env = "NEIGHSTEER_NO_LASTING_FLOWS", switch())]
     no_lasting_flows: bool,
     /// An address that is never mirrored. Repeatable
@@ -206,7 +206,7 @@ pub struct MirrorArgs {
         value_parser = seconds(1..=3600)
     )]
     mirror_compare_interval: u64,
-    /// For how long the agent keeps steering while it cannot write to the southbound database. UDNs
+    /// How long the agent keeps steering while it cannot write to the southbound database. UDNs
     /// miss failovers in that time
     #[arg(
         long,
@@ -241,7 +241,7 @@ pub struct MirrorArgs {
 pub enum HookArg {
     /// TCX, or clsact before Linux 6.6
     Tc,
-    /// XDP, which sees frames before a userspace datapath of Open vSwitch takes them
+    /// XDP, which sees frames before Open vSwitch's userspace datapath does
     Xdp,
     /// Attach no program, and count nothing
     None,

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Other commands", &["config", "version", "help"]),
 ];
 /// Description of the `help` subcommand, which clap does not add until parse time.
-const HELP: &str = "Print the help of a command";
+const HELP: &str = "Print help for a command";
 
 /// Replaces the flat subcommand list in the root command's help with a grouped one.
 pub(super) fn apply(command: Command) -> Command {

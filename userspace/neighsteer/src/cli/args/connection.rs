@@ -19,7 +19,7 @@ type List<T> = Vec<T>;
 #[command(next_help_heading = "Connections")]
 pub struct ConnectionArgs {
     /// The Open_vSwitch database: `unix:<path>`, `tcp:<host>:<port>` or `ssl:<host>:<port>`.
-    /// Separate the members of a cluster by commas
+    /// Separate cluster members with commas
     #[arg(
         long,
         value_name = "REMOTE",

@@ -109,7 +109,7 @@ fn is_service_variable(name: &str, prefixes: &[&str]) -> bool {
 pub(super) fn carriage_return_message(name: &str) -> String {
     format!(
         "the environment variable {name} ends with a carriage return; save the file that sets \
-         it with LF line ends"
+         it with LF line endings"
     )
 }
 

@@ -101,7 +101,7 @@ impl clap::Args for GateArgs {
             ),
             flag(
                 STEERING,
-                "Steer and mirror, by the name of OVN-Kubernetes' gate. Needs --enable-network-segmentation",
+                "Steer and mirror (OVN-Kubernetes' name for this gate). Needs --enable-network-segmentation",
             ),
         ])
     }

@@ -34,8 +34,8 @@ pub struct HostArgs {
 /// The flags that identify a DPU's representors, for `attach` too.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RepresentorArgs {
-    /// On a DPU: the bridge port that leads to the host. BRIDGE is the default network's bridge
-    /// unless it is given. Repeatable [default: found in sysfs]
+    /// On a DPU: the bridge port that leads to the host. BRIDGE defaults to the default network's
+    /// bridge. Repeatable [default: found in sysfs]
     #[arg(
         long,
         value_name = "[BRIDGE=]INTERFACE",
@@ -62,11 +62,11 @@ impl HostArgs {
         let mode = self.mode;
         ensure!(
             mode == NodeMode::Dpu || self.representors.host_representor.is_empty(),
-            "--host-representor needs --mode dpu, and the mode is {mode}"
+            "--host-representor needs --mode dpu, but the mode is {mode}"
         );
         ensure!(
             mode == NodeMode::DpuHost || self.host_interface.is_empty(),
-            "--host-interface needs --mode dpu-host, and the mode is {mode}"
+            "--host-interface needs --mode dpu-host, but the mode is {mode}"
         );
         Ok(HostConfig {
             mode,

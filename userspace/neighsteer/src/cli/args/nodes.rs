@@ -17,7 +17,7 @@ use crate::{
 #[command(next_help_heading = "Node IPs")]
 pub struct NodeArgs {
     /// The source of Node and UplinkState objects: `kubernetes`, or a file or directory of
-    /// manifests. It has the addresses and MACs of the other nodes [default: none]
+    /// manifests. It provides the other nodes' addresses and MACs [default: none]
     #[arg(long, value_name = "kubernetes|PATH", env = "NEIGHSTEER_NODES")]
     nodes: Option<PathBuf>,
     /// The kubeconfig for the API server [default: the service account of the pod]
@@ -46,7 +46,7 @@ pub struct NodeArgs {
         env = "NEIGHSTEER_NODE_BINDINGS"
     )]
     node_bindings: Option<Strategy>,
-    /// The maximum number of static bindings on an OVN before 25.03. If more are needed, none are
+    /// The maximum number of static bindings on OVN before 25.03. If more are needed, none are
     /// written, as with --node-bindings asked
     #[arg(
         long,
@@ -65,7 +65,7 @@ pub struct NodeArgs {
         value_name = "CIDR"
     )]
     masquerade_subnet: Vec<Prefix>,
-    /// The debounce time for changes of nodes. No change waits more than five times as long
+    /// The debounce time for node changes. No change waits more than five times as long
     #[arg(
         long,
         env = "NEIGHSTEER_NODE_GATHER",

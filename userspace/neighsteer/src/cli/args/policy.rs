@@ -53,7 +53,7 @@ fn parse_bridge_mac(text: &str) -> Result<Mac, String> {
 pub(crate) fn validate() -> impl TypedValueParser<Value = Validate> {
     let values = Validate::ALL.map(|action| {
         PossibleValue::new(action.name()).help(match action {
-            Validate::Off => "Pass it, and count no failed check",
+            Validate::Off => "Pass it without counting failed checks",
             Validate::Count => "Pass it, and count each failed check",
             Validate::Drop => "Drop it, and count each failed check",
         })

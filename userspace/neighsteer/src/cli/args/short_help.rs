@@ -24,7 +24,7 @@ const COMMON_SETTINGS: [&str; 9] = [
     "http",
     "metrics",
 ];
-const MORE: &str = "--help has the other flags, the environment variables and examples.";
+const LONG_HELP_HINT: &str = "--help lists the other flags, environment variables and examples.";
 
 /// Groups the subcommands, and hides rarely used flags when invoked with `-h` or without arguments.
 /// Hidden flags are still accepted.
@@ -64,7 +64,7 @@ fn shorten(command: Command) -> Command {
         }
     };
     let after_help = match command.get_after_help() {
-        Some(_) => Resettable::Value(MORE.into()),
+        Some(_) => Resettable::Value(LONG_HELP_HINT.into()),
         None => Resettable::Reset,
     };
     let command = command.after_help(after_help).mut_args(shorten_flag);
@@ -91,7 +91,7 @@ mod tests {
         let names = cli.get_subcommands().map(Command::get_name);
         for name in names.chain(["", "config show"]) {
             let help = help(&format!("neighsteer {name} -h"));
-            assert!(help.lines().count() <= 48, "{help}");
+            assert!(help.lines().count() <= 2 * 24, "{help}");
         }
     }
 

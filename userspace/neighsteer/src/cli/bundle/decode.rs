@@ -32,7 +32,7 @@ impl Bundle {
         let (_, name) = parts::ANSWERS
             .iter()
             .find(|(recorded, _)| *recorded == command)
-            .context("a bundle has no answer to this command")?;
+            .context("bundles do not record this command")?;
         self.json(name)
     }
 
@@ -144,7 +144,7 @@ impl Bundle {
 
     pub(crate) fn fdb(&self, bridge: &str) -> anyhow::Result<Vec<FdbEntry>> {
         self.parse(&parts::fdb(bridge), |text| {
-            parse_fdb(text).map_err(|line| anyhow!("{line:?} is no forwarding entry"))
+            parse_fdb(text).map_err(|line| anyhow!("{line:?} is not a forwarding entry"))
         })
     }
 

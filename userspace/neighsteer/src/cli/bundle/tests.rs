@@ -11,10 +11,18 @@ use crate::{
     ovsdb::{Change, Datum, Uuid},
 };
 
+/// 2023-11-14 22:13:20 UTC.
+const RECORDED_AT_MS: i64 = 1_700_000_000_000;
+const MTIME_SECS: u64 = 0;
+
 fn bundle() -> Bundle {
-    let mut bundle = Bundle::new("../a b".to_owned(), 1_700_000_000_000);
-    bundle.add(parts::STATUS, 1, Ok(br#"{"paused":true}"#.to_vec()));
-    bundle.add(parts::HOST, 2, Err("it hangs".to_owned()));
+    let mut bundle = Bundle::new("../a b".to_owned(), RECORDED_AT_MS);
+    bundle.add(
+        parts::STATUS,
+        RECORDED_AT_MS,
+        Ok(br#"{"paused":true}"#.to_vec()),
+    );
+    bundle.add(parts::HOST, RECORDED_AT_MS, Err("it hangs".to_owned()));
     bundle
 }
 
@@ -28,7 +36,7 @@ fn unpack_error(packed: &[u8]) -> String {
 
 fn packed(files: &[(&str, &str)]) -> Vec<u8> {
     let files = files.iter().map(|(name, text)| (*name, text.as_bytes()));
-    archive::pack("folder", 0, files).unwrap()
+    archive::pack("folder", MTIME_SECS, files).unwrap()
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -118,8 +126,8 @@ fn accepts_unknown_parts_and_fields() {
 fn reads_uncompressed_and_flat_archives() {
     let manifest = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
     let files = [(MANIFEST, manifest.as_bytes()), (parts::STATUS, b"7")];
-    let flat = archive::pack(".", 0, files).unwrap();
-    let usual = archive::pack("folder", 0, files).unwrap();
+    let flat = archive::pack(".", MTIME_SECS, files).unwrap();
+    let usual = archive::pack("folder", MTIME_SECS, files).unwrap();
     let mut uncompressed = Vec::new();
     flate2::read::GzDecoder::new(&*usual)
         .read_to_end(&mut uncompressed)
@@ -134,7 +142,7 @@ fn reads_uncompressed_and_flat_archives() {
 fn oversized_part_is_omitted() {
     let mut bundle = bundle();
     let large = vec![0; usize::try_from(MAX_UNPACKED_BYTES).unwrap()];
-    bundle.add(parts::BINDINGS, 3, Ok(large));
+    bundle.add(parts::BINDINGS, RECORDED_AT_MS, Ok(large));
     let unpacked = unpack(&bundle.pack().unwrap()).unwrap();
     assert!(unpacked.manifest.missing[parts::BINDINGS].contains("more than 128 MiB"));
     assert!(unpacked.has(parts::STATUS));

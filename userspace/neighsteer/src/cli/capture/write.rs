@@ -95,15 +95,27 @@ mod tests {
 
     #[test]
     fn frames_round_trip() {
+        let at_ms = 1_700_000_000_123;
+        let wire_length = 90_u16;
+        let is_outbound = false;
         let mut file = Pcapng::new(Vec::new()).unwrap();
         for length in [42, 61] {
-            file.frame(1_700_000_000_123, &vec![7; length], 90, false, "steer-arp")
-                .unwrap();
+            file.frame(
+                at_ms,
+                &vec![7; length],
+                wire_length.into(),
+                is_outbound,
+                "steer-arp",
+            )
+            .unwrap();
         }
         let mut capture = Capture::new(&*file.0).unwrap();
         for length in [42, 61] {
             let frame = capture.next_frame().unwrap().unwrap();
-            assert_eq!((frame.bytes.len(), frame.length), (length, 90));
+            assert_eq!(
+                (frame.bytes.len(), frame.length),
+                (length, usize::from(wire_length))
+            );
             assert_eq!(frame.time.unwrap().as_millisecond(), 1_700_000_000_123);
         }
         assert!(capture.next_frame().unwrap().is_none());

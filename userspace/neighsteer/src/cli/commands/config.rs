@@ -113,15 +113,15 @@ fn resolve_setting(
             .join(",")
     });
     // Normalise values that can be spelled in more than one way.
-    let value = parsed_value::<bool>(show_matches, id)
+    let normalised = parsed_value::<bool>(show_matches, id)
         .or_else(|| parsed_value::<u64>(show_matches, id))
-        .or_else(|| parsed_value::<Strategy>(show_matches, id))
-        .or(values)
-        .or_else(|| match id {
-            "node_bindings" => Some(gates::default_node_bindings(show_matches).to_string()),
-            "heal" => Some(gates::steers(show_matches).to_string()),
-            _ => None,
-        });
+        .or_else(|| parsed_value::<Strategy>(show_matches, id));
+    let implied_default = || match id {
+        "node_bindings" => Some(gates::default_node_bindings(show_matches).to_string()),
+        "heal" => Some(gates::steers(show_matches).to_string()),
+        _ => None,
+    };
+    let value = normalised.or(values).or_else(implied_default);
     let from = match show_matches.value_source(id) {
         Some(ValueSource::CommandLine) => "command line".to_owned(),
         Some(ValueSource::EnvVariable) => {

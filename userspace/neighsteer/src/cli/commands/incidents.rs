@@ -39,7 +39,7 @@ pub(crate) struct IncidentsArgs {
 
 /// Prints the incidents and returns [`Finding::Found`] if any are open.
 pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let caveat = "ages are relative to that time, and a bundle cannot tell whether an incident is still open";
+    let caveat = "ages are relative to that time, and a bundle cannot show whether an incident is still open";
     let (mut report, now_ms): (Answer<IncidentsAnswer>, _) = match args.from.open(caveat, output)? {
         Some(bundle) => (bundle.answer(Command::Incidents)?, bundle.manifest.at_ms),
         None => (

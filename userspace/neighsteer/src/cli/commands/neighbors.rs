@@ -48,7 +48,7 @@ pub(crate) struct NeighborsArgs {
     /// Only this bridge
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
-    /// Print neighbours as they come, move or are in dispute, until the command is ended
+    /// Print neighbours as they appear, move or become disputed, until interrupted
     #[arg(long)]
     watch: bool,
     #[command(flatten)]
@@ -193,7 +193,9 @@ impl Snapshot {
         let old_mac = before.and_then(|before| before.mac.as_deref());
         match (old_mac, before.is_some_and(|before| before.is_disputed)) {
             (_, false) if self.is_disputed => Some("is in dispute".to_owned()),
-            (_, true) if !self.is_disputed => Some(format!("is at {mac}, and in dispute no more")),
+            (_, true) if !self.is_disputed => {
+                Some(format!("is at {mac}, and no longer in dispute"))
+            }
             (None, _) => Some(format!("is new, at {mac}")),
             (Some(old_mac), false) if old_mac != mac => {
                 Some(format!("is at {mac} now, and was at {old_mac}"))
@@ -307,22 +309,26 @@ mod tests {
 
     #[test]
     fn watch_prints_new_moved_and_disputed_neighbours() {
-        let snapshot = |mac: &str, is_disputed| Snapshot {
+        let undisputed = |mac: &str| Snapshot {
             mac: Some(mac.to_owned()),
-            is_disputed,
+            is_disputed: false,
         };
-        let a = snapshot("a", false);
-        let b = snapshot("b", false);
+        let disputed = |mac: &str| Snapshot {
+            is_disputed: true,
+            ..undisputed(mac)
+        };
+        let a = undisputed("a");
+        let b = undisputed("b");
         for (before, now, expected) in [
             (None, &a, Some("is new, at a")),
             (Some(&a), &a, None),
             (Some(&a), &b, Some("is at b now, and was at a")),
-            (Some(&a), &snapshot("b", true), Some("is in dispute")),
-            (Some(&snapshot("a", true)), &snapshot("b", true), None),
+            (Some(&a), &disputed("b"), Some("is in dispute")),
+            (Some(&disputed("a")), &disputed("b"), None),
             (
-                Some(&snapshot("a", true)),
+                Some(&disputed("a")),
                 &b,
-                Some("is at b, and in dispute no more"),
+                Some("is at b, and no longer in dispute"),
             ),
         ] {
             assert_eq!(now.describe_change(before).as_deref(), expected);

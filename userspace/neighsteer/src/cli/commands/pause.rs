@@ -216,18 +216,20 @@ mod tests {
             changed: true,
             warning: None,
         };
-        let remaining = build_report(&paused, &status(false, 7));
+        let connected = |rows_left| status(true, rows_left);
+        let disconnected = |rows_left| status(false, rows_left);
+        let remaining = build_report(&paused, &disconnected(7));
         assert!(remaining.should_stop_waiting() && !remaining.is_done());
         let text = remaining.describe();
         assert!(text.contains("cannot delete 7 static bindings"), "{text}");
         assert!(text.contains("refused"), "{text}");
-        assert!(!build_report(&paused, &status(true, 7)).should_stop_waiting());
-        assert!(build_report(&paused, &status(false, 0)).is_done());
+        assert!(!build_report(&paused, &connected(7)).should_stop_waiting());
+        assert!(build_report(&paused, &disconnected(0)).is_done());
         let resumed = PauseAnswer {
             paused: false,
             changed: true,
             warning: None,
         };
-        assert!(build_report(&resumed, &status(true, 7)).is_done());
+        assert!(build_report(&resumed, &connected(7)).is_done());
     }
 }

@@ -49,7 +49,7 @@ const HEADER: [&str; 6] = ["address", "mac", "frames", "last seen", "routers", "
 /// The flags of `neighsteer top`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Keys: up and down scroll the neighbours, q ends. 80 columns and 24 lines are enough; colours are not needed.
+Keys: up and down scroll the neighbours, q quits. 80 columns and 24 lines are enough; colours are not needed.
 
 Example:
   neighsteer top")]
@@ -74,7 +74,7 @@ struct View {
     rates: BTreeMap<String, Vec<(i64, u64)>>,
     now_ms: i64,
     /// For each bridge, recent samples of the sent frame counter, oldest first.
-    sent: BTreeMap<String, VecDeque<SentSample>>,
+    sent_samples: BTreeMap<String, VecDeque<SentSample>>,
     table: TableState,
 }
 
@@ -174,8 +174,8 @@ fn paragraph(lines: Vec<String>) -> Paragraph<'static> {
     Paragraph::new(lines.into_iter().map(Line::from).collect::<Vec<_>>())
 }
 
-fn has_incident(neighbour: &Neighbor, open: &[Incident]) -> bool {
-    let mut on_bridge = open
+fn has_incident(neighbour: &Neighbor, open_incidents: &[Incident]) -> bool {
+    let mut on_bridge = open_incidents
         .iter()
         .filter(|incident| incident.issue.bridge.as_ref() == Some(&neighbour.bridge));
     neighbour.is_disputed
@@ -209,7 +209,7 @@ impl View {
                 .filter(|claim| claim.port.is_none())
                 .map(|claim| claim.asked + claim.answered + claim.announced)
                 .sum();
-            let samples = self.sent.entry(bridge.clone()).or_default();
+            let samples = self.sent_samples.entry(bridge.clone()).or_default();
             samples.push_back(SentSample {
                 time_ms: self.now_ms,
                 total,
@@ -223,7 +223,7 @@ impl View {
     /// Returns this node's rounded send rate in frames per second, or `None` if there are fewer
     /// than two samples or no frames were counted.
     fn sent_rate(&self, bridge: &str) -> Option<u64> {
-        let samples = self.sent.get(bridge)?;
+        let samples = self.sent_samples.get(bridge)?;
         let oldest = samples.front()?;
         let newest = samples.back()?;
         if newest.total == 0 {
@@ -325,7 +325,7 @@ impl View {
             .map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
         let on = if status.node.is_empty() { "" } else { " on " };
         format!(
-            "neighsteer{on}{}: {current_activity}{lag}; q ends",
+            "neighsteer{on}{}: {current_activity}{lag}; q quits",
             on_one_line(&status.node)
         )
     }
@@ -431,7 +431,7 @@ mod tests {
         view.status.steering_gate = true;
         assert_eq!(
             view.heading(),
-            "neighsteer: idle: there is nothing to steer; q ends"
+            "neighsteer: idle: there is nothing to steer; q quits"
         );
     }
 

@@ -45,8 +45,8 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
         .map(|installed| &installed.flow)
         .collect();
     if flows.iter().any(|flow| flow.cookie == LEASE_OF_0_4) {
-        // The lease sets a mark that makes this fan-out unreachable, but `walk` does not track
-        // marks.
+        // The lease sets a mark that makes this fan-out unreachable, but the analysis does not
+        // track marks.
         flows.retain(|flow| !flow.cookie.is_own() || flow.table != FAN_OUT_TABLE_OF_0_4);
     }
     flows.sort_by_key(|flow| (flow.table, Reverse(flow.priority), &flow.matches));
@@ -182,7 +182,7 @@ struct AnalysedFlow<'a> {
 }
 
 impl<'a> AnalysedFlow<'a> {
-    fn new(position: usize, flow: &'a Flow, all: &BTreeSet<OfPort>) -> Self {
+    fn new(position: usize, flow: &'a Flow, router_ports: &BTreeSet<OfPort>) -> Self {
         let outputs: BTreeSet<Port> = flow
             .actions
             .iter()
@@ -196,8 +196,12 @@ impl<'a> AnalysedFlow<'a> {
         Self {
             position,
             flow,
-            output_count: if is_all { all.len() } else { outputs.len() },
-            routers: all.iter().filter(is_router).copied().collect(),
+            output_count: if is_all {
+                router_ports.len()
+            } else {
+                outputs.len()
+            },
+            routers: router_ports.iter().filter(is_router).copied().collect(),
             next_tables: next_tables(flow),
         }
     }

@@ -48,7 +48,7 @@ pub enum Finding {
         wanted: Arc<str>,
     },
     /// A planned non-steering flow is installed with the wrong actions.
-    #[error("wrong actions: {wanted} is expected of {}", short_flow(flow))]
+    #[error("wrong actions: expected {wanted} in {}", short_flow(flow))]
     OtherActions {
         /// The installed flow.
         flow: Flow,
@@ -163,7 +163,7 @@ pub enum Finding {
     /// A traced frame missed the source or reached followers, and no other finding explains why.
     /// The frame matched either a flow that outranks the steering flows or a flow with an unknown
     /// action.
-    #[error("{frame} by the uplink {} the source and reaches {followers} followers: `neighsteer trace` shows its flows", if *is_seen { "reaches" } else { "misses" })]
+    #[error("{frame} from the uplink {} the source and reaches {followers} followers: `neighsteer trace` shows its flows", if *is_seen { "reaches" } else { "misses" })]
     WrongReceivers {
         /// The frame.
         frame: TrafficKind,

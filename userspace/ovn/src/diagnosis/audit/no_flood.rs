@@ -87,12 +87,12 @@ impl FollowerNoFlood {
     #[must_use]
     pub fn trouble(&self) -> String {
         let effect = if self.traffic.contains(&TrafficKind::UnicastNa) {
-            "resolve no IPv6 neighbour"
+            "cannot resolve IPv6 neighbours"
         } else {
             "miss failovers"
         };
         format!(
-            "no-flood is set on ports of followers ({}), and no flow delivers {} to them: their \
+            "no-flood is set on follower ports ({}), and no flow delivers {} to them: their \
              networks {effect}",
             names(&self.ofports),
             list(&self.traffic)

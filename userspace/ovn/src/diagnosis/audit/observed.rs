@@ -116,7 +116,7 @@ impl PortNames {
             return Some(Port::Local);
         }
         let names = self.names.get(&self.bridge)?;
-        let named = names.iter().find(|(_, name)| &***name == text);
+        let named = names.iter().find(|(_, name)| name.as_ref() == text);
         let number = || names.iter().find(|(port, _)| port.to_string() == text);
         let (port, _) = named.or_else(number)?;
         Some(Port::Number(*port))
@@ -124,7 +124,7 @@ impl PortNames {
 
     /// Returns the bridge and port number at the remote end of `patch`.
     pub(crate) fn peer_of(&self, patch: &str) -> Option<(Arc<str>, OfPort)> {
-        let (peer, _) = self.peers.iter().find(|(_, own)| &***own == patch)?;
+        let (peer, _) = self.peers.iter().find(|(_, own)| own.as_ref() == patch)?;
         self.names.iter().find_map(|(bridge, names)| {
             let (port, _) = names.iter().find(|(_, name)| *name == peer)?;
             Some((Arc::clone(bridge), *port))

@@ -69,7 +69,7 @@ struct OpenSection {
     /// indentation belong to an outer bridge.
     indent: Option<usize>,
     /// The indentation of each lookup's actions.
-    steps: Vec<Option<usize>>,
+    action_indents: Vec<Option<usize>>,
 }
 
 impl Translation {
@@ -77,7 +77,7 @@ impl Translation {
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let mut translation = Self::default();
-        let mut open: Vec<OpenSection> = Vec::new();
+        let mut open_sections: Vec<OpenSection> = Vec::new();
         let mut lookups = 0;
         for line in text.lines() {
             let trimmed = line.trim_start();
@@ -86,7 +86,7 @@ impl Translation {
                 translation.datapath_actions.push(actions.to_owned());
                 translation.lookups = translation.lookups.max(lookups);
                 lookups = 0;
-                open.clear();
+                open_sections.clear();
                 continue;
             }
             if let Some(failure) = trimmed.strip_prefix("Translation failed") {
@@ -101,24 +101,24 @@ impl Translation {
 
             // Bridges entered after the resubmit limit have no lookups, so indentation cannot be
             // used to close their sections.
-            open.pop_if(|last| last.indent.is_none() && parse_heading(trimmed).is_some());
-            while let Some(OpenSection { indent, .. }) = open.last()
+            open_sections.pop_if(|last| last.indent.is_none() && parse_heading(trimmed).is_some());
+            while let Some(OpenSection { indent, .. }) = open_sections.last()
                 && indent.is_some_and(|indent| column < indent)
             {
-                open.pop();
+                open_sections.pop();
             }
             if let Some(bridge) = parse_heading(trimmed) {
-                open.push(OpenSection {
+                open_sections.push(OpenSection {
                     visit: translation.visits.len(),
                     indent: None,
-                    steps: Vec::new(),
+                    action_indents: Vec::new(),
                 });
                 translation.visits.push(Visit {
                     bridge: bridge.to_owned(),
-                    depth: open.len() - 1,
+                    depth: open_sections.len() - 1,
                     ..Visit::default()
                 });
-            } else if let Some(current) = open.last_mut()
+            } else if let Some(current) = open_sections.last_mut()
                 && let Some(visit) = translation.visits.get_mut(current.visit)
             {
                 let is_lookup = current.parse_line(visit, column, trimmed);
@@ -229,7 +229,7 @@ impl OpenSection {
                 visit.in_port = in_port(&step.matched);
             }
             visit.steps.push(step);
-            self.steps.push(None);
+            self.action_indents.push(None);
             return true;
         }
 
@@ -240,12 +240,15 @@ impl OpenSection {
         if is_detail {
             return false;
         }
-        let Some(last) = self.steps.last_mut() else {
+        let Some(last) = self.action_indents.last_mut() else {
             return false;
         };
         // The first action after a lookup sets the column of all its actions.
         last.get_or_insert(column);
-        let owner = self.steps.iter().rposition(|start| *start == Some(column));
+        let owner = self
+            .action_indents
+            .iter()
+            .rposition(|start| *start == Some(column));
         if let Some(step) = owner.and_then(|index| visit.steps.get_mut(index)) {
             step.actions.push(text.to_owned());
         }

@@ -100,8 +100,8 @@ impl Inspection<'_> {
             ),
             Role::Node => (
                 "this node's address",
-                "hosts that learn this MAC lose this node, and all pods that are masqueraded to \
-                 this address",
+                "hosts that learn this MAC cannot reach this node or any pod masqueraded to this \
+                 address",
                 format!("find the host with {mac} and remove the address from it"),
             ),
             _ => (
@@ -203,11 +203,11 @@ impl Inspection<'_> {
             what,
             effect: if self.is_next_hop(address) {
                 format!(
-                    "whole networks send everything that is routed through {address} to the host \
-                     that has sent last"
+                    "whole networks send everything that is routed through {address} to \
+                     whichever host claimed it last"
                 )
             } else {
-                format!("traffic of pods to {address} goes to the host that has sent last")
+                format!("pod traffic to {address} goes to whichever host claimed it last")
             },
             advice,
             ..self.new_diagnosis(Cause::AddressDisputed, address)

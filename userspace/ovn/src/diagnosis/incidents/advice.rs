@@ -48,8 +48,8 @@ pub(super) fn for_dispute(
     }
     if look_like_same_nic(macs) {
         return format!(
-            "these MACs are consecutive, as those of one network card: a host with several ports \
-             {multihoming_rule}; for MetalLB, name the interface in the L2Advertisement"
+            "these MACs are consecutive, like the ports of one network card: a host with several \
+             ports {multihoming_rule}; for MetalLB, name the interface in the L2Advertisement"
         );
     }
     format!(

@@ -22,14 +22,14 @@ impl Inspection<'_> {
     /// by BFD. They are reworded for ECMP next hops, and when BFD has removed a route's last next
     /// hop.
     pub(super) fn check_routes(&self, found: &mut Vec<Finding>) {
-        let mut dead = BTreeSet::new();
+        let mut dead_hosts = BTreeSet::new();
         found.retain_mut(|Finding { diagnosis, .. }| {
             let (Cause::NoAnswer | Cause::SilentHost, Some(address)) =
                 (diagnosis.cause, diagnosis.subject.address())
             else {
                 return true;
             };
-            dead.insert(address);
+            dead_hosts.insert(address);
             match self.gateway.routes.get(address) {
                 // Kubernetes already reports nodes that are down, and OVN sends nothing but BFD to
                 // a withdrawn next hop.
@@ -53,7 +53,7 @@ impl Inspection<'_> {
         });
         // If every next hop is unresponsive, the BFD outage is only a symptom.
         let outages = self.gateway.routes.outages().filter(|(hops, outage)| {
-            self.has_lasted(outage.since, BFD_START_MS) && !hops.is_subset(&dead)
+            self.has_lasted(outage.since, BFD_START_MS) && !hops.is_subset(&dead_hosts)
         });
         found.extend(outages.filter_map(|(hops, outage)| self.bfd_down_finding(hops, outage)));
     }

@@ -142,7 +142,7 @@ impl WrongOption {
                 AGE_THRESHOLD_OPTION,
                 format!("no {AGE_THRESHOLD_OPTION} in effect"),
                 "these routers keep the row of every neighbour that they have ever resolved, \
-                 also with an old MAC",
+                 even if its MAC is stale",
                 "300",
             ),
         };

@@ -29,9 +29,9 @@ impl Inspection<'_> {
         let (entries, max) = forwarding.size();
         let is_full = forwarding.last().is_nearly_full();
         if is_full {
-            let busiest = forwarding
-                .busiest_port()
-                .map(|(port, count)| format!("; the port with most is {port}: {count}"));
+            let busiest = forwarding.busiest_port().map(|(port, count)| {
+                format!("; the port with the most entries is {port}: {count}")
+            });
             let condition = if entries < max {
                 "once it is full, "
             } else {
@@ -67,8 +67,8 @@ impl Inspection<'_> {
                     names(ports)
                 ),
                 effect: "frames for this host go to each of these ports in turn".to_owned(),
-                advice: "look for a loop between these ports, or for a pod or host that \
-                    sends with the address of another"
+                advice: "look for a loop between these ports, or for a pod or host that uses \
+                    another host's MAC"
                     .to_owned(),
                 ..self.new_diagnosis(Cause::MacMoves, mac)
             };
@@ -89,8 +89,8 @@ impl Inspection<'_> {
             let diagnosis = Diagnosis {
                 what: format!("{mac} sends to {bridge}, which does not learn its port"),
                 effect: format!("{bridge} floods frames for this host to all ports"),
-                advice: "look for a flow that takes its frames without the action \
-                    NORMAL: `neighsteer trace` shows the flows of a frame"
+                advice: "look for a flow that handles its frames without the NORMAL action: \
+                    `neighsteer trace` shows which flows a frame matches"
                     .to_owned(),
                 ..self.new_diagnosis(Cause::NotLearnt, mac)
             };

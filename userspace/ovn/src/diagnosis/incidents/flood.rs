@@ -10,7 +10,10 @@ const FLOOD_RATE: u64 = 1_000;
 impl Inspection<'_> {
     pub(super) fn check_flood(&self) -> Option<Finding> {
         let table = self.evidence.book;
-        let Rate { frames, most } = table.rate();
+        let Rate {
+            frames,
+            most: busiest,
+        } = table.rate();
         let effect = "ovs-vswitchd and ovn-controller are busy with them: first packets \
             of all networks are delayed"
             .to_owned();
@@ -23,10 +26,10 @@ impl Inspection<'_> {
         // The two counters are not read atomically, so ignore an excess that is small relative to
         // the reply rate.
         if frames.saturating_sub(table.solicited_rate()) >= FLOOD_RATE.max(table.solicited_rate()) {
-            let sender = most.filter(|(_, most)| most * 2 >= frames);
+            let sender = busiest.filter(|(_, rate)| rate * 2 >= frames);
             let diagnosis = Diagnosis {
                 what: match sender {
-                    Some((mac, most)) => format!("{mac} sends {most} ARP and NDP frames a second"),
+                    Some((mac, rate)) => format!("{mac} sends {rate} ARP and NDP frames a second"),
                     None => format!(
                         "many hosts, or one that forges addresses, send {frames} ARP and NDP \
                          frames a second"
@@ -53,7 +56,7 @@ impl Inspection<'_> {
         let diagnosis = Diagnosis {
             what: format!("this node's own requests cause {replies} ARP and NDP replies a second"),
             effect,
-            advice: "the hosts only answer: `neighsteer top` shows which addresses this \
+            advice: "the hosts are only replying: `neighsteer top` shows which addresses this \
                 node requests most"
                 .to_owned(),
             ..self.new_diagnosis(Cause::Flood, Scope::ThisNode)

@@ -98,8 +98,8 @@ impl KernelTableUse {
             }
             Some(interface) if interface.unresolved * 2 > entries => {
                 format!(
-                    ", or stop what sends to absent addresses: `ip {option} neigh show dev {}` \
-                     lists them",
+                    ", or stop whatever is sending to unused addresses: `ip {option} neigh show \
+                     dev {}` lists them",
                     interface.name
                 )
             }
@@ -145,7 +145,10 @@ impl fmt::Display for KernelTableUse {
             unresolved,
         }) = &host.busiest
         {
-            write!(f, "; the interface with most is {name}: {entries}")?;
+            write!(
+                f,
+                "; the interface with the most entries is {name}: {entries}"
+            )?;
             if *unresolved > 0 {
                 write!(f, ", {unresolved} of them unresolved")?;
             }
@@ -168,26 +171,30 @@ impl fmt::Display for KernelTableUse {
 mod tests {
     use super::*;
 
+    /// Entry counts in the host's network namespace.
+    #[derive(Clone, Copy)]
+    struct HostCounts {
+        counted: u64,
+        unresolved: u64,
+        exempt: u64,
+    }
+
     /// Builds a table with the default limit and all host entries on br-ex.
-    fn table(
-        family: &'static str,
-        all: u64,
-        [counted, unresolved, exempt]: [u64; 3],
-    ) -> KernelTableUse {
+    fn table(family: &'static str, total_entries: u64, host: HostCounts) -> KernelTableUse {
         let busiest = BusiestInterface {
             name: "br-ex".to_owned(),
-            entries: counted,
-            unresolved,
+            entries: host.counted,
+            unresolved: host.unresolved,
         };
         KernelTableUse {
             table: KernelTable {
                 family,
-                entries: all,
+                entries: total_entries,
                 most: 1_024,
             },
             host: Some(HostEntries {
-                counted,
-                exempt,
+                counted: host.counted,
+                exempt: host.exempt,
                 busiest: Some(busiest),
             }),
             overflows: 0,
@@ -196,19 +203,32 @@ mod tests {
 
     #[test]
     fn permanent_entries_are_exempt_from_limit() {
-        assert_eq!(table("IPv4", 1_100, [30, 0, 1_000]).finding(), None);
+        let total_entries = 1_100;
+        let host = HostCounts {
+            counted: 30,
+            unresolved: 0,
+            exempt: 1_000,
+        };
+        assert_eq!(table("IPv4", total_entries, host).finding(), None);
     }
 
     #[test]
     fn pod_entries_are_not_attributed_to_host() {
-        let found = table("IPv4", 1_020, [200, 0, 0])
+        let total_entries = 1_020;
+        let host = HostCounts {
+            counted: 200,
+            unresolved: 0,
+            exempt: 0,
+        };
+        let found = table("IPv4", total_entries, host)
             .finding()
             .unwrap()
             .diagnosis;
         assert_eq!(
             found.what,
             "the host's IPv4 neighbour table has 1020 of 1024 entries (gc_thresh3); the \
-             interface with most is br-ex: 200; in other network namespaces, such as pods': 820"
+             interface with the most entries is br-ex: 200; in other network namespaces, such as \
+             pods': 820"
         );
         assert!(found.effect.starts_with("once it is full"), "{found:?}");
         assert!(found.advice.contains("entries of pods"), "{found:?}");
@@ -216,7 +236,13 @@ mod tests {
 
     #[test]
     fn unresolved_entries_are_reported_with_family_specific_advice() {
-        let found = table("IPv6", 1_024, [1_000, 990, 0])
+        let total_entries = 1_024;
+        let host = HostCounts {
+            counted: 1_000,
+            unresolved: 990,
+            exempt: 0,
+        };
+        let found = table("IPv6", total_entries, host)
             .finding()
             .unwrap()
             .diagnosis;
@@ -231,7 +257,13 @@ mod tests {
 
     #[test]
     fn overflow_between_readings_is_detected() {
-        let mut table = table("IPv4", 600, [600, 0, 0]);
+        let total_entries = 600;
+        let host = HostCounts {
+            counted: 600,
+            unresolved: 0,
+            exempt: 0,
+        };
+        let mut table = table("IPv4", total_entries, host);
         assert_eq!(table.finding(), None);
         table.overflows = 40;
         let found = table.finding().unwrap().diagnosis;

@@ -27,12 +27,12 @@ const LEARN_TIMEOUT_MS: u64 = 3_000;
 
 /// The followers waiting for an address (by external port), and the longest wait in ms.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct WaitingFollowers {
     pub(super) ports: Vec<Arc<str>>,
     pub(super) ms: u64,
 }
 
-impl Waiting {
+impl WaitingFollowers {
     /// Whether a follower has kept requesting for longer than OVN buffers a packet. A single
     /// request may be a probe whose row has just aged out.
     const fn is_repeated(&self) -> bool {
@@ -55,7 +55,7 @@ impl Inspection<'_> {
     }
 
     pub(super) fn check_resolution(&self, found: &mut Vec<Finding>) {
-        let mut waiting = BTreeMap::<IpAddr, Waiting>::new();
+        let mut waiting = BTreeMap::<IpAddr, WaitingFollowers>::new();
         for (address, port, ms) in self
             .evidence
             .mirror
@@ -86,7 +86,7 @@ impl Inspection<'_> {
             return;
         };
 
-        let none_waiting = Waiting::default();
+        let none_waiting = WaitingFollowers::default();
         for (address, target) in requests
             .targets()
             .filter(|(address, _)| !scanned.contains(address))
@@ -107,7 +107,12 @@ impl Inspection<'_> {
 
     /// Whether the unanswered requests mean that pods are losing packets. They may not, since OVN
     /// also probes unused rows for hosts that have left permanently.
-    fn indicates_packet_loss(&self, address: IpAddr, series: &Series, waiting: &Waiting) -> bool {
+    fn indicates_packet_loss(
+        &self,
+        address: IpAddr,
+        series: &Series,
+        waiting: &WaitingFollowers,
+    ) -> bool {
         let is_persistent = series.readings >= 2
             && series.requests >= MIN_REQUESTS
             && series.span_ms() >= REPLY_TIMEOUT_MS;
@@ -154,7 +159,7 @@ impl Inspection<'_> {
 
     /// Finds requests that keep repeating despite being answered, because a router fails to create
     /// a row.
-    fn lost_replies(&self, target: &Target, waiting: &Waiting) -> Option<Series> {
+    fn lost_replies(&self, target: &Target, waiting: &WaitingFollowers) -> Option<Series> {
         let follower_series = if waiting.is_repeated() {
             target.answered
         } else {
@@ -175,7 +180,7 @@ impl Inspection<'_> {
         &self,
         address: IpAddr,
         target: &Target,
-        waiting: &Waiting,
+        waiting: &WaitingFollowers,
     ) -> Option<Finding> {
         let series = target.unmirrored.filter(|series| {
             self.mode == AgentMode::StandingDown && self.exceeds_learn_timeout(series)
@@ -206,7 +211,7 @@ impl Inspection<'_> {
         &self,
         address: IpAddr,
         series: Option<Series>,
-        waiting: &Waiting,
+        waiting: &WaitingFollowers,
     ) -> Finding {
         let name = self.describe_address(address);
         let sent = self.describe_requests(address, series, waiting);
@@ -221,9 +226,7 @@ impl Inspection<'_> {
         let check = "check that the host is up, and that its switch port is in this network";
         let (what, advice) = match (mac, self.describe_other_vlan(address)) {
             (_, Some(vlan)) => (
-                format!(
-                    "{name} sends its frames {vlan}, where the gateway routers are not: {sent}"
-                ),
+                format!("{name} sends its frames {vlan}, but the gateway routers do not: {sent}"),
                 "put the host's switch port and this node's into one VLAN".to_owned(),
             ),
             (Some(mac), _) if !rows.is_empty() => (
@@ -265,7 +268,7 @@ impl Inspection<'_> {
         &self,
         address: IpAddr,
         series: Option<Series>,
-        waiting: &Waiting,
+        waiting: &WaitingFollowers,
     ) -> Finding {
         let name = self.describe_address(address);
         let sent = self.describe_requests(address, series, waiting);
@@ -308,7 +311,7 @@ impl Inspection<'_> {
 
     /// Picks a waiting network whose name is safe to use unquoted in a shell, falling back to the
     /// placeholder `NETWORK`.
-    fn example_network(&self, waiting: &Waiting) -> String {
+    fn example_network(&self, waiting: &WaitingFollowers) -> String {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-./".contains(c);
         self.network_names(&waiting.ports)
             .into_iter()
@@ -321,7 +324,7 @@ impl Inspection<'_> {
         &self,
         address: IpAddr,
         series: Option<Series>,
-        waiting: &Waiting,
+        waiting: &WaitingFollowers,
     ) -> String {
         let networks = names(waiting.ports.iter().map(|port| self.evidence.network(port)));
         let Some(series) = series else {
@@ -345,7 +348,7 @@ impl Inspection<'_> {
         }
     }
 
-    fn request_figures(&self, series: Option<Series>, waiting: &Waiting) -> Figures {
+    fn request_figures(&self, series: Option<Series>, waiting: &WaitingFollowers) -> Figures {
         let counted = series.map_or_else(
             || Figures::new(waiting.ports.len(), "routers"),
             |series| Figures::new(series.requests, "requests"),

@@ -107,14 +107,14 @@ impl Inspection<'_> {
         } else {
             let nodes = names(&clones.nodes);
             (
-                format!("the node {nodes}, at {addresses}, as its object says"),
+                format!("the node {nodes}, at {addresses}, according to its Node object"),
                 "; if that node no longer exists, delete its object",
             )
         };
         let diagnosis = Diagnosis {
             what: format!("another host has this node's MAC {mac}: {what}"),
-            effect: "switches send this node's packets to whichever of the two has sent \
-                last, and the two cannot reach each other"
+            effect: "switches send this node's packets to whichever of the two transmitted last, \
+                and the two cannot reach each other"
                 .to_owned(),
             advice: format!(
                 "give one of them another MAC, and restart its ovnkube-node; machines that are \
@@ -146,10 +146,13 @@ impl Inspection<'_> {
             return None;
         }
 
-        let all = disagreements(group, self.gateway, &self.own.objects);
+        let mismatches = disagreements(group, self.gateway, &self.own.objects);
         let mac = group.bridge_mac;
-        let first = all.first()?;
-        let differences: Vec<_> = all.iter().map(|difference| &*difference.what).collect();
+        let first = mismatches.first()?;
+        let differences: Vec<_> = mismatches
+            .iter()
+            .map(|difference| &*difference.what)
+            .collect();
         let restart = "restart ovnkube-node, which gives the routers and the Node \
             object the host's MAC and addresses";
         let diagnosis = Diagnosis {
@@ -165,10 +168,13 @@ impl Inspection<'_> {
                 .map_or_else(|| restart.to_owned(), |(_, advice)| advice),
             ..self.new_diagnosis(Cause::OldMac, Scope::ThisNode)
         };
-        let others: BTreeSet<_> = all.iter().filter_map(|difference| difference.mac).collect();
+        let others: BTreeSet<_> = mismatches
+            .iter()
+            .filter_map(|difference| difference.mac)
+            .collect();
         Some(diagnosis.with(Figures {
             macs: std::iter::once(mac).chain(others).collect(),
-            ..Figures::new(all.len(), "differences")
+            ..Figures::new(mismatches.len(), "differences")
         }))
     }
 }

@@ -116,7 +116,7 @@ impl Inspection<'_> {
             .chain(other_stale.iter().map(|(_, name)| (*name).into()));
         let diagnosis = Diagnosis {
             what: format!(
-                "{} is at {mac}. Still with {}: {}",
+                "{} is at {mac}. Still using {}: {}",
                 self.describe_address(address),
                 names(&old),
                 names(stale)
@@ -156,8 +156,8 @@ impl Inspection<'_> {
     pub(super) fn stale_rows_effect(&self, address: IpAddr, is_host_stale: bool) -> String {
         if self.gateway.is_local && !is_host_stale {
             format!(
-                "in local gateway mode pods leave by the host, so only traffic of an EgressIP or \
-                 to an external gateway cannot reach {address}"
+                "in local gateway mode pods leave through the host, so only EgressIP and \
+                 external gateway traffic cannot reach {address}"
             )
         } else if self.is_next_hop(address) {
             format!("these networks are cut off from everything that is routed through {address}")
@@ -208,8 +208,8 @@ impl Inspection<'_> {
                 if address.is_ipv4() && self.evidence.group.routers().count() > METER_RATE =>
             {
                 format!(
-                    "start the agent with {}: with this many networks, OVN's meter can keep an \
-                     announcement from some routers",
+                    "start the agent with {}: with this many networks, OVN's meter can stop an \
+                     announcement from reaching some routers",
                     if self.gateway.is_local {
                         "--heal"
                     } else {
@@ -234,7 +234,7 @@ impl From<Failover> for Diagnosis {
             cause: Cause::OldMac,
             bridge: Some(bridge),
             subject: ip.into(),
-            what: format!("{ip} answers at {wire}, and not at {node}, which its Node object has"),
+            what: format!("{ip} answers at {wire}, but not at {node}, the MAC in its Node object"),
             effect: format!(
                 "its static bindings have {wire} until {node} answers again or the object changes"
             ),

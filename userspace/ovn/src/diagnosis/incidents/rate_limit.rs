@@ -199,16 +199,16 @@ impl Inspection<'_> {
         let bindings = self.requests.and(self.bindings)?;
         let now = self.now.at;
         let rows = bindings.index();
-        let in_use = self
+        let routers_in_use = self
             .evidence
             .group
             .routers()
             .filter(|router| !self.gateway.is_bypassed(&router.external_port));
         let receivers = match self.mode {
             AgentMode::Steering { .. } | AgentMode::StandingDown => 1,
-            AgentMode::Observing | AgentMode::Paused => {
-                in_use.count().saturating_sub(bindings.routers_not_read())
-            }
+            AgentMode::Observing | AgentMode::Paused => routers_in_use
+                .count()
+                .saturating_sub(bindings.routers_not_read()),
         };
         let waiting: BTreeSet<_> = self
             .evidence
@@ -238,8 +238,10 @@ impl Inspection<'_> {
                 .changed
                 .or_else(|| Some(neighbour.holder()?.first))
                 .is_some_and(|at| self.has_lasted(at, PROPAGATION_MS));
-            has_replied && (macs.len() < receivers || waiting.contains(&address))
-                || has_moved && macs.iter().any(|(_, mac)| !current.contains(mac))
+            let is_row_missing =
+                has_replied && (macs.len() < receivers || waiting.contains(&address));
+            let is_row_stale = has_moved && macs.iter().any(|(_, mac)| !current.contains(mac));
+            is_row_missing || is_row_stale
         });
         Some(unlearnt.map(|(at, _)| at.address).collect())
     }

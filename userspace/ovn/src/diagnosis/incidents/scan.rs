@@ -9,7 +9,7 @@ use std::{
 use super::{
     Affected, AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, Scope,
     finding::MAX_LISTED,
-    no_answer::{REPLY_TIMEOUT_MS, Waiting},
+    no_answer::{REPLY_TIMEOUT_MS, WaitingFollowers},
 };
 use crate::{
     base::text::names,
@@ -21,7 +21,7 @@ impl Inspection<'_> {
     /// Adds a finding for each sender that is scanning, and returns the scanned addresses.
     pub(super) fn check_scans(
         &self,
-        waiting: &BTreeMap<IpAddr, Waiting>,
+        waiting: &BTreeMap<IpAddr, WaitingFollowers>,
         found: &mut Vec<Finding>,
     ) -> BTreeSet<IpAddr> {
         let silent: Vec<IpAddr> = match self.requests {
@@ -117,27 +117,27 @@ impl Inspection<'_> {
         let advice = match (self.mode, port) {
             // The scan limit only meters ARP.
             (AgentMode::Steering { .. }, Some(_)) if addresses.iter().all(IpAddr::is_ipv6) => {
-                "find the pod that scans"
+                "find the scanning pod"
             }
             (AgentMode::Steering { limits_scans: true }, Some(_)) => {
-                "find the pod that scans; `neighsteer status` shows whether --scan-limit has \
-                 given its router a meter of its own"
+                "find the scanning pod; `neighsteer status` shows whether --scan-limit has given \
+                 its router its own meter"
             }
             (AgentMode::Steering { .. }, Some(_)) => {
-                "find the pod that scans, or set --scan-limit to give its router a meter of its own"
+                "find the scanning pod, or set --scan-limit to give its router its own meter"
             }
             (AgentMode::Steering { .. }, None) => {
-                "find the pod or process that scans: the default network's router gets no scan \
+                "find the scanning pod or process: the default network's router gets no scan \
                  limit"
             }
             (AgentMode::Observing, _) => {
-                "find the pod or process that scans; an agent that steers names the network"
+                "find the scanning pod or process; an agent that steers names the network"
             }
             (AgentMode::Paused, _) => {
-                "find the pod or process that scans; after `neighsteer resume` the agent names \
-                 the network"
+                "find the scanning pod or process; after `neighsteer resume` the agent names the \
+                 network"
             }
-            (AgentMode::StandingDown, _) => "find the pod or process that scans",
+            (AgentMode::StandingDown, _) => "find the scanning pod or process",
         };
 
         let targets = match addresses.len() {
@@ -153,8 +153,8 @@ impl Inspection<'_> {
                 "{sender} sends requests for {targets}: {}",
                 names(addresses)
             ),
-            effect: "its packets to these addresses are lost; if its requests exceed a \
-                meter of OVN, other networks lose first packets too"
+            effect: "its packets to these addresses are lost; if its requests exceed an OVN \
+                meter, other networks lose first packets too"
                 .to_owned(),
             advice: advice.to_owned(),
             ..self.new_diagnosis(Cause::Scan, subject)

@@ -237,7 +237,7 @@ impl Inspection<'_> {
         let mut routers = rows.map(|rows| rows.macs(address)).unwrap_or_default();
         self.add_shared_bindings(address, &mut routers);
         routers.retain(|(_, row_mac)| *row_mac == mac);
-        let known = match routers.len() {
+        let used_by = match routers.len() {
             0 => String::new(),
             count => format!(", used by {}", counted(count, "gateway router")),
         };
@@ -292,7 +292,7 @@ impl Inspection<'_> {
         } else if self.still_resolves(address, attempts) {
             (
                 format!(
-                    "{protocol} for {name} is answered, packets are not (MAC {mac}{known}): {sent}"
+                    "{protocol} for {name} is answered, packets are not (MAC {mac}{used_by}): {sent}"
                 ),
                 format!("connections to {destinations} that worked before get no answer"),
                 format!(
@@ -303,7 +303,7 @@ impl Inspection<'_> {
         } else if let Some(replier) = self.displaced_replier(address, mac) {
             (
                 format!(
-                    "{name} answers no packets (MAC {mac}{known}): {sent}. That MAC has only \
+                    "{name} answers no packets (MAC {mac}{used_by}): {sent}. That MAC has only \
                      sent requests, and the last reply came from {replier}"
                 ),
                 format!("if {mac} is not the address's new MAC, {effect}"),
@@ -316,7 +316,7 @@ impl Inspection<'_> {
             )
         } else {
             (
-                format!("{name} answers no packets (MAC {mac}{known}): {sent}"),
+                format!("{name} answers no packets (MAC {mac}{used_by}): {sent}"),
                 format!("if the host is down or has another MAC, {effect}"),
                 format!(
                     "`neighsteer why NETWORK {destination}` sends a probe, which shows whether \

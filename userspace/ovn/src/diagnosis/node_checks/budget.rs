@@ -184,6 +184,7 @@ mod tests {
     #[test]
     fn cpu_share_is_independent_of_port_count() {
         for ports in [10, 1_000, 10_000] {
+            // In µs per second: 0.125% of a core on the timer, and 0.5% from the reserve.
             for (urgency, share) in [
                 (Urgency::Timer, 1_200..1_260),
                 (Urgency::Change, 4_900..5_100),

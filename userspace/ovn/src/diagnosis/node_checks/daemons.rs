@@ -77,7 +77,7 @@ impl Daemon {
         let fault = self.fault(DaemonState::Stalled).unwrap_or_default();
         Fault {
             what: format!("the ovsdb-server of {} cannot write: {error}", self.name()),
-            advice: "check the free space and the state of the file system that has its \
+            advice: "check the free space and the state of the file system that holds its \
                 database, and read its log"
                 .to_owned(),
             nature: Nature::Certain,
@@ -112,12 +112,12 @@ impl Daemon {
             ),
         };
         let effect = match self {
-            Self::Switch => "new connections of pods and of the host can fail",
+            Self::Switch => "new connections from pods and the host can fail",
             Self::SwitchDatabase => {
                 "new pods get no port, and gateway routers may fail to learn new neighbours"
             }
             Self::Controller | Self::Southbound => {
-                "gateway routers learn no new neighbour and no changed MAC"
+                "gateway routers cannot learn new neighbours or MAC changes"
             }
         };
         Some(Fault {

@@ -40,7 +40,7 @@ pub(super) struct FollowerReplies {
     /// the latest check.
     traced: BTreeMap<Arc<str>, BTreeSet<TrafficKind>>,
     /// Index of the first follower in the next batch.
-    next: usize,
+    next_batch_start: usize,
 }
 
 impl FollowerReplies {
@@ -59,8 +59,8 @@ impl FollowerReplies {
         }
 
         let batch_size = MAX_LOST.saturating_sub(lost.len()).min(MAX_TRACED);
-        let batch = self.next..self.next + batch_size;
-        self.next = if batch.end < followers.len() {
+        let batch = self.next_batch_start..self.next_batch_start + batch_size;
+        self.next_batch_start = if batch.end < followers.len() {
             batch.end
         } else {
             0
@@ -195,7 +195,8 @@ mod tests {
         let subject = subject();
         let mut traces = Traces::default();
         let dropped = Translation::parse("Datapath actions: drop\n");
-        for expected in [(8, true), (16, true), (20, false), (20, false)] {
+        // Each check traces 8 more of the 20 followers.
+        for (networks, is_partial) in [(8, true), (16, true), (20, false), (20, false)] {
             for reply in traces.followers.start(&subject) {
                 traces.insert_follower(&reply, TrafficKind::UnicastArp, &dropped);
             }
@@ -204,7 +205,7 @@ mod tests {
             let [fault] = faults.try_into().unwrap();
             assert_eq!(
                 (fault.networks.len(), fault.what.contains("at least")),
-                expected
+                (networks, is_partial)
             );
         }
     }
@@ -232,14 +233,15 @@ mod tests {
 
     #[test]
     fn source_loss_report_includes_affected_followers() {
-        for (followers, expected) in [(3, (4, false)), (20, (9, true))] {
+        // The report lists the source, plus one batch of up to 8 followers.
+        for (followers, networks, is_partial) in [(3, 1 + 3, false), (20, 1 + 8, true)] {
             let mut subject = subject();
             let mut faults = Vec::new();
             subject.group.followers.truncate(followers);
             with_all_replies_dropped(&subject).add_faults(&subject, None, &mut faults);
             let [fault] = faults.try_into().unwrap();
             let found = (fault.networks.len(), fault.what.contains("at least"));
-            assert_eq!(found, expected, "{fault}");
+            assert_eq!(found, (networks, is_partial), "{fault}");
         }
     }
 

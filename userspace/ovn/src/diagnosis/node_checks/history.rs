@@ -90,10 +90,10 @@ impl Entry {
         if !fault.networks.is_empty() {
             return self.is_confirmed && other.cause == Cause::AnswerLost;
         }
+        let stops_forwarding = fault.bridge.is_some() || fault.subject == Daemon::Switch.name();
         NOT_LEARNING.contains(&other.cause)
             || finding.cause() == Cause::BfdDown
-            || (fault.bridge.is_some() || fault.subject == Daemon::Switch.name())
-                && NOT_FORWARDING.contains(&other.cause)
+            || (stops_forwarding && NOT_FORWARDING.contains(&other.cause))
     }
 }
 

@@ -142,6 +142,10 @@ mod tests {
             cut_off: true,
         };
         let cost = node_request_cost(&Translation::parse(trace), &[first]);
-        assert_eq!((cost.resubmits, cost.room), (1 + 3 * 3, Some(1_362)));
+        // One lookup on br-ex, and three copies that each cost as much as the first.
+        let lookups_per_copy = 3;
+        let resubmits = 1 + 3 * lookups_per_copy;
+        assert_eq!(cost.resubmits, resubmits);
+        assert_eq!(cost.room, Some((4_096 - resubmits) / lookups_per_copy));
     }
 }

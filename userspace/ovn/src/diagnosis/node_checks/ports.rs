@@ -142,7 +142,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         let networks = networks_of(omitted_routers);
         faults.push(Fault {
             what: format!(
-                "the flows of ovnkube-node on {bridge} lack the patch port ({ports}) of {}",
+                "ovnkube-node's flows on {bridge} lack the patch port ({ports}) of {}",
                 format_networks(&networks)
             ),
             effect: "their pods cannot reach the external network through the gateway router"
@@ -153,9 +153,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         });
     } else if source_flows.is_empty() && group.is_default_bridge() && !group.followers.is_empty() {
         faults.push(Fault {
-            what: format!(
-                "{bridge} has no flow of ovnkube-node for the default network's patch port"
-            ),
+            what: format!("{bridge} has no ovnkube-node flow for the default network's patch port"),
             effect: "pods cannot reach the external network through their gateway routers"
                 .to_owned(),
             advice: RESTART_ADVICE.to_owned(),
@@ -230,8 +228,8 @@ fn stale_uplink(subject: &Subject, source_flows: &[&Flow]) -> Option<Fault> {
     }
     Some(Fault {
         what: format!(
-            "the flows of ovnkube-node on {bridge} output to the stale port number {}, and the \
-             uplink {uplink} is now port {}",
+            "ovnkube-node's flows on {bridge} output to the stale port number {}, and the uplink \
+             {uplink} is now port {}",
             names(&outputs),
             group.uplink.ofport
         ),

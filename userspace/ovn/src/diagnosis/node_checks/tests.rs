@@ -12,6 +12,11 @@ use crate::{
     steering::plan::{Gates, Install, plan},
 };
 
+/// With a check every 6 s, the first one after the 15.5 s grace period.
+const AFTER_GRACE_SECS: u64 = 18;
+/// The grace period during startup or a backlog.
+const LONG_GRACE_SECS: u64 = 300;
+
 /// Builds a bridge with the uplink on port 1, the source on port 2 and followers on ports 3 and 4.
 fn subject() -> Subject {
     let node = Node::with_two_followers(|_| {}, []);
@@ -37,13 +42,13 @@ fn finding(cause: Cause) -> Finding {
 /// and `no-answer` findings.
 fn reported_causes(
     history: &mut FaultHistory,
-    open: &Incidents,
+    incidents: &Incidents,
     second: u64,
     fault: Option<Fault>,
 ) -> String {
     history.update(&Check::Flows, fault, at(second).at, at(second).at);
     let mut findings = vec![finding(Cause::AnswerLost), finding(Cause::NoAnswer)];
-    history.explain(&mut findings, open, at(second));
+    history.explain(&mut findings, incidents, at(second));
     findings
         .iter()
         .map(|finding| finding.cause().to_string())
@@ -54,7 +59,7 @@ fn reported_causes(
 #[test]
 fn daemon_fault_suppresses_symptoms_before_being_reported() {
     let mut history = FaultHistory::default();
-    let open = Incidents::default();
+    let incidents = Incidents::default();
     for (second, state, expected) in [
         (0, DaemonState::Gone, "no-answer"),
         (15, DaemonState::Disconnected, "no-answer"),
@@ -65,7 +70,12 @@ fn daemon_fault_suppresses_symptoms_before_being_reported() {
         (56, DaemonState::Unknown, "answer-lost no-answer"),
     ] {
         assert_eq!(
-            reported_causes(&mut history, &open, second, Daemon::Controller.fault(state)),
+            reported_causes(
+                &mut history,
+                &incidents,
+                second,
+                Daemon::Controller.fault(state)
+            ),
             expected,
             "{second}"
         );
@@ -75,12 +85,12 @@ fn daemon_fault_suppresses_symptoms_before_being_reported() {
 #[test]
 fn fault_does_not_close_older_incident() {
     let mut history = FaultHistory::default();
-    let mut open = Incidents::default();
-    open.update([finding(Cause::NoAnswer)], at(0));
+    let mut incidents = Incidents::default();
+    incidents.update([finding(Cause::NoAnswer)], at(0));
     assert_eq!(
         reported_causes(
             &mut history,
-            &open,
+            &incidents,
             60,
             Daemon::Switch.fault(DaemonState::Gone)
         ),
@@ -91,14 +101,14 @@ fn fault_does_not_close_older_incident() {
 #[test]
 fn briefly_missing_flows_do_not_open_incident() {
     let mut history = FaultHistory::default();
-    let open = Incidents::default();
+    let incidents = Incidents::default();
     for second in (0..120).step_by(6) {
         let fault = Fault {
             networks: vec![second.to_string(), (second + 6).to_string()],
             ..Fault::on(&"br-ex".into(), Cause::StaleFlows, "patch ports")
         };
         assert_eq!(
-            reported_causes(&mut history, &open, second, Some(fault)),
+            reported_causes(&mut history, &incidents, second, Some(fault)),
             "answer-lost no-answer"
         );
     }
@@ -108,27 +118,37 @@ fn briefly_missing_flows_do_not_open_incident() {
 fn backlog_is_reported_on_stall_or_after_five_minutes() {
     let reported_at = |waiting: fn(u64) -> Vec<u64>| {
         let mut history = FaultHistory::default();
-        let open = Incidents::default();
+        let incidents = Incidents::default();
         (0..400).step_by(6).find(|&second| {
             let fault = Fault {
                 networks: waiting(second).iter().map(u64::to_string).collect(),
                 ..Fault::on(&"br-ex".into(), Cause::StaleFlows, "patch ports")
             };
-            reported_causes(&mut history, &open, second, Some(fault)).contains("stale-flows")
+            reported_causes(&mut history, &incidents, second, Some(fault)).contains("stale-flows")
         })
     };
     assert_eq!(reported_at(|second| (second..second + 100).collect()), None);
+    // The backlog stops shrinking at 60 s.
     assert_eq!(
         reported_at(|second| (second.min(60)..100).collect()),
-        Some(78)
+        Some(60 + AFTER_GRACE_SECS)
     );
-    assert_eq!(reported_at(|second| (second..500).collect()), Some(300));
+    assert_eq!(
+        reported_at(|second| (second..500).collect()),
+        Some(LONG_GRACE_SECS)
+    );
     // Networks that receive their flows immediately aren't treated as a backlog.
-    assert_eq!(reported_at(|second| vec![second, 999]), Some(18));
+    assert_eq!(
+        reported_at(|second| vec![second, 999]),
+        Some(AFTER_GRACE_SECS)
+    );
 }
 
 #[test]
 fn recorded_nodes_pass_port_checks() {
+    let network_segmentation = true;
+    let disable_udn_arp_ndp_flood = true;
+    let gates = Gates::new(network_segmentation, disable_udn_arp_ndp_flood).unwrap();
     for node in [
         Recorded::WITHOUT_AGENT,
         Recorded::STEERED,
@@ -141,11 +161,7 @@ fn recorded_nodes_pass_port_checks() {
         let rows = node.rows();
         assert_eq!(KnownPorts::default().check(&topology, &rows), []);
         for group in &topology.groups {
-            let observed = node.observed(&plan(
-                group,
-                Gates::new(true, true).unwrap(),
-                Install::Overlay,
-            ));
+            let observed = node.observed(&plan(group, gates, Install::Overlay));
             let subject = Subject::new(group, &rows);
             assert_eq!(port_faults(&subject, &observed.flows), []);
             assert_eq!(subject.localnets.len(), group.secondary.len());
@@ -165,14 +181,18 @@ fn stale_port_numbers_are_reported() {
             .map(ToString::to_string)
             .collect::<String>()
     };
-    assert_eq!(found(1, 4), "");
-    assert!(found(9, 4).contains("stale port number 9"));
-    assert!(found(3, 4).contains("stale port number 3"));
-    assert!(found(1, 9).contains("lack the patch port (4)"));
+    let uplink = 1;
+    let first_follower = 3;
+    let second_follower = 4;
+    let unused_port = 9;
+    assert_eq!(found(uplink, second_follower), "");
+    assert!(found(unused_port, second_follower).contains("stale port number 9"));
+    assert!(found(first_follower, second_follower).contains("stale port number 3"));
+    assert!(found(uplink, unused_port).contains("lack the patch port (4)"));
     assert!(
         port_faults(&subject(), &[])[0]
             .what
-            .contains("no flow of ovnkube-node")
+            .contains("no ovnkube-node flow")
     );
 }
 
@@ -192,11 +212,11 @@ fn reports_network_headroom_and_warns_at_80_percent() {
             cut_off: false,
         })
         .collect();
-    let headroom = |lookups, over_limit| {
+    let headroom = |lookups: usize| {
         let mut traces = Traces::default();
         let translation = Translation {
             lookups,
-            over_limit,
+            over_limit: lookups > 4_096,
             ..Translation::default()
         };
         let (probe, ..) = subject.probes(&[], &[].into())[0];
@@ -204,9 +224,10 @@ fn reports_network_headroom_and_warns_at_80_percent() {
         let found = traces.resubmits(&subject).unwrap();
         (found.left, found.networks_left, found.is_near_limit())
     };
-    assert_eq!(headroom(3_276, false), (820, Some(16), false));
-    assert_eq!(headroom(3_277, false), (819, Some(16), true));
-    assert_eq!(headroom(4_120, true), (0, Some(0), false));
+    // 80% of 4,096 is 3,276.8. The rest is enough for 16 more networks at 50 lookups each.
+    assert_eq!(headroom(3_276), (4_096 - 3_276, Some(16), false));
+    assert_eq!(headroom(3_277), (4_096 - 3_277, Some(16), true));
+    assert_eq!(headroom(4_120), (0, Some(0), false));
 }
 
 #[test]
@@ -251,7 +272,10 @@ fn only_relevant_flow_changes_invalidate_traces() {
 #[test]
 fn startup_drop_flow_has_five_minute_grace_period() {
     let subject = subject();
-    for (cookie, advice, second) in [("0x305", "wait", 300), ("0xbad", "they take the flow", 18)] {
+    for (cookie, advice, second) in [
+        ("0x305", "wait", LONG_GRACE_SECS),
+        ("0xbad", "they match the flow", AFTER_GRACE_SECS),
+    ] {
         let trace = format!(
             "bridge(\"breth0\")\n----------------\n 0. arp,in_port=2,arp_op=1, priority 499, \
              cookie {cookie}\n    drop\n\nDatapath actions: drop\n"
@@ -268,9 +292,9 @@ fn startup_drop_flow_has_five_minute_grace_period() {
         let [fault] = faults.try_into().unwrap();
         assert!(fault.advice.starts_with(advice), "{fault}");
         let mut history = FaultHistory::default();
-        let open = Incidents::default();
+        let incidents = Incidents::default();
         let reported = (0..400).step_by(6).find(|second| {
-            reported_causes(&mut history, &open, *second, Some(fault.clone()))
+            reported_causes(&mut history, &incidents, *second, Some(fault.clone()))
                 .contains("frames-dropped")
         });
         assert_eq!(reported, Some(second));
@@ -280,10 +304,10 @@ fn startup_drop_flow_has_five_minute_grace_period() {
 #[test]
 fn failed_check_does_not_clear_confirmed_fault() {
     let mut history = FaultHistory::default();
-    let open = Incidents::default();
+    let incidents = Incidents::default();
     let fault = Fault::on(&"br-ex".into(), Cause::StaleFlows, "eth0");
-    for second in [0, 18] {
-        reported_causes(&mut history, &open, second, Some(fault.clone()));
+    for second in [0, AFTER_GRACE_SECS] {
+        reported_causes(&mut history, &incidents, second, Some(fault.clone()));
     }
     for (second, has_failed, expected_findings) in [(24, true, 1), (600, true, 1), (606, false, 0)]
     {
@@ -292,7 +316,7 @@ fn failed_check_does_not_clear_confirmed_fault() {
         history.update_partly(&Check::Flows, no_faults, |_| has_failed, [now, now]);
 
         let mut findings = Vec::new();
-        history.explain(&mut findings, &open, at(second));
+        history.explain(&mut findings, &incidents, at(second));
         assert_eq!(findings.len(), expected_findings, "{second}");
     }
 }
@@ -304,7 +328,7 @@ fn incident_stays_open_while_input_is_unreadable() {
     let bridge = "br-ex".into();
     incidents.update([Cause::OldMac, Cause::Flood].map(finding), at(0));
     let failed = "not checked: the MAC bindings (refused)";
-    for (second, error, open, expected_text) in [
+    for (second, error, open_count, expected_text) in [
         (2, Some("refused"), 2, failed),
         (600, Some("refused"), 1, failed),
         (602, None, 1, ""),
@@ -322,7 +346,7 @@ fn incident_stays_open_while_input_is_unreadable() {
             .collect();
         assert_eq!(
             (incidents.open().count(), &*text),
-            (open, expected_text),
+            (open_count, expected_text),
             "{second}"
         );
     }
@@ -332,15 +356,22 @@ fn incident_stays_open_while_input_is_unreadable() {
 fn incident_stays_open_when_stall_resets_evidence() {
     let mut incidents = Incidents::default();
     incidents.update([Cause::OldMac, Cause::Flood].map(finding), at(0));
-    for (second, stalled, open) in [(8, 8, 2), (60, 60, 1), (74, 60, 1), (76, 60, 0)] {
-        let stalled = at(stalled).at;
+    for (second, last_stall_second, open_count) in [
+        // Both incidents are within their 10 s quiet period.
+        (8, 8, 2),
+        // `flood` closes, but a stall keeps `old-mac` open for 15 s.
+        (60, 60, 1),
+        (60 + 14, 60, 1),
+        (60 + 16, 60, 0),
+    ] {
+        let stalled = at(last_stall_second).at;
         let now = at(second);
         incidents.update_partly(
             [],
-            |open| Unchecked::follows_stall(open, stalled, now.at),
+            |incident| Unchecked::follows_stall(incident, stalled, now.at),
             now,
         );
-        assert_eq!(incidents.open().count(), open, "{second}");
+        assert_eq!(incidents.open().count(), open_count, "{second}");
     }
 }
 
@@ -357,7 +388,7 @@ fn database_rebuild_is_distinguished_from_single_stale_port() {
         let fault = port_faults(&subject(), &parse_dump(&flow).unwrap()).remove(0);
         assert_eq!(fault.advice.contains("restart"), !is_starting, "{fault}");
         let mut history = FaultHistory::default();
-        for (second, is_open) in [(0, false), (60, !is_starting), (301, true)] {
+        for (second, is_open) in [(0, false), (60, !is_starting), (LONG_GRACE_SECS + 1, true)] {
             let reported_causes = reported_causes(
                 &mut history,
                 &Incidents::default(),

@@ -41,7 +41,7 @@ struct TraceSummary {
     /// router that sent it.
     missed: BTreeSet<OfPort>,
     /// How many followers received the frame.
-    followers: usize,
+    follower_count: usize,
     /// The combined lookup count for those followers.
     follower_lookups: usize,
     /// Lookups needed to deliver one copy to the source.
@@ -70,7 +70,7 @@ impl TraceSummary {
 
     fn advice(&self) -> String {
         const SPREAD: &str = need::SPREAD_LOCALNETS;
-        match (self.followers, self.follower_lookups) {
+        match (self.follower_count, self.follower_lookups) {
             _ if !self.is_localnet_flood() => {
                 "turn steering on, or if it is on, see `neighsteer audit`".to_owned()
             }
@@ -196,7 +196,7 @@ impl Traces {
                 .any(|router| outputs.contains(&*router.patch_port)),
             missed: missed.iter().map(|router| router.ofport).collect(),
             // Deduplicate, since a flow may reach a router through both an output and a flood.
-            followers: followers
+            follower_count: followers
                 .iter()
                 .map(|delivery| &delivery.port)
                 .collect::<BTreeSet<_>>()
@@ -334,9 +334,9 @@ impl Traces {
             .max_by_key(|(_, traced)| used(traced))?;
         let used = used(traced);
         // Consider every frame, since one that is cheaper now may cost more per additional router.
-        let headrooms = self
-            .uplink_traces()
-            .filter_map(|(_, traced)| traced.headroom(traced.followers, traced.follower_lookups));
+        let headrooms = self.uplink_traces().filter_map(|(_, traced)| {
+            traced.headroom(traced.follower_count, traced.follower_lookups)
+        });
         let left = RESUBMIT_LIMIT - used;
         Some(Resubmits {
             frame: probe.kind.to_string(),
@@ -360,7 +360,7 @@ impl Traces {
 
     /// Estimates the capacity of a bridge without followers, assuming each would cost as much as
     /// the source.
-    pub(super) fn room_by_source(&self) -> Option<usize> {
+    pub(super) fn headroom_from_source_cost(&self) -> Option<usize> {
         self.uplink_traces()
             .filter_map(|(_, traced)| traced.headroom(1, traced.source_lookups))
             .min()
@@ -499,7 +499,7 @@ fn frames_dropped_fault(
                     .to_owned()
             }
             Some(flow) => format!(
-                "they take the flow `{flow}`: remove it if it is foreign, or else restart \
+                "they match the flow `{flow}`: remove it if it is foreign, or else restart \
                  ovnkube-node"
             ),
             None => "no flow matches them: restart ovnkube-node".to_owned(),
@@ -552,7 +552,7 @@ fn localnets_on(subject: &Subject, vlan: Option<u16>) -> Vec<String> {
 
 fn has_output(step: &Step) -> bool {
     step.actions.iter().any(|action| {
-        action.starts_with("output:") || ["NORMAL", "FLOOD", "ALL"].contains(&&**action)
+        action.starts_with("output:") || ["NORMAL", "FLOOD", "ALL"].contains(&action.as_str())
     })
 }
 

@@ -14,7 +14,7 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
     let worst = traces.resubmits(subject);
     let is_steered = traces.is_steered();
     let estimated_room = if !is_steered && subject.group.followers.is_empty() {
-        traces.room_by_source()
+        traces.headroom_from_source_cost()
     } else {
         None
     };

@@ -114,7 +114,7 @@ impl Evidence<'_> {
                 "correct or delete the row: neighsteer did not write it".to_owned()
             }
             (Some(_), Agent::Steering) if self.is_standing_down => {
-                "the agent leaves this bridge to another program and corrects no row: delete its \
+                "the agent leaves this bridge to another program and does not correct rows: delete its \
                  rows with `neighsteer cleanup`"
                     .to_owned()
             }
@@ -194,7 +194,7 @@ impl Evidence<'_> {
             request_ports,
             ..
         } = &self.egress;
-        let misses = |ports: &[Arc<str>]| {
+        let misses_neighbor = |ports: &[Arc<str>]| {
             self.port
                 .as_ref()
                 .map_or(ports.is_empty(), |port| !ports.contains(port))
@@ -202,7 +202,7 @@ impl Evidence<'_> {
 
         let found = match (&self.port, self.egress.untranslated) {
             _ if ports.is_empty() => format!("packets of {router} for {ip} do not leave {bridge}"),
-            (Some(port), _) if misses(ports) => {
+            (Some(port), _) if misses_neighbor(ports) => {
                 return Part::Flows.wrong(
                     format!(
                         "packets of {router} leave {bridge} by {}, but {ip} is behind {port}",
@@ -216,7 +216,7 @@ impl Evidence<'_> {
                 "packets of {router} leave {bridge} with the masquerade address {source}: no \
                  flow translates it"
             ),
-            _ if self.bound_mac().is_none() && misses(request_ports) => {
+            _ if self.bound_mac().is_none() && misses_neighbor(request_ports) => {
                 let kind = if ip.is_ipv4() {
                     "ARP requests"
                 } else {
@@ -253,7 +253,7 @@ impl Evidence<'_> {
         let found = match reply.steering {
             _ if reply.router => format!("its replies reach {router}"),
             Steering::Ours if is_steered => {
-                format!("its replies reach {source}, and {router} after a request of its own")
+                format!("its replies reach {source}, and {router} after it sends a request")
             }
             Steering::Theirs
                 if is_steered
@@ -286,8 +286,7 @@ impl Evidence<'_> {
                     .unknown(found, "run this command again, and see `neighsteer status`");
             }
             Steering::None if reply.is_switched && !reply.is_pinned && !reply.is_over_limit => {
-                let found =
-                    "its replies go to the port that last sent with the shared MAC".to_owned();
+                let found = "its replies go to the port that last used the shared MAC".to_owned();
                 return if is_bound {
                     Part::Answer.note(found)
                 } else {
@@ -307,9 +306,9 @@ impl Evidence<'_> {
                 } else if is_steered {
                     self.steer_advice("the flow for replies leaves this router out")
                 } else if let Some(flow) = &self.reply_flow {
-                    format!("find out who wrote the flow that takes them: {flow}")
+                    format!("find out who installed the flow they match: {flow}")
                 } else {
-                    "find the flow that takes them with `neighsteer trace`".to_owned()
+                    "find the flow they match with `neighsteer trace`".to_owned()
                 };
                 let limit = if reply.is_over_limit {
                     ": Open vSwitch stops at its limit of 4,096 resubmits"
@@ -368,7 +367,7 @@ impl Evidence<'_> {
             }
         };
         Some(Part::Answer.note(format!(
-            "no agent holds the resolver's lease on {}, so the request of {} goes out unmerged, \
+            "no agent holds the resolver's lease on {}, so the request from {} goes out unmerged, \
              and routers that resolve an address together may have to repeat it; {cause}",
             self.group.bridge, self.router
         )))

@@ -33,7 +33,7 @@ impl Evidence<'_> {
             }
             Some(port) => Part::Forwarding.wrong(
                 format!("{bridge} has learnt {mac} on {port}, which does not lead outside"),
-                "find the pod or interface of this node that sends with this MAC",
+                "find the pod or interface on this node that uses this MAC",
             ),
             None => self.missing_entry(mac),
         }
@@ -71,8 +71,8 @@ impl Evidence<'_> {
         );
         if !self.egress.is_switched {
             return Some(Part::Forwarding.note(format!(
-                "{found}: packets that take the action NORMAL were lost, which those of this \
-                 router do not"
+                "{found}: packets forwarded by NORMAL were lost, but this router's packets \
+                 bypass NORMAL"
             )));
         }
         let advice = if self.port.as_ref() == Some(current) {
@@ -82,8 +82,8 @@ impl Evidence<'_> {
         } else {
             format!(
                 "the reply has not corrected the entry: `ovs-appctl fdb/show {bridge}` shows \
-                 whether it is static, and `neighsteer trace` whether replies take the action \
-                 NORMAL"
+                 whether it is static, and `neighsteer trace` whether replies hit the NORMAL \
+                 action"
             )
         };
         Some(Part::Forwarding.wrong(found, advice))
@@ -103,7 +103,7 @@ impl Evidence<'_> {
             .map(|flow| format!(" ({flow})"))
             .unwrap_or_default();
         let cause = format!(
-            "the flow that takes its replies lacks NORMAL{flow}, so the bridge does not learn it"
+            "the flow matching its replies lacks NORMAL{flow}, so the bridge does not learn it"
         );
         match (self.egress.is_switched, is_never_learnt) {
             (true, true) if is_delivered && !is_expected => Part::Forwarding.wrong(
@@ -117,8 +117,8 @@ impl Evidence<'_> {
                 "{bridge} has no forwarding entry for {mac}, and floods packets for it"
             )),
             (false, true) => Part::Forwarding.note(format!(
-                "{bridge} floods the packets for {mac} that it switches, which this router's are \
-                 not: {cause}"
+                "{bridge} floods the packets for {mac} that it switches (this router's are not \
+                 switched): {cause}"
             )),
             (false, false) => Part::Forwarding.ok(format!(
                 "{bridge} has no forwarding entry for {mac}, and this router's packets need none"

@@ -228,7 +228,7 @@ impl OnWire {
                     "{ip} answers from {}: another host has this node's MAC",
                     group.bridge_mac
                 ),
-                "give one of the two another MAC; `neighsteer incidents` names the other one if \
+                "change the MAC on one of them; `neighsteer incidents` names the other host if \
                  it is a node",
             );
         }
@@ -271,7 +271,7 @@ impl OnWire {
             ),
             Some((Received { mac, .. }, Err(Rejection::NoNeighbor(_)))) => {
                 return Part::Wire.unknown(
-                    format!("{ip} answers from {mac}, but is not the address of one neighbour"),
+                    format!("{ip} answers from {mac}, but does not belong to a single neighbour"),
                     "check the host's own address: a subnet's first address may be the anycast \
                      address of its routers",
                 );

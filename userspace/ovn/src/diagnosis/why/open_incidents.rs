@@ -83,6 +83,7 @@ impl CheckedPath<'_> {
         let is_by_host = self.route.is_by_host;
         let leaves_node = is_by_host || !self.hops.is_empty();
         let has_reply = self.hops.iter().any(|hop| hop.has_replied);
+        let is_disproved_by = |hop: &Hop| figures.is_past && hop.has_replied;
         let mut unresolved = self
             .hops
             .iter()
@@ -104,10 +105,7 @@ impl CheckedPath<'_> {
                     true,
                 )
             }
-            Cause::AddressDisputed => (
-                hop.is_some_and(|hop| !(figures.is_past && hop.has_replied)),
-                false,
-            ),
+            Cause::AddressDisputed => (hop.is_some_and(|hop| !is_disproved_by(hop)), false),
             Cause::NoAnswer => (hop.is_some_and(|hop| !hop.has_replied), false),
             Cause::Scan => (
                 hop.is_some_and(|hop| !hop.has_replied),
@@ -124,7 +122,7 @@ impl CheckedPath<'_> {
             // if the MAC has changed.
             Cause::SilentHost => {
                 let is_silent = |mac| figures.macs.is_empty() || figures.macs.contains(&mac);
-                let hop = hop.filter(|hop| !(figures.is_past && hop.has_replied));
+                let hop = hop.filter(|hop| !is_disproved_by(hop));
                 (hop.is_some_and(|hop| hop.mac.is_none_or(is_silent)), false)
             }
             Cause::MacMoves => (hop.is_some(), false),

@@ -87,7 +87,7 @@ pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check>
 pub fn restored_note(ip: IpAddr, mac: Mac) -> Check {
     Part::Probe.note(format!(
         "routers or the host may have learnt another MAC from the probe for a moment, so its \
-         last request went to {mac} alone, which they had for {ip} and which answers"
+         last request went to {mac} alone, their previous MAC for {ip}, which still answers"
     ))
 }
 
@@ -107,7 +107,7 @@ pub fn unicast_only(ip: IpAddr, mac: Mac) -> Check {
     };
     Part::Wire.wrong(
         format!(
-            "{ip} answers unicast only, from {mac}, and no {requests}: routers that have this \
+            "{ip} answers unicast only, from {mac}, and ignores {requests}: routers that have this \
              MAC reach it, but no router can resolve it again"
         ),
         advice,

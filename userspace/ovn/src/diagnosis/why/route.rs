@@ -104,8 +104,8 @@ pub fn check_route(
         ),
         (_, Path::Undecided { router, rule }) => Part::Route.unknown(
             format!(
-                "the path depends on {rule} of {router}, which addresses \
-                 alone do not decide"
+                "the path depends on {rule} of {router}, which cannot be \
+                 evaluated from addresses alone"
             ),
             trace_advice,
         ),
@@ -127,7 +127,7 @@ pub fn check_route(
             }
             Part::Route.unknown(
                 format!(
-                    "pods leave by the management port, not by {name} (gateway mode local): the \
+                    "pod traffic leaves through the management port, not {name} (gateway mode local): the \
                      host's routes, firewall and neighbour table are not checked"
                 ),
                 format!(

@@ -168,8 +168,8 @@ impl<'a> BridgeView<'a> {
                         || port.external_ids.contains_key(LOCALNET_PORT_KEY) =>
                 {
                     return no_uplink(format!(
-                        "{message_prefix} a patch port of OVN or the bridge's own port: it leads to no \
-                         network outside"
+                        "{message_prefix} a patch port to OVN or the bridge's own port: it does not lead \
+                         to an external network"
                     ));
                 }
                 Some(_) => &**configured_name,
@@ -191,8 +191,8 @@ impl<'a> BridgeView<'a> {
                 [] => {
                     let host = host.join(", ");
                     return no_uplink(format!(
-                        "it has no uplink beside {host}, which lead to the host: name the uplink \
-                         in external_ids:bridge-uplink, and look at --host-representor and at \
+                        "it has no uplink, only host-facing ports ({host}): name the uplink \
+                         in external_ids:bridge-uplink, and check --host-representor and \
                          phys_port_name"
                     ));
                 }

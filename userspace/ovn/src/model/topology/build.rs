@@ -250,8 +250,8 @@ impl<'a> Builder<'a> {
         members
     }
 
-    /// Like `member`, but for the egress-gateway port. Returns `None` if the router lacks a usable
-    /// one, which is always the case on a DPU.
+    /// Like `build_member`, but for the egress-gateway port. Returns `None` if the router lacks a
+    /// usable one, which is always the case on a DPU.
     fn build_egress_gateway_member(
         &mut self,
         row: Uuid,
@@ -309,7 +309,7 @@ impl<'a> Builder<'a> {
         };
         let Some(view) = self.bridges.get(&**bridge) else {
             return skip_because(format!(
-                "the bridge {bridge} of ovn-bridge-mappings does not exist"
+                "the bridge {bridge} in ovn-bridge-mappings does not exist"
             ));
         };
 

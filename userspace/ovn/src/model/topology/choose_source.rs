@@ -220,7 +220,7 @@ impl Builder<'_> {
                     )
                 } else if !default_bridges.contains(*bridge) {
                     format!(
-                        "it is of a secondary localnet network, and bridge {bridge} is not the \
+                        "it belongs to a secondary localnet network, and bridge {bridge} is not the \
                          default network's"
                     )
                 } else {

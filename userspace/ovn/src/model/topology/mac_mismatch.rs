@@ -10,8 +10,8 @@ impl BridgeGroup {
         let other = self.other_mac?;
         let routers = self.bridge_mac;
         let description = format!(
-            "its own port has the MAC {other}, its gateway routers still have {routers}: hosts \
-             outside learn both for the node's address, but {other} reaches only the host, and \
+            "its own port has the MAC {other}, its gateway routers still have {routers}: external \
+             hosts learn both for the node's address, but {other} reaches only the host, and \
              {routers} only the pods"
         );
         let advice = format!(

@@ -110,25 +110,25 @@ pub(crate) fn start(config: &Config, why: PassiveWhy, control: &mut Control) {
         });
     }
     if let Some(address) = config.metrics {
-        let from = config.metrics_from.clone();
+        let allowlist = config.metrics_from.clone();
         control.listen(|caller| {
             listen(
                 address,
-                from,
+                allowlist,
                 Port::new(Audience::Network, caller, Why::new(config, why)),
             )
         });
     }
 }
 
-async fn listen(address: SocketAddr, from: Vec<Prefix>, port: Arc<Port>) {
+async fn listen(address: SocketAddr, allowlist: Vec<Prefix>, port: Arc<Port>) {
     let mut warned = false;
     let start = Instant::now();
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 tracing::info!(%address, "serving metrics and probes");
-                return serve(listener, &from, port).await;
+                return serve(listener, &allowlist, port).await;
             }
             Err(error) if !warned && start.elapsed() >= BIND_GRACE => {
                 warned = true;
@@ -140,13 +140,13 @@ async fn listen(address: SocketAddr, from: Vec<Prefix>, port: Arc<Port>) {
     }
 }
 
-async fn serve(listener: TcpListener, from: &[Prefix], port: Arc<Port>) {
+async fn serve(listener: TcpListener, allowlist: &[Prefix], port: Arc<Port>) {
     let mut connections = VecDeque::<JoinHandle<()>>::new();
     let mut next_log = Instant::now();
     loop {
         match listener.accept().await {
             // Close the connection without a response, before it can evict another.
-            Ok((_, client)) if !is_allowed(client.ip(), from) => {
+            Ok((_, client)) if !is_allowed(client.ip(), allowlist) => {
                 if Instant::now() >= next_log {
                     next_log = Instant::now() + LOG_INTERVAL;
                     tracing::warn!(client = %client.ip(), "refused a metrics client that is not in --metrics-from");
@@ -249,12 +249,12 @@ impl Port {
     }
 }
 
-/// Returns `true` if `client` is within one of the `from` prefixes. An empty list allows all
+/// Returns `true` if `client` is within one of the `allowlist` prefixes. An empty list allows all
 /// clients.
-fn is_allowed(client: IpAddr, from: &[Prefix]) -> bool {
+fn is_allowed(client: IpAddr, allowlist: &[Prefix]) -> bool {
     // IPv4 clients appear as IPv4-mapped addresses on an IPv6 socket.
     let client = client.to_canonical();
-    from.is_empty() || from.iter().any(|network| network.contains(client))
+    allowlist.is_empty() || allowlist.iter().any(|network| network.contains(client))
 }
 
 fn response((status, media_type, text): Answer) -> Response<Full<Bytes>> {
@@ -413,7 +413,7 @@ mod tests {
         let networks: Vec<Prefix> = ["10.0.0.0/8", "fd00::7"]
             .map(|prefix| prefix.parse().unwrap())
             .into();
-        let accepts = |client: &str, from| is_allowed(client.parse().unwrap(), from);
+        let accepts = |client: &str, allowlist| is_allowed(client.parse().unwrap(), allowlist);
         for client in ["10.1.2.3", "::ffff:10.1.2.3", "fd00::7"] {
             assert!(accepts(client, &networks), "{client}");
         }

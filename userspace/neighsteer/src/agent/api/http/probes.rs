@@ -28,7 +28,7 @@ pub(crate) async fn answer_if_free(address: Option<SocketAddr>) -> Infallible {
             "/healthz" | "/readyz" => StatusCode::OK,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        let text = "waiting for the running agent to end\n".to_owned();
+        let text = "waiting for the running agent to exit\n".to_owned();
         async move { Ok::<_, Infallible>(response((status, "text/plain; charset=utf-8", text))) }
     });
     loop {

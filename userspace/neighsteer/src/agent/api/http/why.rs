@@ -70,7 +70,7 @@ impl Why {
                 .enable_all()
                 .build()?;
             let report = async { timeout(TIMEOUT, passive(request)).await };
-            runtime.block_on(report).context("no result in time")?
+            runtime.block_on(report).context("the checks timed out")?
         };
         let (sender, report) = oneshot::channel();
         thread::Builder::new().name("why".into()).spawn(move || {

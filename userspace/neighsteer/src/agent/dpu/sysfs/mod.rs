@@ -38,7 +38,7 @@ pub(crate) fn read(root: &Path, interface: &str) -> Reading {
     if found.is_none() && !interfaces.is_dir() {
         let root = root.display();
         return Err(format!(
-            "{root} is not a sysfs: mount it there, or name it by --sysfs"
+            "{root} is not a sysfs: mount it there, or set --sysfs"
         ));
     }
     Ok(found)

@@ -6,6 +6,10 @@ use std::{fs, path::Path, sync::Arc};
 use super::*;
 use crate::representor::Representors;
 
+// Which network the bridge passed to `host_of` carries.
+const DEFAULT_NETWORK: bool = true;
+const OTHER_NETWORK: bool = false;
+
 /// A file below `class/net`.
 enum File {
     Text(&'static str, &'static str),
@@ -47,7 +51,7 @@ struct Layout {
     ports: &'static [&'static str],
     configured: &'static [&'static str],
     /// The expected host port, or a substring of the expected error.
-    found: Result<&'static str, &'static str>,
+    host_port: Result<&'static str, &'static str>,
     /// Ports that may be the uplink.
     uplinks: &'static [&'static str],
 }
@@ -103,7 +107,7 @@ const LAYOUTS: &[Layout] = &[
         files: BLUEFIELD_2,
         ports: &["en3f0pf0sf0", "p0", "pf0hpf", "pf0vf0"],
         configured: &[],
-        found: Ok("pf0hpf"),
+        host_port: Ok("pf0hpf"),
         uplinks: &["p0"],
     },
     Layout {
@@ -111,7 +115,7 @@ const LAYOUTS: &[Layout] = &[
         files: BLUEFIELD_3,
         ports: &["p0", "pf0hpf", "pf0vf3"],
         configured: &[],
-        found: Ok("pf0hpf"),
+        host_port: Ok("pf0hpf"),
         uplinks: &["p0"],
     },
     Layout {
@@ -119,7 +123,7 @@ const LAYOUTS: &[Layout] = &[
         files: BLUEFIELD_3,
         ports: &["p0", "pf0vf3"],
         configured: &[],
-        found: Ok("pf0vf3"),
+        host_port: Ok("pf0vf3"),
         uplinks: &["p0"],
     },
     Layout {
@@ -127,7 +131,7 @@ const LAYOUTS: &[Layout] = &[
         files: BLUEFIELD_2,
         ports: &["p0", "pf0hpf", "pf0vf0"],
         configured: &["pf0vf0"],
-        found: Ok("pf0vf0"),
+        host_port: Ok("pf0vf0"),
         uplinks: &["p0"],
     },
     Layout {
@@ -135,7 +139,7 @@ const LAYOUTS: &[Layout] = &[
         files: TWO_PFS,
         ports: &["pf1hpf", "p1", "pf0hpf", "p0"],
         configured: &[],
-        found: Ok("pf0hpf"),
+        host_port: Ok("pf0hpf"),
         uplinks: &["p1", "p0"],
     },
     Layout {
@@ -143,7 +147,7 @@ const LAYOUTS: &[Layout] = &[
         files: TWO_PFS,
         ports: &["p1", "pf0hpf", "pf1hpf"],
         configured: &[],
-        found: Ok("pf1hpf"),
+        host_port: Ok("pf1hpf"),
         uplinks: &["p1"],
     },
     Layout {
@@ -151,7 +155,7 @@ const LAYOUTS: &[Layout] = &[
         files: TWO_PFS,
         ports: &["bond0", "pf0hpf", "pf1hpf"],
         configured: &[],
-        found: Ok("pf0hpf"),
+        host_port: Ok("pf0hpf"),
         uplinks: &["bond0"],
     },
     Layout {
@@ -159,7 +163,7 @@ const LAYOUTS: &[Layout] = &[
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_3"],
         configured: &[],
-        found: Ok("enp3s0f0_3"),
+        host_port: Ok("enp3s0f0_3"),
         uplinks: &["enp3s0f0"],
     },
     Layout {
@@ -167,7 +171,7 @@ const LAYOUTS: &[Layout] = &[
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_2", "enp3s0f0_3"],
         configured: &[],
-        found: Err("any of enp3s0f0_2, enp3s0f0_3: name its port by --host-representor"),
+        host_port: Err("any of enp3s0f0_2, enp3s0f0_3: name its port by --host-representor"),
         uplinks: &["enp3s0f0"],
     },
     Layout {
@@ -175,7 +179,7 @@ const LAYOUTS: &[Layout] = &[
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_2", "enp3s0f0_3"],
         configured: &["br-ex=enp3s0f0_2", "br-up=enp3s0f0_3"],
-        found: Ok("enp3s0f0_2"),
+        host_port: Ok("enp3s0f0_2"),
         uplinks: &["enp3s0f0"],
     },
     Layout {
@@ -187,7 +191,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["eth0", "rep0-10", "rep0-3"],
         configured: &[],
-        found: Ok("rep0-3"),
+        host_port: Ok("rep0-3"),
         uplinks: &["eth0"],
     },
     Layout {
@@ -198,7 +202,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["eth0", "sim3"],
         configured: &[],
-        found: Ok("sim3"),
+        host_port: Ok("sim3"),
         uplinks: &["eth0"],
     },
     Layout {
@@ -206,7 +210,7 @@ const LAYOUTS: &[Layout] = &[
         files: &[],
         ports: &["p0", "pf0hpf"],
         configured: &[],
-        found: Err(" is not a sysfs: mount it there, or name it by --sysfs, pf0hpf: "),
+        host_port: Err(" is not a sysfs: mount it there, or set --sysfs, pf0hpf: "),
         uplinks: &["p0", "pf0hpf"],
     },
     Layout {
@@ -214,7 +218,7 @@ const LAYOUTS: &[Layout] = &[
         files: &[],
         ports: &["p0", "pf0hpf"],
         configured: &["pf0hpf"],
-        found: Ok("pf0hpf"),
+        host_port: Ok("pf0hpf"),
         uplinks: &["p0"],
     },
     Layout {
@@ -226,7 +230,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["p0", "pf0vf0"],
         configured: &[],
-        found: Err("add the host's representor to the bridge"),
+        host_port: Err("add the host's representor to the bridge"),
         uplinks: &["p0", "pf0vf0"],
     },
     Layout {
@@ -234,7 +238,7 @@ const LAYOUTS: &[Layout] = &[
         files: &[Text("pf0hpf/phys_switch_id", SWITCH_0)],
         ports: &["pf0hpf"],
         configured: &[],
-        found: Err("pf0hpf: it is a port of switch 1c34da0003a1b2c0 without phys_port_name"),
+        host_port: Err("pf0hpf: it is a port of switch 1c34da0003a1b2c0 without phys_port_name"),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -247,7 +251,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["odd", "rep"],
         configured: &[],
-        found: Ok("rep"),
+        host_port: Ok("rep"),
         uplinks: &["odd"],
     },
     Layout {
@@ -258,7 +262,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["odd"],
         configured: &[],
-        found: Err("odd: its phys_port_name \"pf0vfx\" is of no known form"),
+        host_port: Err("odd: its phys_port_name \"pf0vfx\" is of no known form"),
         uplinks: &["odd"],
     },
     Layout {
@@ -266,7 +270,7 @@ const LAYOUTS: &[Layout] = &[
         files: &[Directory("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
         configured: &[],
-        found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is not a regular file"),
+        host_port: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is not a regular file"),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -277,7 +281,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["pf0hpf"],
         configured: &[],
-        found: Err("class/net/pf0hpf/phys_port_name cannot be read: it is binary data"),
+        host_port: Err("class/net/pf0hpf/phys_port_name cannot be read: it is binary data"),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -288,7 +292,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["pf0hpf"],
         configured: &[],
-        found: Err("class/net/pf0hpf/phys_port_name does not contain a valid name"),
+        host_port: Err("class/net/pf0hpf/phys_port_name does not contain a valid name"),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -296,7 +300,9 @@ const LAYOUTS: &[Layout] = &[
         files: &[Long("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
         configured: &[],
-        found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it has more than 128 bytes"),
+        host_port: Err(
+            "class/net/pf0hpf/phys_switch_id cannot be read: it has more than 128 bytes",
+        ),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -304,7 +310,7 @@ const LAYOUTS: &[Layout] = &[
         files: &[Fifo("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
         configured: &[],
-        found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is not a regular file"),
+        host_port: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is not a regular file"),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -315,7 +321,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["../..", "..", "", "a/b", "far-too-long-for-an-interface"],
         configured: &[],
-        found: Err("none of its ports leads to the host"),
+        host_port: Err("none of its ports leads to the host"),
         uplinks: &["../..", "..", "", "a/b", "far-too-long-for-an-interface"],
     },
     Layout {
@@ -323,7 +329,7 @@ const LAYOUTS: &[Layout] = &[
         files: BLUEFIELD_2,
         ports: &["p0", "pf0vf0"],
         configured: &["pf0hpf"],
-        found: Err(
+        host_port: Err(
             "the host's representor pf0hpf (--host-representor) is not a port of this bridge, \
              which has p0, pf0vf0;",
         ),
@@ -334,7 +340,7 @@ const LAYOUTS: &[Layout] = &[
         files: BLUEFIELD_2,
         ports: &[],
         configured: &[],
-        found: Err("none of its ports leads to the host (no port)"),
+        host_port: Err("none of its ports leads to the host (no port)"),
         uplinks: &[],
     },
 ];
@@ -356,9 +362,9 @@ fn each_layout_yields_host_port_or_actionable_error() {
             file.create(root.path());
         }
         let representors = discover(root.path(), layout.ports, layout.configured);
-        let found = representors.host_of("br-ex", true, layout.ports);
+        let found = representors.host_of("br-ex", DEFAULT_NETWORK, layout.ports);
         let description = layout.description;
-        match (found, layout.found) {
+        match (found, layout.host_port) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{description}"),
             (Err(error), Err(expected)) => {
                 let error = error.to_string();
@@ -385,8 +391,14 @@ fn unqualified_name_applies_only_to_default_network() {
     }
     let ports = ["p1", "pf0hpf", "pf1hpf"];
     let representors = discover(root.path(), &ports, &["pf0hpf"]);
-    assert_eq!(representors.host_of("br-ex", true, &ports), Ok("pf0hpf"));
-    assert_eq!(representors.host_of("br-up", false, &ports), Ok("pf1hpf"));
+    assert_eq!(
+        representors.host_of("br-ex", DEFAULT_NETWORK, &ports),
+        Ok("pf0hpf")
+    );
+    assert_eq!(
+        representors.host_of("br-up", OTHER_NETWORK, &ports),
+        Ok("pf1hpf")
+    );
 }
 
 #[test]
@@ -399,5 +411,9 @@ fn removed_interface_is_forgotten() {
     let mut representors = discover(root.path(), &ports, &[]);
     representors.retain(|name| &**name != "pf0hpf");
     assert!(!representors.knows("pf0hpf"));
-    assert!(representors.host_of("br-ex", true, &ports).is_err());
+    assert!(
+        representors
+            .host_of("br-ex", DEFAULT_NETWORK, &ports)
+            .is_err()
+    );
 }

@@ -13,7 +13,7 @@ use crate::plain_file::text::{Encoding, Line, Lines};
 /// Maximum line length in characters. Allows three per byte, plus room for a comment.
 const MAX_LINE: usize = 4 * MAX_FRAME;
 /// How many lines of prose may precede a dump. `tshark -V` prints hundreds.
-const MAX_DESCRIPTION: usize = 1_000;
+const MAX_DESCRIPTION_LINES: usize = 1_000;
 
 /// ARP frame lengths, ranging from unpadded to padded and VLAN-tagged.
 const ARP_BYTES: std::ops::RangeInclusive<usize> = 42..=64;
@@ -25,7 +25,7 @@ const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
 const PCAP_MAGIC: [u8; 4] = [0xd4, 0xc3, 0xb2, 0xa1];
 const PCAPNG_MAGIC: [u8; 4] = [0x0a, 0x0d, 0x0d, 0x0a];
 
-type Parsed = Result<CapturedFrame, CaptureError>;
+type FrameResult = Result<CapturedFrame, CaptureError>;
 
 /// Reads frames from hex text.
 pub(super) struct HexText<'a> {
@@ -47,7 +47,7 @@ pub(super) struct HexText<'a> {
     short_line: Option<u64>,
     has_warned: bool,
     current_dump: Option<Dump>,
-    ready: VecDeque<Parsed>,
+    ready: VecDeque<FrameResult>,
 }
 
 /// A partially read multi-line frame.
@@ -104,7 +104,7 @@ impl<'a> HexText<'a> {
                 }
                 Err(error) => {
                     self.finish_dump();
-                    self.ready.push_back(Err(self.unreadable(&error)));
+                    self.ready.push_back(Err(self.read_error(&error)));
                 }
             }
         }
@@ -162,13 +162,16 @@ impl<'a> HexText<'a> {
             // A line with over 80% hex digits is a frame with a typo, not another format.
             let count = |predicate: fn(&u8) -> bool| text.bytes().filter(predicate).count();
             let digits = count(u8::is_ascii_hexdigit);
-            let all = count(u8::is_ascii_alphanumeric);
-            self.may_be_other_format &= 10 * digits <= 8 * all;
+            let alphanumerics = count(u8::is_ascii_alphanumeric);
+            self.may_be_other_format &= 10 * digits <= 8 * alphanumerics;
             self.is_cut |= line.contains("[|");
             self.add_plain_line(parse_plain(text));
             // A frame with a typo (over 95% hex digits) is an error, not the description of the
             // dump that follows.
-            if digits >= HEADER_DIGITS && 20 * digits > 19 * all && !line.starts_with([' ', '\t']) {
+            if digits >= HEADER_DIGITS
+                && 20 * digits > 19 * alphanumerics
+                && !line.starts_with([' ', '\t'])
+            {
                 self.reject_description();
             }
         }
@@ -200,7 +203,7 @@ impl<'a> HexText<'a> {
                 let problem = other.err().unwrap_or_else(too_long);
                 let error = format!("line {line} is not a frame in hex: {problem}");
                 self.description.push(error);
-                if self.description.len() > MAX_DESCRIPTION {
+                if self.description.len() > MAX_DESCRIPTION_LINES {
                     self.reject_description();
                 }
             }
@@ -258,7 +261,7 @@ impl<'a> HexText<'a> {
         }
     }
 
-    fn unreadable(&self, error: &io::Error) -> CaptureError {
+    fn read_error(&self, error: &io::Error) -> CaptureError {
         if self.may_be_other_format && error.kind() == io::ErrorKind::InvalidData {
             unknown_format(&format!("it starts with the bytes {}", self.start))
         } else {
@@ -295,13 +298,13 @@ impl Dump {
                 if offset == Some(0) && number != self.first_line {
                     return false;
                 }
-                self.row(row, offset)
+                self.parse_row(row, offset)
             }
         };
-        if let Ok(all) = &mut self.bytes {
+        if let Ok(frame) = &mut self.bytes {
             match bytes {
-                Ok(bytes) if all.len() + bytes.len() <= MAX_FRAME => {
-                    all.extend(&bytes);
+                Ok(bytes) if frame.len() + bytes.len() <= MAX_FRAME => {
+                    frame.extend(&bytes);
                     self.last_row = bytes;
                 }
                 other => {
@@ -315,22 +318,25 @@ impl Dump {
 
     /// Parses a row's bytes, and fails unless its offset equals the frame's length so far. After a
     /// `*` line, first appends copies of the last row up to `offset`.
-    fn row(&mut self, row: Row<'_>, offset: Option<usize>) -> Result<Vec<u8>, String> {
+    fn parse_row(&mut self, row: Row<'_>, offset: Option<usize>) -> Result<Vec<u8>, String> {
         if row.has_words() {
-            let problem = "it has words of several bytes, whose order is unknown: use `hexdump -C` or `od \
+            let problem = "it has multi-byte words of unknown byte order: use `hexdump -C` or `od \
                  -Ax -tx1`";
             return Err(problem.to_owned());
         }
-        if let Ok(all) = &mut self.bytes {
+        if let Ok(frame) = &mut self.bytes {
             // Old versions of xxd print seven-digit offsets like od, but in hex.
             let in_hex = usize::from_str_radix(row.offset, 16).ok();
             if std::mem::take(&mut self.repeats) {
-                let missing = offset.unwrap_or(0).min(MAX_FRAME).saturating_sub(all.len());
-                all.extend(self.last_row.iter().cycle().take(missing));
+                let missing = offset
+                    .unwrap_or(0)
+                    .min(MAX_FRAME)
+                    .saturating_sub(frame.len());
+                frame.extend(self.last_row.iter().cycle().take(missing));
             }
-            if offset != Some(all.len()) && in_hex != Some(all.len()) {
+            if offset != Some(frame.len()) && in_hex != Some(frame.len()) {
                 let offset = row.offset;
-                let length = all.len();
+                let length = frame.len();
                 return Err(format!(
                     "its offset is {offset}, but {length} bytes come before"
                 ));
@@ -339,7 +345,7 @@ impl Dump {
         row.bytes()
     }
 
-    fn into_frame(self) -> Parsed {
+    fn into_frame(self) -> FrameResult {
         let frame = self.bytes.and_then(|bytes| {
             if self.repeats {
                 return Err("ends with `*`, so its length is unknown".to_owned());

@@ -105,7 +105,7 @@ impl Link {
         let missing = length.saturating_sub(captured.len());
         // Offsets of the protocol field, the address length field (followed by the address) and the
         // payload.
-        let (protocol, address_length, header) = match self {
+        let (protocol_at, address_length_at, payload_at) = match self {
             Self::Ethernet => {
                 return Ok(CapturedFrame {
                     bytes: captured.to_vec(),
@@ -120,11 +120,11 @@ impl Link {
             Self::Sll2 => (0, 11, 20),
         };
         let (protocol, payload) = captured
-            .get(protocol..protocol + 2)
-            .zip(captured.get(header..))
+            .get(protocol_at..protocol_at + 2)
+            .zip(captured.get(payload_at..))
             .ok_or("ends inside its link-layer header")?;
-        let source = if captured.get(address_length) == Some(&6) {
-            mac(address_length + 1)
+        let source = if captured.get(address_length_at) == Some(&6) {
+            mac(address_length_at + 1)
         } else {
             None
         };

@@ -25,7 +25,7 @@ pub use link::CapturedFrame;
 use pcap::{Pcap, Pcapng};
 
 /// Read buffer size in bytes.
-const CHUNK: usize = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// Reads frames from pcap, pcapng or hex text input.
@@ -80,7 +80,7 @@ impl<'a> Capture<'a> {
 
 /// Returns the first four bytes, and a reader that still yields them.
 fn peek<'a>(reader: impl Read + 'a) -> Result<(Vec<u8>, Input<'a>), CaptureError> {
-    let mut input = BufReader::with_capacity(CHUNK, reader);
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, reader);
     let mut start = Vec::new();
     input
         .by_ref()

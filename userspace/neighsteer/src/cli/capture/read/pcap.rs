@@ -250,7 +250,7 @@ impl<'a> Pcapng<'a> {
         } else {
             parse_block_le(&file.record)
         };
-        let (_, block) = block.map_err(|_| file.malformed("its content does not fit into it"))?;
+        let (_, block) = block.map_err(|_| file.malformed("its content exceeds its length"))?;
         let interface = |index: u32| {
             let interface = self.interfaces.get(index as usize);
             interface.ok_or_else(|| file.malformed("it names an interface that no block described"))

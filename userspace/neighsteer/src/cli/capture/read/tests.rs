@@ -21,6 +21,14 @@ impl Order {
 const MICROSECOND_MAGIC: u32 = 0xa1b2_c3d4;
 const NANOSECOND_MAGIC: u32 = 0xa1b2_3c4d;
 const ETHERNET: u32 = 1;
+/// A link type that the readers do not support.
+const RAW_IP: u16 = 101;
+const NO_SNAPSHOT_LIMIT: u32 = 0;
+
+const SECTION_BLOCK: u32 = 0x0a0d_0d0a;
+const INTERFACE_BLOCK: u32 = 1;
+const SIMPLE_PACKET_BLOCK: u32 = 3;
+const ENHANCED_PACKET_BLOCK: u32 = 6;
 
 pub(crate) const LITTLE: Order = Order(u32::to_le_bytes, u16::to_le_bytes);
 pub(crate) const BIG: Order = Order(u32::to_be_bytes, u16::to_be_bytes);
@@ -63,14 +71,14 @@ pub(crate) fn section(order: Order) -> Vec<u8> {
     body.extend(order.encode_u16(1));
     body.extend(order.encode_u16(0));
     body.extend([0xff; 8]);
-    block(order, 0x0a0d_0d0a, &body)
+    block(order, SECTION_BLOCK, &body)
 }
 
 pub(crate) fn interface(order: Order, link_type: u16, snapshot_length: u32) -> Vec<u8> {
     let mut body = order.encode_u16(link_type).to_vec();
     body.extend(order.encode_u16(0));
     body.extend(order.encode_u32(snapshot_length));
-    block(order, 1, &body)
+    block(order, INTERFACE_BLOCK, &body)
 }
 
 pub(crate) fn enhanced(order: Order, interface: u32, frame: &[u8], length: u32) -> Vec<u8> {
@@ -80,7 +88,16 @@ pub(crate) fn enhanced(order: Order, interface: u32, frame: &[u8], length: u32) 
         .flat_map(|word| order.encode_u32(word))
         .collect();
     body.extend(frame);
-    block(order, 6, &body)
+    block(order, ENHANCED_PACKET_BLOCK, &body)
+}
+
+fn ethernet_interface(order: Order) -> Vec<u8> {
+    interface(order, ETHERNET as u16, NO_SNAPSHOT_LIMIT)
+}
+
+/// Builds a packet block with an untruncated frame on the first interface.
+fn whole_packet(order: Order, frame: &[u8]) -> Vec<u8> {
+    enhanced(order, 0, frame, frame.len() as u32)
 }
 
 /// Reads a whole capture, and returns its frames and all errors.
@@ -144,12 +161,12 @@ fn reads_pcap_in_either_byte_order_and_precision() {
 fn reads_pcapng_with_mixed_byte_order_sections() {
     let file = [
         section(LITTLE),
-        interface(LITTLE, 1, 0),
-        enhanced(LITTLE, 0, ONE, 9),
+        ethernet_interface(LITTLE),
+        whole_packet(LITTLE, ONE),
         block(LITTLE, 0x0bad, b"a block that nobody knows"),
         section(BIG),
-        interface(BIG, 1, 0),
-        enhanced(BIG, 0, TWO, 7),
+        ethernet_interface(BIG),
+        whole_packet(BIG, TWO),
     ]
     .concat();
     assert_eq!(read_good(&file), [ONE, TWO]);
@@ -157,13 +174,20 @@ fn reads_pcapng_with_mixed_byte_order_sections() {
 
 #[test]
 fn simple_packet_block_respects_snapshot_length() {
-    let simple = |length: u32| {
+    let snapshot_length = 5;
+    let simple = || {
+        let length = ONE.len() as u32;
         let body = [LITTLE.encode_u32(length).as_slice(), ONE].concat();
-        block(LITTLE, 3, &body)
+        block(LITTLE, SIMPLE_PACKET_BLOCK, &body)
     };
-    let file = [section(LITTLE), interface(LITTLE, 1, 5), simple(9)].concat();
-    assert_eq!(read_good(&file), [&ONE[..5]]);
-    let file = [section(LITTLE), interface(LITTLE, 1, 0), simple(9)].concat();
+    let file = [
+        section(LITTLE),
+        interface(LITTLE, ETHERNET as u16, snapshot_length),
+        simple(),
+    ]
+    .concat();
+    assert_eq!(read_good(&file), [&ONE[..snapshot_length as usize]]);
+    let file = [section(LITTLE), ethernet_interface(LITTLE), simple()].concat();
     assert_eq!(read_good(&file), [ONE]);
 }
 
@@ -260,7 +284,7 @@ fn unknown_format_is_rejected() {
 
 #[test]
 fn pcap_with_unsupported_link_type_is_rejected() {
-    let (_, errors) = read_all(&pcap(LITTLE, MICROSECOND_MAGIC, 101, &[ONE]));
+    let (_, errors) = read_all(&pcap(LITTLE, MICROSECOND_MAGIC, RAW_IP.into(), &[ONE]));
     assert_eq!(
         errors,
         [
@@ -272,12 +296,13 @@ fn pcap_with_unsupported_link_type_is_rejected() {
 
 #[test]
 fn unsupported_pcapng_frames_are_reported_and_skipped() {
+    let raw_ip_interface = 1;
     let file = [
         section(LITTLE),
-        interface(LITTLE, 1, 0),
-        interface(LITTLE, 101, 0),
-        enhanced(LITTLE, 1, TWO, 7),
-        enhanced(LITTLE, 0, ONE, 9),
+        ethernet_interface(LITTLE),
+        interface(LITTLE, RAW_IP, NO_SNAPSHOT_LIMIT),
+        enhanced(LITTLE, raw_ip_interface, TWO, TWO.len() as u32),
+        whole_packet(LITTLE, ONE),
     ]
     .concat();
     let (frames, errors) = read_all(&file);
@@ -290,6 +315,7 @@ fn unsupported_pcapng_frames_are_reported_and_skipped() {
 
 #[test]
 fn truncated_file_yields_complete_frames_then_error() {
+    // The second record starts at 49: file header (24), record header (16) and `ONE` (9).
     let file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[ONE, TWO]);
     let (frames, errors) = read_all(&file[..file.len() - 1]);
     assert_eq!(frames, [ONE]);
@@ -311,9 +337,9 @@ fn truncated_file_yields_complete_frames_then_error() {
 
     let file = [
         section(BIG),
-        interface(BIG, 1, 0),
-        enhanced(BIG, 0, ONE, 9),
-        enhanced(BIG, 0, TWO, 7),
+        ethernet_interface(BIG),
+        whole_packet(BIG, ONE),
+        whole_packet(BIG, TWO),
     ]
     .concat();
     let (frames, errors) = read_all(&file[..file.len() - 4]);
@@ -327,11 +353,13 @@ fn truncated_file_yields_complete_frames_then_error() {
 #[test]
 fn corrupt_length_is_rejected_before_reading_body() {
     let mut file = pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[ONE]);
+    // The high byte of the captured length, after the 24-byte file header.
     file[24 + 11] = 0x7f;
     let (_, errors) = read_all(&file);
     assert!(errors[0].contains("claims 2130706441 bytes"), "{errors:?}");
 
-    let mut file = [section(LITTLE), interface(LITTLE, 1, 0)].concat();
+    let mut file = [section(LITTLE), ethernet_interface(LITTLE)].concat();
+    // The length of the block after the 28-byte section header. It must be a multiple of 4.
     file[28 + 4] = 21;
     let (_, errors) = read_all(&file);
     assert!(errors[0].contains("its length is impossible"), "{errors:?}");
@@ -339,7 +367,7 @@ fn corrupt_length_is_rejected_before_reading_body() {
 
 #[test]
 fn frame_on_undeclared_interface_is_rejected() {
-    let file = [section(LITTLE), enhanced(LITTLE, 0, ONE, 9)].concat();
+    let file = [section(LITTLE), whole_packet(LITTLE, ONE)].concat();
     let (_, errors) = read_all(&file);
     assert!(
         errors[0].contains("an interface that no block described"),
@@ -353,8 +381,8 @@ fn single_byte_reads_yield_same_frames() {
         pcap(BIG, MICROSECOND_MAGIC, ETHERNET, &[ONE, TWO]),
         [
             section(LITTLE),
-            interface(LITTLE, 1, 0),
-            enhanced(LITTLE, 0, ONE, 9),
+            ethernet_interface(LITTLE),
+            whole_packet(LITTLE, ONE),
         ]
         .concat(),
         b"0a0b\n0c".to_vec(),
@@ -375,8 +403,8 @@ proptest! {
         start in prop::sample::select(vec![
             Vec::new(),
             pcap(LITTLE, MICROSECOND_MAGIC, ETHERNET, &[]),
-            [section(BIG), interface(BIG, 1, 0)].concat(),
-            [section(LITTLE), interface(LITTLE, 1, 0), enhanced(LITTLE, 0, ONE, 9)].concat(),
+            [section(BIG), ethernet_interface(BIG)].concat(),
+            [section(LITTLE), ethernet_interface(LITTLE), whole_packet(LITTLE, ONE)].concat(),
         ]),
         kind in prop::sample::select(vec![1u32, 2, 3, 4, 5, 6, 10, 0x0bad, 0x0a0d_0d0a]),
         body in prop::collection::vec(any::<u8>(), 0..64),
@@ -394,7 +422,7 @@ proptest! {
 #[test]
 fn section_with_too_many_interfaces_is_rejected() {
     let mut file = section(LITTLE);
-    let interface = interface(LITTLE, 1, 0);
+    let interface = ethernet_interface(LITTLE);
     let frame = enhanced(LITTLE, 65_535, ONE, ONE.len() as u32);
     file.extend(interface.repeat(65_536));
     file.extend(&frame);

@@ -102,7 +102,7 @@ impl Handover {
             checked = timeout(CHECK_TIMEOUT, check(config)) => checked
                 .context("the checks timed out")
                 .flatten()
-                .context("this agent could not take the place of the running one, which stays")?,
+                .context("this agent cannot replace the running one, which keeps running")?,
         }
         tracing::info!(
             "the checks have passed: waiting for the running agent to hand over or to end"

@@ -66,7 +66,7 @@ pub(super) async fn run(
                 return;
             };
             let error = agent::chain(&*error);
-            tracing::error!(%error, "not reloaded; keeping the former settings");
+            tracing::error!(%error, "not reloaded; keeping the previous settings");
         }
     };
     let stop = async {

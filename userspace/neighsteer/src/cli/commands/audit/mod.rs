@@ -143,7 +143,7 @@ impl Report {
         }
         let summary = match fan_out_sizes.iter().max() {
             Some(routers) => Some(format!(
-                "not steered: the usual fan-out of OVN-Kubernetes copies ARP and NDP to up to \
+                "not steered: the usual OVN-Kubernetes fan-out copies ARP and NDP to up to \
                  {routers} gateway routers; `--output json` lists its {}",
                 count(fan_out_sizes.len(), "flow")
             )),
@@ -177,7 +177,7 @@ impl Report {
 /// steering, fan-out within the resubmit limit does not affect the result.
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let caveat =
-        "a bundle cannot tell whether a finding lasted, or the agent was just restoring a flow";
+        "a bundle cannot show whether a finding lasted, or the agent was just restoring a flow";
     let source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let bridge_filter = args.bridge.as_deref();
     let mut audits = audit_once(&source, bridge_filter).await?;
@@ -445,7 +445,7 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
             writeln!(
                 output,
                 "  note: another program steers, and keeps the ARP bypass of services; no \
-                 request exceeds the limit, so this fan-out is no fault yet"
+                 request exceeds the limit, so this fan-out is not a fault yet"
             )?;
         }
         if report.keeps_floods {

@@ -185,5 +185,6 @@ fn applying_plan_clears_findings_on_recorded_nodes() {
             assert_eq!(stray.count(), services.flows.len());
         }
     }
+    // One count per bridge, in the order of `RECORDED`.
     assert_eq!(service_addresses, [0, 2, 0, 6, 6, 6, 6]);
 }

@@ -65,7 +65,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     if args.watch {
         return watch_loop::run(args, output).await;
     }
-    let caveat = "ages are relative to that time, and a bundle cannot tell what has changed since";
+    let caveat = "ages are relative to that time, and a bundle cannot show what has changed since";
     let mut source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let bridge = args.bridge.as_deref();
     let node_addresses = &*args.node_address;
@@ -104,7 +104,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         if is_unmirrored {
             writeln!(
                 output,
-                "the agent only observes, so nothing mirrors: missing and stale rows are no fault"
+                "the agent only observes, so nothing mirrors: missing and stale rows are expected"
             )
         } else {
             writeln!(
@@ -247,7 +247,7 @@ async fn read_reports(
             now,
         );
         report.left_out = exclusions.neighbours_over_limit(bridge);
-        if exclusions.shared.contains(bridge) {
+        if exclusions.shared_lookup_bridges.contains(bridge) {
             let by_neighbour = report.bindings.iter_mut().map(|row| &mut row.followers);
             let by_follower = report.followers.iter_mut().map(|router| &mut router.rows);
             for tally in by_neighbour.chain(by_follower).chain([&mut report.total]) {

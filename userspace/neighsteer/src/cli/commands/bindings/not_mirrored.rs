@@ -31,7 +31,7 @@ pub(super) struct NotMirrored {
     /// Mirror status, keyed by bridge.
     mirrors: BTreeMap<String, mirror::Status>,
     /// The bridges whose shared lookup is active.
-    pub(super) shared: BTreeSet<Arc<str>>,
+    pub(super) shared_lookup_bridges: BTreeSet<Arc<str>>,
 }
 
 impl NotMirrored {
@@ -56,7 +56,7 @@ impl NotMirrored {
         Self {
             nodes,
             mirrors: status.mirror,
-            shared: active.map(|(bridge, _)| bridge).collect(),
+            shared_lookup_bridges: active.map(|(bridge, _)| bridge).collect(),
         }
     }
 

@@ -15,11 +15,21 @@ use crate::{
 
 const WALL_MS: i64 = 1_700_000_000_000;
 
+/// A router's external port name and datapath ID.
+type Router = (&'static str, u128);
+
+const SOURCE: Router = ("rtoe-GR_node", 1);
+const BLUE: Router = ("rtoe-GR_blue_node", 2);
+const GREEN: Router = ("rtoe-GR_green_node", 3);
+const RED: Router = ("rtoe-GR_red_node", 4);
+const UNRELATED: Router = ("rtoe-GR_other_node", 9);
+const OTHER_SOURCE: Router = ("rtoe-GR_up_node", 8);
+
 fn uuid(number: u128) -> Uuid {
     Uuid(uuid::Uuid::from_u128(number))
 }
 
-fn member(port: &str, datapath: u128) -> Member {
+fn member((port, datapath): Router) -> Member {
     Member {
         port: port.into(),
         datapath: uuid(datapath),
@@ -29,27 +39,23 @@ fn member(port: &str, datapath: u128) -> Member {
 
 fn members() -> GroupMembers {
     GroupMembers {
-        source: Some(member("rtoe-GR_node", 1)),
-        followers: vec![
-            member("rtoe-GR_blue_node", 2),
-            member("rtoe-GR_green_node", 3),
-            member("rtoe-GR_red_node", 4),
-        ],
+        source: Some(member(SOURCE)),
+        followers: vec![member(BLUE), member(GREEN), member(RED)],
         on_link: everywhere(),
         node_ips: Arc::new(BTreeSet::from(["172.18.0.4".parse().unwrap()])),
         ..GroupMembers::default()
     }
 }
 
-fn row(port: &str, datapath: u128, ip: &str, mac: &str, age: i64) -> BindingRow {
+fn row((port, datapath): Router, ip: &str, mac: &str, age_ms: i64) -> BindingRow {
     BindingRow {
-        uuid: uuid(u128::from(age.unsigned_abs()) + datapath * 1_000_000),
+        uuid: uuid(u128::from(age_ms.unsigned_abs()) + datapath * 1_000_000),
         port: port.into(),
         datapath: uuid(datapath),
         ip: ip.parse().unwrap(),
         ip_text: ip.into(),
         mac: mac.parse().ok(),
-        timestamp: WALL_MS - age,
+        timestamp: WALL_MS - age_ms,
     }
 }
 
@@ -57,22 +63,22 @@ fn row(port: &str, datapath: u128, ip: &str, mac: &str, age: i64) -> BindingRow 
 fn rows() -> Vec<BindingRow> {
     let gateway = "02:42:ac:12:00:01";
     let mut rows = vec![
-        row("rtoe-GR_node", 1, "172.18.0.1", gateway, 10_000),
-        row("rtoe-GR_node", 1, "172.18.0.4", "02:42:ac:12:00:04", 5_000),
-        row("rtoe-GR_node", 1, "fc00::1", gateway, 20_000),
-        row("rtoe-GR_node", 1, "fe80::1", gateway, 30_000),
-        row("rtoe-GR_node", 1, "172.18.0.9", "none", 40_000),
-        row("rtoe-GR_green_node", 3, "172.18.0.1", gateway, 200_000),
-        row("rtoe-GR_green_node", 3, "fc00::1", "02:42:ac:12:00:99", 1),
-        row("rtoe-GR_green_node", 3, "172.18.0.77", gateway, 2),
-        row("rtoe-GR_other_node", 9, "172.18.0.1", gateway, 3),
+        row(SOURCE, "172.18.0.1", gateway, 10_000),
+        row(SOURCE, "172.18.0.4", "02:42:ac:12:00:04", 5_000),
+        row(SOURCE, "fc00::1", gateway, 20_000),
+        row(SOURCE, "fe80::1", gateway, 30_000),
+        row(SOURCE, "172.18.0.9", "none", 40_000),
+        row(GREEN, "172.18.0.1", gateway, 200_000),
+        row(GREEN, "fc00::1", "02:42:ac:12:00:99", 1),
+        row(GREEN, "172.18.0.77", gateway, 2),
+        row(UNRELATED, "172.18.0.1", gateway, 3),
     ];
     for (ip, age) in [
         ("172.18.0.1", 9_000),
         ("FC00:0::1", 9_001),
         ("fe80::1", 9_002),
     ] {
-        rows.push(row("rtoe-GR_blue_node", 2, ip, gateway, age));
+        rows.push(row(BLUE, ip, gateway, age));
     }
     rows
 }
@@ -181,14 +187,11 @@ fn report_serialises_to_json() {
 }
 
 const GATEWAY: &str = "02:42:ac:12:00:01";
-const SOURCE: &str = "rtoe-GR_node";
-const BLUE: &str = "rtoe-GR_blue_node";
-const OTHER: &str = "rtoe-GR_up_node";
 
 /// Returns the addresses reported as learned on breth1, first for the source and then for blue.
-/// [`OTHER`] is the source on breth1.
+/// [`OTHER_SOURCE`] is the source on breth1.
 fn learned_elsewhere_ips(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
-    let report = report_for_rows(&members(), rows, &[("breth1", &member(OTHER, 8))]);
+    let report = report_for_rows(&members(), rows, &[("breth1", &member(OTHER_SOURCE))]);
     let source: Vec<IpAddr> = report
         .bindings
         .iter()
@@ -219,14 +222,14 @@ fn learned_elsewhere_ips(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
 fn follower_row_from_other_bridge_is_flagged() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
     let (_, blue) = learned_elsewhere_ips(&[
-        row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
-        row(OTHER, 8, "172.18.7.7", GATEWAY, 8_000),
+        row(BLUE, "172.18.7.7", GATEWAY, 9_000),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 8_000),
     ]);
     assert_eq!(blue, [neighbour]);
     // A mirrored copy is timestamped slightly later than the original.
     let (_, blue) = learned_elsewhere_ips(&[
-        row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
-        row(OTHER, 8, "172.18.7.7", GATEWAY, 9_020),
+        row(BLUE, "172.18.7.7", GATEWAY, 9_000),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 9_020),
     ]);
     assert_eq!(blue, [neighbour]);
 }
@@ -235,8 +238,8 @@ fn follower_row_from_other_bridge_is_flagged() {
 fn different_mac_or_older_row_on_other_bridge_is_ignored() {
     for (mac, age) in [("02:42:ac:12:00:99", 8_000), (GATEWAY, 15_000)] {
         let (source, blue) = learned_elsewhere_ips(&[
-            row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
-            row(OTHER, 8, "172.18.7.7", mac, age),
+            row(BLUE, "172.18.7.7", GATEWAY, 9_000),
+            row(OTHER_SOURCE, "172.18.7.7", mac, age),
         ]);
         assert_eq!((source, blue), (vec![], vec![]), "{mac} {age}");
     }
@@ -245,9 +248,9 @@ fn different_mac_or_older_row_on_other_bridge_is_ignored() {
 #[test]
 fn row_learned_by_local_source_is_not_flagged() {
     let (source, blue) = learned_elsewhere_ips(&[
-        row(SOURCE, 1, "172.18.7.7", GATEWAY, 1_000),
-        row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
-        row(OTHER, 8, "172.18.7.7", GATEWAY, 8_000),
+        row(SOURCE, "172.18.7.7", GATEWAY, 1_000),
+        row(BLUE, "172.18.7.7", GATEWAY, 9_000),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 8_000),
     ]);
     assert_eq!((source, blue), (vec![], vec![]));
 }
@@ -255,11 +258,11 @@ fn row_learned_by_local_source_is_not_flagged() {
 #[test]
 fn default_router_rows_are_never_copies() {
     let rows = [
-        row(SOURCE, 1, "172.18.7.7", GATEWAY, 9_000),
-        row(OTHER, 8, "172.18.7.7", GATEWAY, 9_000),
+        row(SOURCE, "172.18.7.7", GATEWAY, 9_000),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 9_000),
     ];
     let rows: Vec<&BindingRow> = rows.iter().collect();
-    let other = member(OTHER, 8);
+    let other = member(OTHER_SOURCE);
     let others = || OtherSources::of(&[("breth1", &other)], &rows);
     assert_eq!(others().copied_from(rows[0]), Some("breth1"));
     assert_eq!(
@@ -275,18 +278,18 @@ fn default_router_rows_are_never_copies() {
 #[test]
 fn timestamps_decide_which_source_has_the_copy() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
-    for (own, other, is_copy) in [
+    for (own_age_ms, other_age_ms, is_copy) in [
         (9_000, 9_010, true),
         (9_010, 9_000, false),
         (9_000, 1_000, true),
         (1_000, 9_000, false),
     ] {
         let (source, _) = learned_elsewhere_ips(&[
-            row(SOURCE, 1, "172.18.7.7", GATEWAY, own),
-            row(OTHER, 8, "172.18.7.7", GATEWAY, other),
+            row(SOURCE, "172.18.7.7", GATEWAY, own_age_ms),
+            row(OTHER_SOURCE, "172.18.7.7", GATEWAY, other_age_ms),
         ]);
         let expected = if is_copy { vec![neighbour] } else { vec![] };
-        assert_eq!(source, expected, "{own} {other}");
+        assert_eq!(source, expected, "{own_age_ms} {other_age_ms}");
     }
 }
 
@@ -294,9 +297,9 @@ fn timestamps_decide_which_source_has_the_copy() {
 fn moved_source_and_its_followers_are_flagged() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
     let rows = [
-        row(SOURCE, 1, "172.18.7.7", GATEWAY, 9_000),
-        row(BLUE, 2, "172.18.7.7", GATEWAY, 9_001),
-        row(OTHER, 8, "172.18.7.7", GATEWAY, 9_010),
+        row(SOURCE, "172.18.7.7", GATEWAY, 9_000),
+        row(BLUE, "172.18.7.7", GATEWAY, 9_001),
+        row(OTHER_SOURCE, "172.18.7.7", GATEWAY, 9_010),
     ];
     assert_eq!(
         learned_elsewhere_ips(&rows),
@@ -319,10 +322,10 @@ fn moved_source_and_its_followers_are_flagged() {
 fn the_table_and_the_document_say_where_rows_were_learned() {
     let mut rows = rows();
     rows.extend([
-        row(OTHER, 8, "fc00::1", GATEWAY, 1_000),
-        row(OTHER, 8, "172.18.0.77", GATEWAY, 3),
+        row(OTHER_SOURCE, "fc00::1", GATEWAY, 1_000),
+        row(OTHER_SOURCE, "172.18.0.77", GATEWAY, 3),
     ]);
-    let build_report = || report_for_rows(&members(), &rows, &[("breth1", &member(OTHER, 8))]);
+    let build_report = || report_for_rows(&members(), &rows, &[("breth1", &member(OTHER_SOURCE))]);
     let (text, _) = printed(build_report());
     insta::assert_snapshot!(text);
     let document = serde_json::to_value([build_report()]).unwrap();

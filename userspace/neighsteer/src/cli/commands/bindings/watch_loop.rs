@@ -67,7 +67,7 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
     watcher
         .watch
         .shared_lookup_bridges
-        .clone_from(&watcher.exclusions.shared);
+        .clone_from(&watcher.exclusions.shared_lookup_bridges);
     for batch in &batches {
         watcher.model.apply(&batch.changes);
     }

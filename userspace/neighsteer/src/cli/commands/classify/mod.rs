@@ -143,7 +143,7 @@ fn print_all(
 
     let error_message = first_failure.map(|(first, problem)| {
         format!(
-            "{unreadable} of {index} frames cannot be read, the first of them frame {first}: {problem}"
+            "{unreadable} of {index} frames cannot be read, starting with frame {first}: {problem}"
         )
     });
     Ok((index, error_message))

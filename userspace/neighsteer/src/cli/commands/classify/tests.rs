@@ -33,13 +33,14 @@ ffffffffffff 0242ac120063 0806 0001080006040001 0242ac120063 ac120063 0000000000
 ";
 
 const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
+const LINK_TYPE_ETHERNET: u16 = 1;
 const PCAP_MAGIC: u32 = 0xa1b2_c3d4;
 
+/// The number of frames, and an error message if any were unreadable.
 type PrintResult = anyhow::Result<(u64, Option<String>)>;
 
 /// Classifies without a policy.
-fn print_to(writer: &mut dyn Write, json: bool, input: impl Read) -> PrintResult {
-    let format = if json { Format::Json } else { Format::Text };
+fn print_to(writer: &mut dyn Write, format: Format, input: impl Read) -> PrintResult {
     print_all(None, input, &mut Output::new(format, writer))
 }
 
@@ -99,7 +100,7 @@ fn good_frames_before_and_behind_a_bad_line_are_printed() {
          1  arp-other               flood      truncated  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
          3  not-neighbour           normal     -  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
     ");
-    let expected_error = "1 of 3 frames cannot be read, the first of them frame 2: line 2 is not a frame in hex: \
+    let expected_error = "1 of 3 frames cannot be read, starting with frame 2: line 2 is not a frame in hex: \
          the byte that ends at column 3 has one digit";
     assert_eq!(result.unwrap(), (3, Some(expected_error.to_owned())));
 }
@@ -107,7 +108,12 @@ fn good_frames_before_and_behind_a_bad_line_are_printed() {
 #[test]
 fn truncated_pcap_prints_frames_then_reports_offset() {
     let frame = [[0xff; 12].as_slice(), &ETHERTYPE_ARP].concat();
-    let file = pcap(LITTLE, PCAP_MAGIC, 1, &[&frame, &frame]);
+    let file = pcap(
+        LITTLE,
+        PCAP_MAGIC,
+        LINK_TYPE_ETHERNET.into(),
+        &[&frame, &frame],
+    );
     let (output, result) = run_on(&[BRIDGE], Format::Text, &file[..file.len() - 5]);
     assert_eq!(output.lines().count(), 1, "{output}");
     let error = result.unwrap_err();
@@ -121,10 +127,12 @@ fn truncated_pcap_prints_frames_then_reports_offset() {
 #[test]
 fn a_frame_that_the_capture_cut_says_so() {
     let frame = [[0xff; 12].as_slice(), &ETHERTYPE_ARP].concat();
+    let snapshot_length = 14;
+    let wire_length = 60;
     let file = [
         section(LITTLE),
-        interface(LITTLE, 1, 14),
-        enhanced(LITTLE, 0, &frame, 60),
+        interface(LITTLE, LINK_TYPE_ETHERNET, snapshot_length),
+        enhanced(LITTLE, 0, &frame, wire_length),
     ]
     .concat();
     let (output, result) = run_on(&[], Format::Text, file.as_slice());
@@ -154,11 +162,11 @@ impl Write for ClosingPipe {
 
 #[test]
 fn broken_pipe_is_detected_and_stops_output() {
-    for json in [false, true] {
+    for format in [Format::Text, Format::Json] {
         for capacity in [0, 10, 100, 20_000] {
             let text = FRAMES.repeat(1_000);
             let mut output = Terminal::new(ClosingPipe { capacity });
-            print_to(&mut output, json, text.as_bytes()).unwrap_err();
+            print_to(&mut output, format, text.as_bytes()).unwrap_err();
             assert!(output.is_pipe_broken(), "{capacity}");
         }
     }
@@ -179,7 +187,7 @@ impl Write for FullDisk {
 
 #[test]
 fn write_error_is_reported() {
-    let error = print_to(&mut FullDisk, false, FRAMES.as_bytes()).unwrap_err();
+    let error = print_to(&mut FullDisk, Format::Text, FRAMES.as_bytes()).unwrap_err();
     assert_eq!(error.to_string(), "cannot write the verdicts");
 }
 
@@ -228,7 +236,7 @@ fn frames_are_printed_as_they_arrive() {
         shown: &shown,
         lines_sent: 0,
     };
-    let outcome = print_to(&mut SharedBuffer(&shown), false, live);
+    let outcome = print_to(&mut SharedBuffer(&shown), Format::Text, live);
     assert_eq!(outcome.unwrap(), (3, None));
 }
 

@@ -113,8 +113,8 @@ fn unsupported_dumps_are_rejected_with_advice() {
         ("real-tcpdump-x.txt", "2 of 2 frames cannot be read"),
         ("real-tcpdump-x-ascii.txt", "use tcpdump's -xx or -XX"),
         ("real-hexdump.txt", "use `hexdump -C`"),
-        ("real-od-x.txt", "words of several bytes"),
-        ("real-od.txt", "words of several bytes"),
+        ("real-od-x.txt", "multi-byte words"),
+        ("real-od.txt", "multi-byte words"),
     ] {
         let (frames, error) = classify_to_json(&read_fixture(name));
         assert!(

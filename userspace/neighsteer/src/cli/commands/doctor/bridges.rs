@@ -197,7 +197,7 @@ fn check_uplink_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath
             return report.ok(check, found);
         }
         let advice =
-            "steering works without that; incidents and `neighbors` know less about this bridge";
+            "steering works without that; incidents and `neighbors` have less data for this bridge";
         report.warn(check, found, advice);
     }
 }
@@ -234,7 +234,7 @@ pub(super) fn check_steering(
         let effect = if manager.is_empty() {
             "if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out"
         } else {
-            "they are gone within seconds, and the fan-out is back"
+            "they expire within seconds, and the fan-out returns"
         };
         let found =
             format!("the bridge has {our_flows} of ours, but no agent runs: {effect}{manager}");

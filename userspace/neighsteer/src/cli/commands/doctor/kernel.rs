@@ -28,7 +28,7 @@ pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
     for (interface, pins) in other_version_pins(bpffs).unwrap_or_default() {
         report.warn(
             "datapath",
-            format!("{interface} has the program of another version: {pins}"),
+            format!("{interface} has another version's program: {pins}"),
             "nothing: the next agent to start takes it over and keeps its counters",
         );
     }
@@ -72,7 +72,7 @@ pub(super) fn check_release(report: &mut Report, release: &str) {
         }
         Some(_) => report.ok(
             "kernel",
-            format!("{release}: clsact instead of TCX; older than any that is tested"),
+            format!("{release}: clsact instead of TCX; older than any tested kernel"),
         ),
         None => report.warn(
             "kernel",

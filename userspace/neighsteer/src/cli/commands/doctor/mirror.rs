@@ -12,7 +12,8 @@ pub(super) fn check_release(report: &mut Report, mode: &Mode) {
 }
 
 pub(super) fn check(report: &mut Report, mode: &Mode, model: &Model) {
-    let found = describe_mode(&mode.status(mode.setting.recipients(true), 0, 0));
+    let has_packet_ins = true;
+    let found = describe_mode(&mode.status(mode.setting.recipients(has_packet_ins), 0, 0));
     for group in &model.topology().groups {
         report.ok(format!("mirror on {}", group.bridge), &found);
     }

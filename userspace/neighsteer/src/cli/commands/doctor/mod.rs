@@ -136,7 +136,7 @@ fn check_interfaces(report: &mut Report, host: &HostConfig) {
             Err(_) => report.warn(
                 "interface",
                 format!("{name} does not exist yet"),
-                "nothing if it comes later: the agent attaches then; otherwise correct --host-interface",
+                "nothing if it appears later, since the agent then attaches to it; otherwise correct --host-interface",
             ),
         }
     }

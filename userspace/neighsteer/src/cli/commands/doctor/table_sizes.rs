@@ -41,7 +41,7 @@ pub(super) async fn check_bridges(report: &mut Report, connection: &Connection, 
             if fdb.is_nearly_full() {
                 let advice = format!(
                     "raise other_config:mac-table-size of {}; `neighsteer incidents` names the \
-                     port with most entries",
+                     port with the most entries",
                     group.bridge
                 );
                 report.warn(check, found, advice);
@@ -76,7 +76,7 @@ async fn check_bindings(
             .map(|router| (counts.of(router), &router.name))
             .max()
             .filter(|(rows, _)| *rows > 0)
-            .map(|(rows, name)| format!("; the router with most is {name}: {rows}"));
+            .map(|(rows, name)| format!("; the router with the most rows is {name}: {rows}"));
         let rows = count(table.rows(), "row");
         let neighbours = count(table.addresses(), "neighbour");
         report.ok(

@@ -83,26 +83,37 @@ fn steering_verdict_depends_on_flow_owner() {
         is_running,
         install: Install::Overlay,
     };
-    for (flows, steering, is_running, verdict) in [
-        (Vec::new(), false, false, Verdict::Ok),
-        (Vec::new(), true, false, Verdict::Warning),
-        (flows_with_cookie(&ours), true, true, Verdict::Ok),
-        (flows_with_cookie(&ours), false, true, Verdict::Warning),
+    let stopped_observer = expected(false, false);
+    let running_observer = expected(false, true);
+    let stopped_steerer = expected(true, false);
+    let running_steerer = expected(true, true);
+    for (flows, expected, verdict) in [
+        (Vec::new(), stopped_observer, Verdict::Ok),
+        (Vec::new(), stopped_steerer, Verdict::Warning),
+        (flows_with_cookie(&ours), running_steerer, Verdict::Ok),
+        (flows_with_cookie(&ours), running_observer, Verdict::Warning),
         // Our flows are installed, but no agent is running to mirror the source's bindings.
-        (flows_with_cookie(&ours), true, false, Verdict::Error),
-        (flows_with_cookie(&ours), false, false, Verdict::Error),
-        (flows_with_cookie("0xdeff105"), true, true, Verdict::Warning),
-        (flows_with_cookie("0xdeff105"), false, false, Verdict::Ok),
+        (flows_with_cookie(&ours), stopped_steerer, Verdict::Error),
+        (flows_with_cookie(&ours), stopped_observer, Verdict::Error),
+        (
+            flows_with_cookie("0xdeff105"),
+            running_steerer,
+            Verdict::Warning,
+        ),
+        (
+            flows_with_cookie("0xdeff105"),
+            stopped_observer,
+            Verdict::Ok,
+        ),
     ] {
         let mut report = Report::default();
-        let expected = expected(steering, is_running);
         check_steering(&mut report, "steering", &group(), &flows, expected);
         assert_eq!(verdicts(&report), [("steering", verdict)], "{report:?}");
     }
     let mut report = Report::default();
     let complete = Expected {
         install: Install::Complete,
-        ..expected(false, false)
+        ..stopped_observer
     };
     check_steering(
         &mut report,
@@ -120,7 +131,7 @@ fn tcx_support_is_detected_from_kernel_release() {
         ("6.1.0-18-amd64", "6.1.0-18-amd64: clsact instead of TCX"),
         (
             "5.14.0",
-            "5.14.0: clsact instead of TCX; older than any that is tested",
+            "5.14.0: clsact instead of TCX; older than any tested kernel",
         ),
         ("6.12.9", "6.12.9: TCX"),
         ("6.6-rc1", "6.6-rc1: TCX"),

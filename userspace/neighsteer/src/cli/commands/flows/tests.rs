@@ -7,6 +7,15 @@ use crate::{
     openflow::parse_dump,
 };
 
+async fn list_flows(format: Format, installed: &str) -> (bool, String) {
+    run_flows(false, format, installed).await
+}
+
+async fn diff_flows(format: Format, installed: &str) -> (bool, String) {
+    run_flows(true, format, installed).await
+}
+
+/// Returns whether the command found a difference, and its output.
 async fn run_flows(compare: bool, format: Format, installed: &str) -> (bool, String) {
     let topology = Node::new(&[Network::default_network()]).topology();
     let groups = select_groups(&topology, None).unwrap();
@@ -22,20 +31,20 @@ async fn run_flows(compare: bool, format: Format, installed: &str) -> (bool, Str
 
 #[tokio::test]
 async fn flows_are_shown_as_a_file_that_ovs_ofctl_takes() {
-    let (differs, text) = run_flows(false, Format::Text, "").await;
+    let (differs, text) = list_flows(Format::Text, "").await;
     assert!(!differs);
     insta::assert_snapshot!(text);
 }
 
 #[tokio::test]
 async fn flows_are_shown_as_json() {
-    let (_, text) = run_flows(true, Format::Json, "").await;
+    let (_, text) = diff_flows(Format::Json, "").await;
     insta::assert_snapshot!(text);
 }
 
 #[tokio::test]
 async fn a_difference_names_what_is_missing_what_is_to_go_and_what_another_has() {
-    let (_, desired) = run_flows(false, Format::Text, "").await;
+    let (_, desired) = list_flows(Format::Text, "").await;
     let mut installed: Vec<String> = desired.lines().skip(1).map(str::to_owned).collect();
     // One flow is missing, one is modified, one is foreign and one is stray.
     installed.remove(0);
@@ -45,16 +54,16 @@ async fn a_difference_names_what_is_missing_what_is_to_go_and_what_another_has()
         "cookie={COOKIE}, priority=52, table=0, in_port=9, arp, actions=drop"
     ));
     installed.push("cookie=0x0, priority=0, table=0, actions=NORMAL".to_owned());
-    let (differs, text) = run_flows(true, Format::Text, &installed.join("\n")).await;
+    let (differs, text) = diff_flows(Format::Text, &installed.join("\n")).await;
     assert!(differs);
     insta::assert_snapshot!(text);
 }
 
 #[tokio::test]
 async fn matching_flows_produce_empty_diff() {
-    let (_, desired) = run_flows(false, Format::Text, "").await;
+    let (_, desired) = list_flows(Format::Text, "").await;
     let installed: Vec<&str> = desired.lines().skip(1).collect();
-    let (differs, text) = run_flows(true, Format::Text, &installed.join("\n")).await;
+    let (differs, text) = diff_flows(Format::Text, &installed.join("\n")).await;
     assert!(!differs);
     assert!(
         text.lines().count() == 1 && text.contains("no difference"),

@@ -40,7 +40,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 The output begins with OK, WARNING or NOT OK.
-The exit code is 1 if a problem of the agent or an incident is listed, and 2 if no agent answers.
+The exit code is 1 if an agent problem or an incident is listed, and 2 if no agent answers.
 
 Examples:
   neighsteer status
@@ -159,7 +159,7 @@ fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()
         let rows = count(status.bad_bindings, "MAC_Binding row");
         writeln!(
             output,
-            "since its start the agent has ignored {rows} with an empty or invalid IP or MAC address"
+            "since startup, the agent has ignored {rows} with an empty or invalid IP or MAC address"
         )?;
     }
     output.lines("left out: ", &status.skipped)
@@ -234,7 +234,7 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
     let lost = steering.flows_lost;
     if added > 0 || deleted > 0 || lost > 0 {
         lines.push(format!(
-            "since its start the agent has added {} and deleted {deleted}; other programs have \
+            "since startup, the agent has added {} and deleted {deleted}; other programs have \
              removed {lost}{}",
             count(added, "flow"),
             if lost > 0 && matches!(lasting, Some(Lasting::Off) | None) {
@@ -285,7 +285,7 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     let requests = mirror.counters.questions;
     if requests > 0 {
         lines.push(format!(
-            "ARP requests and NS of followers: {requests} since the start, {} unanswered now",
+            "followers' ARP requests and NS: {requests} since startup, {} unanswered now",
             mirror.unanswered
         ));
     }
@@ -313,7 +313,7 @@ fn redirect_lines(redirects: &redirect::Status) -> Vec<String> {
     if started > 0 || skipped > 0 {
         let started = count(started, "redirect");
         lines.push(format!(
-            "since its start the agent has made {started} and skipped {skipped}"
+            "since startup, the agent has made {started} and skipped {skipped}"
         ));
     }
     lines

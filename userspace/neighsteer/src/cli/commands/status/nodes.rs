@@ -51,7 +51,7 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
             .map(|(strategy, why)| describe_strategy(strategy, why)),
     };
     let rows_line = format!(
-        "static bindings: neighsteer owns {} of {}; {} since the start",
+        "static bindings: neighsteer owns {} of {}; {} since startup",
         rows.ours,
         count(rows.rows, "row"),
         count(rows.counters.transactions, "transaction")

@@ -200,7 +200,7 @@ fn explanation(
         .collect();
     let healing = status.healing.get(bridge).map(|healing| healing.state);
     if need.step == Step::Heal && healing == Some(healing::State::Active) {
-        lines.push("  the agent heals already".to_owned());
+        lines.push("  the agent is already healing".to_owned());
         return lines;
     }
     let advice = match need.step {

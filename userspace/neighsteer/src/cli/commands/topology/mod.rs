@@ -58,7 +58,7 @@ struct NodeIps {
 
 /// Prints this node's bridges and their gateway routers, followed by any skipped objects.
 pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let caveat = "a bundle cannot tell what has changed since";
+    let caveat = "a bundle cannot show what has changed since";
     let source = Source::open(&args.from, &args.connection, &args.state, caveat, output)?;
     let model = source.model_of_every_chassis().await?;
     let status = source.query_agent::<AgentStatus>(Command::Status).await;

@@ -180,7 +180,7 @@ impl FrameArgs {
             to: to.with_context(|| {
                 let family = if is_ipv4 { "IPv4" } else { "IPv6" };
                 let bridge = &group.bridge;
-                format!("bridge {bridge} has no {family} address of the node: use --to")
+                format!("the node has no {family} address on bridge {bridge}: use --to")
             })?,
             vlan: self.vlan.or(group.gateway_vlan),
         };

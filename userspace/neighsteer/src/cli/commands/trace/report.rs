@@ -84,7 +84,7 @@ impl Report {
             .iter()
             .any(|action| action.contains("ct(") && action.contains("recirc("))
         {
-            line("conntrack", "taken for the first packet of its connection")?;
+            line("conntrack", "treated as the first packet of its connection")?;
         }
 
         let routers: BTreeSet<_> = self

@@ -73,7 +73,7 @@ fn the_decision_is_shown_beside_the_flows_and_who_sees_the_frame() {
 fn untraced_bytes_are_reported() {
     let padded = [reply(), vec![0; 18]].concat();
     let text = printed(|output| report(&padded).print(false, output));
-    let expected = "\nnot traced  18 bytes behind the headers\n";
+    let expected = "\nnot traced  18 bytes after the headers\n";
     assert!(text.contains(expected), "{text}");
 }
 
@@ -88,6 +88,14 @@ fn json_has_every_flow_of_every_bridge() {
     insta::assert_snapshot!(serde_json::to_string_pretty(&report(&reply())).unwrap());
 }
 
+fn read_first(text: &str) -> anyhow::Result<Vec<Vec<u8>>> {
+    read(text, false)
+}
+
+fn read_each(text: &str) -> anyhow::Result<Vec<Vec<u8>>> {
+    read(text, true)
+}
+
 fn read(text: &str, each: bool) -> anyhow::Result<Vec<Vec<u8>>> {
     let args = FrameArgs {
         hex: Some(text.to_owned()),
@@ -100,7 +108,7 @@ fn read(text: &str, each: bool) -> anyhow::Result<Vec<Vec<u8>>> {
 
 #[test]
 fn invalid_hex_is_rejected_with_reason() {
-    let message = |text: &str| format!("{:#}", read(text, false).unwrap_err());
+    let message = |text: &str| format!("{:#}", read_first(text).unwrap_err());
     assert_eq!(message("zz"), "--hex is not a frame in hex");
     assert_eq!(
         message("024200"),
@@ -116,8 +124,8 @@ fn invalid_hex_is_rejected_with_reason() {
 #[test]
 fn only_first_frame_is_read_by_default() {
     let two = "0242ac1200030242ac120001080600\n0242ac1200030242ac1200010806";
-    assert_eq!(read(two, false).unwrap().len(), 1);
-    assert_eq!(read(two, true).unwrap().len(), 2);
+    assert_eq!(read_first(two).unwrap().len(), 1);
+    assert_eq!(read_each(two).unwrap().len(), 2);
 }
 
 #[test]
@@ -131,6 +139,7 @@ fn destination_defaults_to_local_node() {
     let group = group();
     let frame = |args: &FrameArgs| args.message_to(&group).unwrap();
     assert_eq!(frame(&args)[..6], group.bridge_mac.0);
+    // The 802.1Q tag for VLAN 5 follows the two MACs.
     assert_eq!(frame(&args)[12..16], [0x81, 0, 0, 5]);
     let to_all = FrameArgs {
         to: "ff02::1".parse::<IpAddr>().ok(),
@@ -151,7 +160,7 @@ fn arp_request_requires_ipv4_node_address() {
     let error = args.message_to(&group).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "bridge breth0 has no IPv4 address of the node: use --to"
+        "the node has no IPv4 address on bridge breth0: use --to"
     );
 }
 

@@ -77,11 +77,10 @@ impl<'a> Examiner<'a> {
         let redirected =
             running::mac_rewrites(self.source, group, neighbor, self.question.address).await;
         let static_binding = self.static_binding(neighbor).await?;
-        let bound_mac = static_binding
+        let effective_static_mac = static_binding
             .filter(|row| row.overrides || learnt_mac.is_none())
-            .map(|row| row.mac)
-            .or(learnt_mac)
-            .or(shared);
+            .map(|row| row.mac);
+        let bound_mac = effective_static_mac.or(learnt_mac).or(shared);
 
         let probe_result = self.check_wire(neighbor, bound_mac).await?;
         let wire = probe_result.wire.clone();

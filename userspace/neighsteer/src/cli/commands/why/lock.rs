@@ -31,5 +31,5 @@ pub(super) async fn acquire(neighbor: IpAddr) -> anyhow::Result<UnixDatagram> {
             }
         }
     }
-    bail!("another `neighsteer why` is probing {neighbor}: wait for its end, or use --passive")
+    bail!("another `neighsteer why` is probing {neighbor}: wait for it to finish, or use --passive")
 }

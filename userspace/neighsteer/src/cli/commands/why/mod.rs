@@ -92,7 +92,7 @@ struct Report {
 /// `--from`.
 pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let caveat =
-        "a bundle cannot tell whether a host answers, and has traces only for some addresses";
+        "a bundle cannot show whether a host answers, and has traces only for some addresses";
     let source = Source::open(&args.bundle, &args.connection, &args.state, caveat, output)?;
     let termination = signals::termination()?;
     let probe_lock = Mutex::new(());
@@ -108,7 +108,7 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     };
     let (report, neighbors) = tokio::select! {
         result = examine(&args.question, &source, &probe_lock) => result?,
-        _ = interrupted => bail!("a signal has ended the checks"),
+        _ = interrupted => bail!("the checks were interrupted by a signal"),
     };
     output.report(&report.json(), |output| report.print(&neighbors, output))?;
     // With `--passive` the user chose not to probe, so an unknown wire state is not an error.

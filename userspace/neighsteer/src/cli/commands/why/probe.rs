@@ -171,8 +171,8 @@ impl<'a> Prober<'a> {
             // An unanswered request from a router, the host or the agent can mask a surplus reply.
             let is_suspect =
                 session.last_repliers.len() > 1 || repliers.len() > 1 && tally.surplus() > 0;
-            if (is_known || is_moved) && !is_suspect || tally.is_duplicate() || repliers.is_empty()
-            {
+            let is_conclusive = (is_known || is_moved) && !is_suspect;
+            if is_conclusive || tally.is_duplicate() || repliers.is_empty() {
                 break;
             }
             session.send_to_all(EXTRA_TIMEOUT_MS)?;

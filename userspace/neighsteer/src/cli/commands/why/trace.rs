@@ -93,7 +93,7 @@ impl Trace {
     fn deciding_step(&self) -> Option<&Step> {
         let is_output = |action: &String| {
             action.starts_with("output:")
-                || ["NORMAL", "FLOOD", "LOCAL", "ALL"].contains(&&**action)
+                || ["NORMAL", "FLOOD", "LOCAL", "ALL"].contains(&action.as_str())
         };
         self.steps()
             .find(|step| step.actions.iter().any(is_output))
@@ -131,29 +131,29 @@ impl Trace {
     /// Returns the uplink, localnet and other external ports that the frame is output to.
     pub(super) fn external_ports(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
         let is_name_char = |c: char| c.is_alphanumeric() || "-_.@".contains(c);
-        let is_output = |port: &&Arc<str>| {
+        let is_output = |port: &Arc<str>| {
             let actions = self.translation.datapath_actions.iter();
             let mut words = actions.flat_map(|text| text.split(|c| !is_name_char(c)));
             // Patch ports don't appear in datapath actions, so check for them separately.
-            let is_uplink = **port == group.uplink.name;
+            let is_uplink = *port == group.uplink.name;
             let is_visited = |bridge: &Arc<str>| {
                 self.translation
                     .visits
                     .iter()
                     .any(|visit| visit.bridge == **bridge)
             };
-            words.any(|word| *word == ***port)
+            words.any(|word| *word == **port)
                 || self
                     .deliveries
                     .iter()
-                    .any(|delivery| delivery.port == **port)
+                    .any(|delivery| delivery.port == *port)
                 || (is_uplink && group.physical_bridge().is_some_and(is_visited))
         };
         let mut ports: Vec<_> = group
             .ingress_ports()
             .map(|port| &port.name)
             .chain(&group.other_ports)
-            .filter(is_output)
+            .filter(|port| is_output(port))
             .map(|name| port_name(group, name))
             .collect();
         ports.dedup();

@@ -134,8 +134,8 @@ impl Examiner<'_> {
         };
         if self.question.passive {
             let advice = if self.question.is_http_request {
-                "a probe needs the right to create pods/exec in the agent's namespace: have a \
-                 user with that right run `kubectl neighsteer why` without --passive"
+                "a probe needs permission to create pods/exec in the agent's namespace: have a \
+                 user with that permission run `kubectl neighsteer why` without --passive"
             } else {
                 "run this command without --passive"
             };

@@ -8,7 +8,7 @@ use tracing_subscriber::EnvFilter;
 const LEVELS: &str = "off, error, warn, info, debug and trace";
 
 /// Maps log targets from older releases to their current modules.
-const MOVED: &[(&str, &str)] = &[
+const MOVED_TARGETS: &[(&str, &str)] = &[
     (
         "neighsteer::agent::monitor::report",
         "neighsteer::agent::monitor::incident_log",
@@ -218,11 +218,11 @@ fn translate_moved(directive: &str) -> Vec<String> {
     let target = target_of(directive);
     let rest = directive.strip_prefix(target).unwrap_or_default();
     // Directives match targets by prefix.
-    let descendants = MOVED
+    let descendants = MOVED_TARGETS
         .iter()
         .filter(|(old, new)| old.starts_with(target) && !new.starts_with(target))
         .map(|(_, new)| format!("{new}{rest}"));
-    let ancestor = MOVED
+    let ancestor = MOVED_TARGETS
         .iter()
         .rev()
         .find(|(old, _)| target.starts_with(old))
@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn moved_targets_point_to_existing_modules() {
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        for (_, target) in MOVED {
+        for (_, target) in MOVED_TARGETS {
             let (name, module) = target.split_once("::").unwrap_or((target, "lib"));
             let source = crates
                 .join(name.trim_start_matches("neighsteer_"))
@@ -301,7 +301,7 @@ mod tests {
             let path = source.join(module.replace("::", "/"));
             assert!(
                 path.is_dir() || path.with_extension("rs").is_file(),
-                "{target} has moved: change it in MOVED"
+                "{target} has moved: change it in MOVED_TARGETS"
             );
         }
     }

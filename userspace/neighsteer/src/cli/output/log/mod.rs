@@ -132,10 +132,7 @@ pub(crate) async fn report_dropped_lines() -> Infallible {
         tokio::time::sleep(REPORT_INTERVAL).await;
         if DROPPED_LINES.load(Ordering::Relaxed) > 0 && is_writable(io::stderr()) {
             let lines = DROPPED_LINES.swap(0, Ordering::Relaxed);
-            tracing::warn!(
-                lines,
-                "lines of this log were lost: the reader did not keep up"
-            );
+            tracing::warn!(lines, "log lines were lost: the reader did not keep up");
         }
     }
 }

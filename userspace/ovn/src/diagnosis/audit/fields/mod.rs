@@ -47,8 +47,8 @@ impl Fields {
         let unparsed = fields.parse_ethernet(frame).unwrap_or(frame.len());
         match unparsed {
             0 => {}
-            1 => fields.note_unparsed("1 byte behind the headers"),
-            _ => fields.note_unparsed(&format!("{unparsed} bytes behind the headers")),
+            1 => fields.note_unparsed("1 byte after the headers"),
+            _ => fields.note_unparsed(&format!("{unparsed} bytes after the headers")),
         }
         fields
     }
@@ -84,7 +84,9 @@ impl Fields {
                 let tci = u16::from_be_bytes([*a, *b]) | TAGGED;
                 self.add("vlan_tci", format_args!("{tci:#06x}"));
             } else {
-                self.note_unparsed("the inner VLAN tag, which flows see once the outer one is off");
+                self.note_unparsed(
+                    "the inner VLAN tag, which flows see once the outer one is removed",
+                );
             }
             ether_type = u16::from_be_bytes([*c, *d]);
             body = rest;

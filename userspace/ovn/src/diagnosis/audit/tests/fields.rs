@@ -34,10 +34,10 @@ fn arp_reply_is_fully_parsed() {
 #[test]
 fn unparsed_parts_are_listed() {
     let padded = format!("{ETHERNET} {ARP} 000000");
-    assert_eq!(unparsed(&padded), ["3 bytes behind the headers"]);
+    assert_eq!(unparsed(&padded), ["3 bytes after the headers"]);
 
     let two_tags = format!("{ETHERNET} 8100 0005 8100 0007 {ARP}");
-    let inner = "the inner VLAN tag, which flows see once the outer one is off";
+    let inner = "the inner VLAN tag, which flows see once the outer one is removed";
     assert_eq!(unparsed(&two_tags), [inner]);
 
     let join = "01005e010203 0242ac120001 0800 46000020 00000000 01020000 0a000001 ef010203 \
@@ -50,7 +50,7 @@ fn unparsed_parts_are_listed() {
         "00".repeat(16),
         "00".repeat(16)
     );
-    let expected = ["IPv6 extension headers", "2 bytes behind the headers"];
+    let expected = ["IPv6 extension headers", "2 bytes after the headers"];
     assert_eq!(unparsed(&echo), expected);
-    assert_eq!(unparsed("0242ac120003"), ["6 bytes behind the headers"]);
+    assert_eq!(unparsed("0242ac120003"), ["6 bytes after the headers"]);
 }

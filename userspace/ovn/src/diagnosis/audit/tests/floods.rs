@@ -11,12 +11,17 @@ use crate::diagnosis::audit::{
 const V1_1: &str = "in_port=1";
 const V1_3: &str = "dl_dst=02:42:ac:12:00:03";
 
-fn legacy_bridge(conntrack_match: &str, no_flood: bool) -> Bridge {
+fn legacy_bridge(conntrack_match: &str) -> Bridge {
+    let mut bridge = legacy_bridge_with_no_flood(conntrack_match);
+    for port in &mut bridge.observed.ports {
+        port.no_flood = false;
+    }
+    bridge
+}
+
+fn legacy_bridge_with_no_flood(conntrack_match: &str) -> Bridge {
     let mut bridge = Bridge::steered();
     bridge.observed.flows.clear();
-    for port in &mut bridge.observed.ports {
-        port.no_flood &= no_flood;
-    }
     bridge.install(&format!(
         "priority=200, udp, in_port=1, tp_dst=6081, actions=NORMAL
          priority=110, arp, in_port=1, arp_op=1, arp_tpa=5.5.5.5, actions=output:3,output:4,LOCAL
@@ -45,9 +50,10 @@ fn missed_traffic(bridge: &Bridge) -> Option<(Vec<OfPort>, Vec<TrafficKind>)> {
 
 #[test]
 fn flooding_is_reported_as_fan_out_without_requiring_no_flood() {
+    // The (table, priority) of each flow that fans out.
     let all = [(0, 110), (0, 10), (0, 0), (1, 14), (1, 0)];
     for (release, expected) in [(V1_1, &all[..]), (V1_3, &all[..4])] {
-        let bridge = legacy_bridge(release, false);
+        let bridge = legacy_bridge(release);
         assert_eq!(bridge.fan_outs(), expected);
         let messages = bridge.messages();
         assert_eq!(messages.len(), 1 + expected.len(), "{messages:#?}");
@@ -62,7 +68,7 @@ fn flooding_is_reported_as_fan_out_without_requiring_no_flood() {
 #[test]
 fn no_flood_is_reported_until_all_traffic_is_delivered() {
     for release in [V1_1, V1_3] {
-        let mut bridge = legacy_bridge(release, true);
+        let mut bridge = legacy_bridge_with_no_flood(release);
         let all = vec![UnicastNa, BroadcastArp, MulticastNa];
         assert_eq!(
             missed_traffic(&bridge),
@@ -84,7 +90,7 @@ fn no_flood_is_reported_until_all_traffic_is_delivered() {
 fn no_flood_check_skips_steered_bridges_drops_and_unknown_actions() {
     assert_eq!(missed_traffic(&Bridge::steered()), None);
     for actions in ["drop", "FLOOD,group:1", "resubmit(,0)"] {
-        let mut bridge = legacy_bridge(V1_3, true);
+        let mut bridge = legacy_bridge_with_no_flood(V1_3);
         bridge.install(&format!("priority=300, actions={actions}"));
         assert_eq!(missed_traffic(&bridge), None, "{actions}");
     }

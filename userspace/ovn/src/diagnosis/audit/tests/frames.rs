@@ -19,6 +19,7 @@ fn neighbour(message: Message, ip: &str, to: &str, vlan: Option<u16>) -> Neighbo
     }
 }
 
+/// Returns the frame's kind, the classifier's decision, and whether the frame is free of anomalies.
 fn verdict(frame: &[u8], vlan: Option<u16>) -> (Kind, Decision, bool) {
     let mac: crate::ids::Mac = BRIDGE_MAC.parse().unwrap();
     let policy = Policy {

@@ -62,6 +62,7 @@ fn rows_of_another_mirror_are_held_against_the_sources_router_by_router() {
     let [blue, green] = bridge.group.followers.as_slice() else {
         panic!("expected two followers");
     };
+    // Green lacks the first three: in flight (under 1 s), late (under 10 s) and missing.
     let mut rows = vec![
         row(source, "172.18.0.10", CORRECT_MAC, 500),
         row(source, "172.18.0.11", CORRECT_MAC, 2_000),

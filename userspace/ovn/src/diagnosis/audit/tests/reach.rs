@@ -4,10 +4,23 @@
 use super::*;
 use crate::diagnosis::audit::{FanOut, TrafficKind};
 
-/// Returns ovnkube-node's flows that ARP and NDP can reach. `newer` selects the order of outputs.
-fn ovnkube_flows(vlan: &str, newer: bool) -> String {
+// ovnkube-node's fan-out flows, as (table, priority). There are two multicast flows (ARP and NA)
+// and two advertisement flows (RA and NA).
+const MULTICAST: (u8, u16) = (0, 11);
+const UNICAST: (u8, u16) = (0, 10);
+const ADVERTISEMENT: (u8, u16) = (1, 14);
+
+/// Where ovnkube-node puts `NORMAL` or `FLOOD` among the outputs. Newer releases put it first.
+#[derive(Clone, Copy, PartialEq)]
+enum Order {
+    FloodFirst,
+    FloodLast,
+}
+
+/// Returns ovnkube-node's flows that ARP and NDP can reach.
+fn ovnkube_flows(vlan: &str, order: Order) -> String {
     let mac = BRIDGE_MAC;
-    let (broadcast, flood) = if newer {
+    let (broadcast, flood) = if order == Order::FloodFirst {
         ("NORMAL,output:3,output:4", "FLOOD,output:3,output:4")
     } else {
         (
@@ -61,12 +74,12 @@ fn with_overlay(
     change: impl Fn(&mut Network),
     secondary: &[u16],
     vlan: &str,
-    newer: bool,
+    order: Order,
 ) -> Bridge {
     let mut bridge = Bridge::with(change, secondary);
     let overlay = bridge.overlay();
     bridge.observed.flows.clear();
-    bridge.install(&ovnkube_flows(vlan, newer));
+    bridge.install(&ovnkube_flows(vlan, order));
     bridge.install("priority=0, actions=NORMAL");
     bridge.install(&overlay.join("\n"));
     bridge
@@ -74,7 +87,9 @@ fn with_overlay(
 
 fn change_matches(bridge: &mut Bridge, change: impl Fn(&mut crate::openflow::Match)) {
     for installed in &mut bridge.observed.flows {
-        if installed.flow.cookie == crate::steering::plan::COOKIE && installed.flow.priority != 52 {
+        if installed.flow.cookie == crate::steering::plan::COOKIE
+            && installed.flow.priority != crate::steering::plan::STEERING_PRIORITY
+        {
             change(&mut installed.flow.matches);
         }
     }
@@ -87,7 +102,7 @@ fn unsteered() -> Bridge {
     bridge
 }
 
-fn fan_out(bridge: &Bridge, table: u8, priority: u16) -> FanOut {
+fn fan_out(bridge: &Bridge, (table, priority): (u8, u16)) -> FanOut {
     bridge
         .findings()
         .into_iter()
@@ -104,24 +119,24 @@ fn fan_out(bridge: &Bridge, table: u8, priority: u16) -> FanOut {
 
 #[test]
 fn stock_ovnkube_bridge_is_unsteered_and_fans_out() {
-    for newer in [true, false] {
+    for order in [Order::FloodFirst, Order::FloodLast] {
         let mut bridge = unsteered();
-        bridge.install(&ovnkube_flows("", newer));
+        bridge.install(&ovnkube_flows("", order));
         let findings = bridge.findings();
         assert_eq!(findings.first(), Some(&Finding::NotSteered));
         assert_eq!(findings.len(), 6, "{:#?}", bridge.messages());
         assert_eq!(
             bridge.fan_outs(),
-            [(0, 11), (0, 11), (0, 10), (1, 14), (1, 14)]
+            [MULTICAST, MULTICAST, UNICAST, ADVERTISEMENT, ADVERTISEMENT]
         );
-        let unicast = fan_out(&bridge, 0, 10);
+        let unicast = fan_out(&bridge, UNICAST);
         assert_eq!((unicast.outputs, unicast.routers), (3, 3));
         // NDP to the shared address is diverted to conntrack before it reaches this flow.
         assert_eq!(unicast.traffic, [TrafficKind::UnicastArp].into());
         for port in ["eth0", "breth0", "patch-breth0_node-1-to-br-int"] {
             assert!(unicast.in_ports.contains(port), "{unicast}");
         }
-        let advertisements = fan_out(&bridge, 1, 14);
+        let advertisements = fan_out(&bridge, ADVERTISEMENT);
         assert_eq!((advertisements.outputs, advertisements.routers), (2, 3));
     }
 }
@@ -130,11 +145,11 @@ fn stock_ovnkube_bridge_is_unsteered_and_fans_out() {
 fn steering_flows_do_not_cover_broadcast_multicast_or_internal_arp() {
     let mut bridge = Bridge::steered();
     bridge.keep_steering();
-    bridge.install(&ovnkube_flows("", true));
+    bridge.install(&ovnkube_flows("", Order::FloodFirst));
     bridge.install("priority=0, actions=NORMAL");
     assert_eq!(
         bridge.fan_outs(),
-        [(0, 11), (0, 11), (0, 10)],
+        [MULTICAST, MULTICAST, UNICAST],
         "{:#?}",
         bridge.messages()
     );
@@ -158,31 +173,36 @@ fn steering_flows_do_not_cover_broadcast_multicast_or_internal_arp() {
 
 #[test]
 fn overlay_shadows_all_ovnkube_fan_outs() {
-    for newer in [true, false] {
+    for order in [Order::FloodFirst, Order::FloodLast] {
         assert_eq!(
-            with_overlay(|_| {}, &[], "", newer).messages(),
+            with_overlay(|_| {}, &[], "", order).messages(),
             Vec::<String>::new()
         );
-        let tagged = with_overlay(|network| network.vlan = 5, &[7], "dl_vlan=5, ", newer);
+        let tagged = with_overlay(|network| network.vlan = 5, &[7], "dl_vlan=5, ", order);
         assert_eq!(tagged.messages(), Vec::<String>::new());
     }
 }
 
 #[test]
 fn flows_for_another_vlan_do_not_shadow() {
-    let mut bridge = with_overlay(|network| network.vlan = 5, &[], "dl_vlan=5, ", true);
+    let mut bridge = with_overlay(
+        |network| network.vlan = 5,
+        &[],
+        "dl_vlan=5, ",
+        Order::FloodFirst,
+    );
     change_matches(&mut bridge, |matches| matches.dl_vlan = Some(6));
-    assert_eq!(bridge.fan_outs(), [(0, 11), (0, 11), (0, 10)]);
+    assert_eq!(bridge.fan_outs(), [MULTICAST, MULTICAST, UNICAST]);
     // Without a gateway VLAN, frames must be steered regardless of their tag, so matching a single
     // VLAN is not enough.
-    let mut bridge = with_overlay(|_| {}, &[], "", true);
+    let mut bridge = with_overlay(|_| {}, &[], "", Order::FloodFirst);
     change_matches(&mut bridge, |matches| matches.dl_vlan = Some(5));
-    assert_eq!(bridge.fan_outs(), [(0, 11), (0, 11), (0, 10)]);
+    assert_eq!(bridge.fan_outs(), [MULTICAST, MULTICAST, UNICAST]);
 }
 
 #[test]
 fn secondary_ingress_port_needs_dedicated_flows() {
-    let mut bridge = with_overlay(|_| {}, &[7], "", true);
+    let mut bridge = with_overlay(|_| {}, &[7], "", Order::FloodFirst);
     assert_eq!(bridge.messages(), Vec::<String>::new());
     let secondary = Some(ofport(7).into());
     bridge
@@ -190,8 +210,8 @@ fn secondary_ingress_port_needs_dedicated_flows() {
         .flows
         .retain(|installed| installed.flow.matches.in_port != secondary);
     // ARP is still steered, by the catch-all for ports without dedicated flows.
-    assert_eq!(bridge.fan_outs(), [(1, 14), (1, 14)]);
-    let in_ports = fan_out(&bridge, 1, 14).in_ports;
+    assert_eq!(bridge.fan_outs(), [ADVERTISEMENT, ADVERTISEMENT]);
+    let in_ports = fan_out(&bridge, ADVERTISEMENT).in_ports;
     assert_eq!(
         in_ports,
         ["patch-net7_ovn_localnet_port-to-br-int".into()].into()
@@ -201,7 +221,7 @@ fn secondary_ingress_port_needs_dedicated_flows() {
 #[test]
 fn steering_below_conntrack_priority_leaves_ndp_fan_out() {
     let mut bridge = unsteered();
-    bridge.install(&ovnkube_flows("", true));
+    bridge.install(&ovnkube_flows("", Order::FloodFirst));
     let steering = bridge.plan.flows.iter();
     let low: Vec<String> = steering
         .filter(|flow| crate::steering::plan::is_steering(flow))
@@ -214,10 +234,10 @@ fn steering_below_conntrack_priority_leaves_ndp_fan_out() {
     bridge.install(&low.join("\n"));
     // External ARP is still steered before the priority 10 fan-out, but NDP hits the priority 50
     // conntrack flow first.
-    assert!(!fan_out(&bridge, 0, 10).in_ports.contains("eth0"));
+    assert!(!fan_out(&bridge, UNICAST).in_ports.contains("eth0"));
     assert_eq!(
         bridge.fan_outs(),
-        [(0, 11), (0, 11), (0, 10), (1, 14), (1, 14)]
+        [MULTICAST, MULTICAST, UNICAST, ADVERTISEMENT, ADVERTISEMENT]
     );
 }
 
@@ -345,7 +365,7 @@ fn router_broadcasts_are_checked_when_flow_matches_its_port() {
     bridge.install(
         "priority=60, in_port=4, arp, dl_dst=ff:ff:ff:ff:ff:ff, actions=output:3,NORMAL,output:4",
     );
-    let found = fan_out(&bridge, 0, 60);
+    let found = fan_out(&bridge, (0, 60));
     // The flood reaches the source and `output:3` reaches one follower. The sender is excluded.
     assert_eq!((found.outputs, found.routers), (2, 2));
     assert_eq!(found.traffic, [TrafficKind::BroadcastArp].into());
@@ -355,7 +375,7 @@ fn router_broadcasts_are_checked_when_flow_matches_its_port() {
 fn output_to_all_fans_out_despite_no_flood() {
     let mut bridge = Bridge::steered();
     bridge.install("priority=200, arp, actions=ALL");
-    let found = fan_out(&bridge, 0, 200);
+    let found = fan_out(&bridge, (0, 200));
     assert_eq!((found.outputs, found.routers), (3, 3));
 }
 
@@ -373,13 +393,13 @@ fn arp_to_shared_mac_is_checked_from_every_port() {
 
 #[test]
 fn ndp_from_other_ports_is_followed_through_conntrack() {
-    let mut bridge = with_overlay(|_| {}, &[], "", true);
+    let mut bridge = with_overlay(|_| {}, &[], "", Order::FloodFirst);
     // Reuse the uplink port to simulate a virtual machine's port.
     bridge.group.other_ports = vec!["eth0".into()];
     bridge.group.uplink.ofport = ofport(9);
     let flows = &mut bridge.observed.flows;
     flows.retain(|installed| installed.flow.matches.in_port != Some(ofport(1).into()));
-    assert!(fan_out(&bridge, 1, 14).in_ports.contains("eth0"));
+    assert!(fan_out(&bridge, ADVERTISEMENT).in_ports.contains("eth0"));
 }
 
 #[test]

@@ -156,16 +156,19 @@ fn no_flood_is_wanted_on_followers_and_on_nobody_else() {
 
 #[test]
 fn static_fdb_entry_must_point_to_host_on_gateway_vlan() {
-    let entry = |port, vlan, is_static| FdbEntry {
+    let static_entry = |port, vlan| FdbEntry {
         port,
         vlan,
         mac: BRIDGE_MAC.parse().unwrap(),
-        is_static,
+        is_static: true,
     };
     let mut bridge = Bridge::with(|network| network.vlan = 5, &[]);
     for missing in [
-        entry(Some(Port::Local), 5, false),
-        entry(Some(Port::Local), 0, true),
+        FdbEntry {
+            is_static: false,
+            ..static_entry(Some(Port::Local), 5)
+        },
+        static_entry(Some(Port::Local), 0),
     ] {
         bridge.observed.fdb = vec![missing];
         assert!(matches!(
@@ -173,12 +176,12 @@ fn static_fdb_entry_must_point_to_host_on_gateway_vlan() {
             [Finding::FdbMissing { vlan: 5, .. }]
         ));
     }
-    bridge.observed.fdb = vec![entry(Some(Port::Number(ofport(1))), 5, true)];
+    bridge.observed.fdb = vec![static_entry(Some(Port::Number(ofport(1))), 5)];
     assert_eq!(
         bridge.messages(),
         ["the static entry 02:42:ac:12:00:03 in VLAN 5 leads to eth0, not to breth0"]
     );
-    bridge.observed.fdb = vec![entry(None, 5, true)];
+    bridge.observed.fdb = vec![static_entry(None, 5)];
     assert!(matches!(
         bridge.findings()[..],
         [Finding::FdbElsewhere { .. }]
@@ -239,13 +242,20 @@ fn exceeding_resubmit_limit_is_reported() {
     ));
 }
 
-fn trace_result(frame: TrafficKind, routers: usize, source: bool) -> Lookups {
+fn trace_missing_source(frame: TrafficKind, routers: usize) -> Lookups {
+    Lookups {
+        source: false,
+        ..trace_reaching_source(frame, routers)
+    }
+}
+
+fn trace_reaching_source(frame: TrafficKind, routers: usize) -> Lookups {
     Lookups {
         frame,
         lookups: 51,
         over_limit: false,
         routers,
-        source,
+        source: true,
     }
 }
 
@@ -253,10 +263,10 @@ fn trace_result(frame: TrafficKind, routers: usize, source: bool) -> Lookups {
 fn wrong_receivers_are_reported_despite_correct_flows() {
     let bridge = Bridge::steered();
     let lookups = vec![
-        trace_result(TrafficKind::UnicastArp, 0, false),
-        trace_result(TrafficKind::BroadcastArp, 1, true),
-        trace_result(TrafficKind::UnicastNa, 3, true),
-        trace_result(TrafficKind::MulticastNa, 1, false),
+        trace_missing_source(TrafficKind::UnicastArp, 0),
+        trace_reaching_source(TrafficKind::BroadcastArp, 1),
+        trace_reaching_source(TrafficKind::UnicastNa, 3),
+        trace_missing_source(TrafficKind::MulticastNa, 1),
     ];
     let audit = audit(&bridge.group, &bridge.plan, &bridge.observed, lookups);
     let wrong = |frame, is_seen, followers| Finding::WrongReceivers {
@@ -278,7 +288,7 @@ fn wrong_receivers_are_reported_despite_correct_flows() {
 fn wrong_receivers_are_omitted_when_already_explained() {
     let mut bridge = Bridge::steered();
     bridge.install("priority=200, arp, actions=output:3,output:4");
-    let lookups = vec![trace_result(TrafficKind::UnicastArp, 2, false)];
+    let lookups = vec![trace_missing_source(TrafficKind::UnicastArp, 2)];
     let with_fan_out = audit(
         &bridge.group,
         &bridge.plan,

@@ -8,9 +8,12 @@ use crate::{
         DatapathPorts, Disagreement, TracedFrame, Translation, deliveries, disagreements,
     },
     openflow::Port,
+    steering::plan::STEERING_PRIORITY,
 };
 
 const TWO_ROUTERS: &str = include_str!("two_routers.txt");
+const UPLINK_PORT: u16 = 1;
+const FOLLOWER_PORT: u16 = 3;
 
 #[test]
 fn trace_is_parsed_per_bridge() {
@@ -217,9 +220,9 @@ fn classifier_and_flow_mismatches_are_reported() {
             &no_deliveries,
         )
     };
-    assert_eq!(compare(Decision::Normal, 1, &translation), []);
+    assert_eq!(compare(Decision::Normal, UPLINK_PORT, &translation), []);
     assert!(matches!(
-        compare(Decision::SteerArp, 1, &translation)[..],
+        compare(Decision::SteerArp, UPLINK_PORT, &translation)[..],
         [
             Disagreement::NotSteered {
                 priority: Some(10),
@@ -229,10 +232,10 @@ fn classifier_and_flow_mismatches_are_reported() {
         ]
     ));
     // The design does not cover frames arriving on a router port.
-    assert_eq!(compare(Decision::SteerArp, 3, &translation), []);
-    translation.visits[0].steps[0].priority = Some(52);
+    assert_eq!(compare(Decision::SteerArp, FOLLOWER_PORT, &translation), []);
+    translation.visits[0].steps[0].priority = Some(STEERING_PRIORITY);
     assert!(matches!(
-        compare(Decision::Flood, 1, &translation)[..],
+        compare(Decision::Flood, UPLINK_PORT, &translation)[..],
         [Disagreement::Steered { decision: "flood" }]
     ));
 }
@@ -241,11 +244,11 @@ fn classifier_and_flow_mismatches_are_reported() {
 fn tagged_frame_may_miss_source_without_gateway_vlan() {
     let mut bridge = Bridge::steered();
     let mut translation = Translation::parse(TWO_ROUTERS);
-    translation.visits[0].steps[0].priority = Some(52);
+    translation.visits[0].steps[0].priority = Some(STEERING_PRIORITY);
     let compare = |bridge: &Bridge, is_tagged| {
         let frame = TracedFrame {
             is_tagged,
-            ..frame(bridge, Decision::SteerArp, 1)
+            ..frame(bridge, Decision::SteerArp, UPLINK_PORT)
         };
         disagreements(frame, &translation, &[])
     };

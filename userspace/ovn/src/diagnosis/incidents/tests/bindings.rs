@@ -83,7 +83,7 @@ fn fully_redirected_stale_rows_are_not_reported() {
         let mut segment = Segment::new();
         let networks = ["172.18.0.0/16".parse().unwrap()];
         segment.group.on_link = Arc::new(OnLink::new(networks, [ip("172.18.0.1")]));
-        segment.learn(address, A, 3);
+        segment.learn(address, A, ALL_ROUTERS);
         segment.answer(address, B, 1);
         segment.redirects.push(Redirect {
             ip: ip(address),
@@ -108,12 +108,13 @@ fn fully_redirected_stale_rows_are_not_reported() {
 
 #[test]
 fn steering_is_advised_only_when_routers_exceed_meter_rate() {
+    // OVN's meter allows 25 packets a second, and each router's copy counts as one.
     for (routers, is_advised) in [(25, false), (26, true)] {
         let mut segment = Segment::new();
         let follower = segment.group.followers[0].clone();
         segment.group.followers.resize(routers - 1, follower);
         segment.mode = AgentMode::Observing;
-        segment.learn("172.18.0.9", A, 2);
+        segment.learn("172.18.0.9", A, SOURCE_AND_BLUE);
         segment.answer("172.18.0.9", B, 1);
         let [incident] = segment.advance(5).try_into().unwrap();
         let advice = incident.issue.advice;
@@ -123,16 +124,16 @@ fn steering_is_advised_only_when_routers_exceed_meter_rate() {
 
 #[test]
 fn newer_source_row_clears_old_mac_only_for_unseen_mac() {
-    for (source_mac, open) in [(A, 1), (B, 1), (Mac([0x52, 0, 0, 0, 0, 0xc]), 0)] {
+    for (source_mac, open_count) in [(A, 1), (B, 1), (Mac([0x52, 0, 0, 0, 0, 0xc]), 0)] {
         let mut segment = Segment::new();
-        segment.learn("172.18.0.9", A, 3);
+        segment.learn("172.18.0.9", A, ALL_ROUTERS);
         segment.answer("172.18.0.9", A, 1);
         segment.advance(4);
         segment.answer("172.18.0.9", B, 1);
         segment.advance(5);
         assert_eq!(segment.first_open().cause, Cause::OldMac);
-        segment.learn("172.18.0.9", source_mac, 1);
+        segment.learn("172.18.0.9", source_mac, SOURCE_ONLY);
         segment.advance(10);
-        assert_eq!(segment.open().len(), open, "{source_mac}");
+        assert_eq!(segment.open_incidents().len(), open_count, "{source_mac}");
     }
 }

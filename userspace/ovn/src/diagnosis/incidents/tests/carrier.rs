@@ -8,6 +8,23 @@ const DOWN: bool = false;
 const SYMPTOMS: [&str; 2] = ["no-answer: ", "silent-host: "];
 const NONE: [&str; 0] = [];
 
+/// The kernel's carrier loss counter when a test starts. These earlier losses must be ignored.
+const INITIAL_LOSSES: u32 = 7;
+
+const fn up_after_losses(losses: u32) -> LinkState {
+    LinkState {
+        has_carrier: true,
+        losses: INITIAL_LOSSES + losses,
+    }
+}
+
+const fn down_after_losses(losses: u32) -> LinkState {
+    LinkState {
+        has_carrier: false,
+        ..up_after_losses(losses)
+    }
+}
+
 struct Uplink {
     group: BridgeGroup,
     carrier: Carrier,
@@ -32,23 +49,21 @@ impl Uplink {
             has_symptoms: true,
             sees_requests: true,
         };
-        assert_eq!(uplink.read(&vec![(UP, 7); members.len()]), SYMPTOMS);
+        assert_eq!(
+            uplink.read(&vec![up_after_losses(0); members.len()]),
+            SYMPTOMS
+        );
         uplink
     }
 
-    /// Simulates a reading with the given `(has_carrier, loss counter)` per member, and returns the
-    /// findings.
-    fn read(&mut self, members: &[(bool, u32)]) -> Vec<String> {
+    /// Simulates a reading with the given state for each member, and returns the findings.
+    fn read(&mut self, members: &[LinkState]) -> Vec<String> {
         self.now = self.now.after(PERIOD);
-        let states = members.iter().map(|&(has_carrier, losses)| LinkState {
-            has_carrier,
-            losses,
-        });
         let links = self
             .group
             .uplink_interfaces()
             .cloned()
-            .zip(states)
+            .zip(members.iter().copied())
             .collect();
         let last_frame = if self.is_receiving {
             Some(self.now)
@@ -81,39 +96,43 @@ impl Uplink {
 #[test]
 fn no_carrier_replaces_symptoms_until_traffic_resumes() {
     let mut uplink = Uplink::new(&["eth0"]);
-    assert_eq!(uplink.read(&[(DOWN, 8)]), NONE);
+    assert_eq!(uplink.read(&[down_after_losses(1)]), NONE);
     for _ in 0..30 {
-        let found = uplink.read(&[(DOWN, 8)]);
+        let found = uplink.read(&[down_after_losses(1)]);
         assert_eq!(
             found,
             ["no-carrier: the uplink patch-ex-to-phy (eth0) has lost its carrier"]
         );
     }
     uplink.is_receiving = true;
-    assert_eq!(uplink.read(&[(UP, 8)]), SYMPTOMS);
+    assert_eq!(uplink.read(&[up_after_losses(1)]), SYMPTOMS);
 }
 
 #[test]
 fn symptoms_are_suppressed_until_ovn_buffer_expires() {
     let mut uplink = Uplink::new(&["eth0"]);
-    uplink.read(&[(DOWN, 8)]);
+    uplink.read(&[down_after_losses(1)]);
     uplink.is_receiving = true;
     uplink.sees_requests = false;
+    // The readings at 0, 2, ..., 10 s fall within OVN's 10 s buffer timeout.
     for _ in 0..6 {
-        assert_eq!(uplink.read(&[(UP, 8)]), NONE);
+        assert_eq!(uplink.read(&[up_after_losses(1)]), NONE);
     }
-    assert_eq!(uplink.read(&[(UP, 8)]), SYMPTOMS);
+    assert_eq!(uplink.read(&[up_after_losses(1)]), SYMPTOMS);
 }
 
 #[test]
 fn bond_stays_up_while_any_member_has_carrier() {
     let mut uplink = Uplink::new(&["eth0", "eth1"]);
-    for losses in [8, 14, 20] {
-        assert_eq!(uplink.read(&[(DOWN, losses), (UP, 7)]), SYMPTOMS);
+    for losses in [1, 7, 13] {
+        assert_eq!(
+            uplink.read(&[down_after_losses(losses), up_after_losses(0)]),
+            SYMPTOMS
+        );
     }
-    uplink.read(&[(DOWN, 20), (DOWN, 8)]);
+    uplink.read(&[down_after_losses(13), down_after_losses(1)]);
     assert_eq!(
-        uplink.read(&[(DOWN, 20), (DOWN, 8)]),
+        uplink.read(&[down_after_losses(13), down_after_losses(1)]),
         ["no-carrier: the uplink patch-ex-to-phy (eth0, eth1) has lost its carrier"]
     );
 }
@@ -123,10 +142,10 @@ fn flapping_is_reported_but_single_loss_is_not() {
     let mut uplink = Uplink::new(&["eth0"]);
     uplink.is_receiving = true;
     uplink.has_symptoms = false;
-    assert_eq!(uplink.read(&[(UP, 8)]), NONE);
+    assert_eq!(uplink.read(&[up_after_losses(1)]), NONE);
     uplink.has_symptoms = true;
     assert_eq!(
-        uplink.read(&[(UP, 14)]),
+        uplink.read(&[up_after_losses(7)]),
         ["no-carrier: the uplink patch-ex-to-phy (eth0) has lost its carrier 7 times in 10 s"]
     );
 }
@@ -134,12 +153,13 @@ fn flapping_is_reported_but_single_loss_is_not() {
 #[test]
 fn spanning_tree_blocking_extends_no_carrier() {
     let mut uplink = Uplink::new(&["eth0"]);
-    uplink.read(&[(DOWN, 8)]);
+    uplink.read(&[down_after_losses(1)]);
+    // The readings at 0, 2, ..., 34 s fall within the 35 s that spanning tree may block for.
     for _ in 0..18 {
-        let [found] = uplink.read(&[(UP, 8)]).try_into().unwrap();
+        let [found] = uplink.read(&[up_after_losses(1)]).try_into().unwrap();
         assert!(found.ends_with("has a carrier again, but no answer has come in since"));
     }
-    assert_eq!(uplink.read(&[(UP, 8)]), SYMPTOMS);
+    assert_eq!(uplink.read(&[up_after_losses(1)]), SYMPTOMS);
 }
 
 #[test]
@@ -153,12 +173,19 @@ fn bfd_down_is_suppressed_during_handshake_grace_period() {
     let bfd_down = Finding::from(diagnosis);
     let shown = [DOWN, DOWN, UP, UP, UP, UP, UP].map(|has_carrier| {
         uplink.is_receiving = has_carrier;
-        uplink.read(&[(has_carrier, 8)]);
+        uplink.read(&[LinkState {
+            has_carrier,
+            losses: INITIAL_LOSSES + 1,
+        }]);
         let mut findings = vec![bfd_down.clone()];
-        uplink
-            .carrier
-            .explain(&uplink.group, &mut findings, true, uplink.now);
+        uplink.carrier.explain(
+            &uplink.group,
+            &mut findings,
+            uplink.sees_requests,
+            uplink.now,
+        );
         findings.contains(&bfd_down)
     });
+    // Only the last reading, 8 s after the carrier returns, is past the 6 s grace period.
     assert_eq!(shown, [false, false, false, false, false, false, true]);
 }

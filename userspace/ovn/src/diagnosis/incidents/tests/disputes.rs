@@ -11,8 +11,8 @@ fn dispute_opens_within_10s_and_closes_within_30s() {
         segment.answer("172.18.0.9", B, 1);
         segment.advance(1);
     }
-    let [(Cause::AddressDisputed, "172.18.0.9", what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
+    let [(Cause::AddressDisputed, "172.18.0.9", what)] = *segment.open_incidents() else {
+        panic!("{:?}", segment.open_incidents());
     };
     assert!(
         what.contains("52:00:00:00:00:0a") && what.contains("52:00:00:00:00:0b"),
@@ -24,7 +24,7 @@ fn dispute_opens_within_10s_and_closes_within_30s() {
         matches!(&*changes, [incident] if incident.is_over),
         "{changes:?}"
     );
-    assert_eq!(segment.open(), []);
+    assert_eq!(segment.open_incidents(), []);
     assert_eq!(segment.incidents.over().count(), 1);
 }
 
@@ -83,7 +83,7 @@ fn next_hop_dispute_is_never_merged() {
         segment.advance(1);
     }
     let subjects: Vec<_> = segment
-        .open()
+        .open_incidents()
         .iter()
         .map(|(_, subject, _)| (*subject).to_owned())
         .collect();
@@ -100,8 +100,8 @@ fn many_disputes_merge_into_one_incident() {
         }
         segment.advance(1);
     }
-    let [(Cause::AddressDisputed, "many", what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
+    let [(Cause::AddressDisputed, "many", what)] = *segment.open_incidents() else {
+        panic!("{:?}", segment.open_incidents());
     };
     assert!(
         what.starts_with("50 at the same time: 172.18.0.10, "),
@@ -141,7 +141,7 @@ fn duplicate_is_detected_across_readings() {
             segment.now.at = segment.now.at.after(10);
             segment.answer("172.18.0.9", mac, 1);
         }
-        let sent = segment.sent.iter().cloned();
+        let sent = segment.senders.iter().cloned();
         segment.neighbors.read(sent, 2, segment.now.at.after(1));
     }
     segment.advance(1);
@@ -154,9 +154,9 @@ fn separate_request_and_reply_macs_are_not_a_dispute() {
     segment.answer("172.18.0.9", A, 1);
     segment.answer("172.18.0.9", B, 0);
     for _ in 0..10 {
-        segment.sent[1].frames[0] += 1;
+        segment.senders[1].frames[0] += 1;
         segment.answer("172.18.0.9", A, 1);
-        segment.sent[1].last = segment.now.at;
+        segment.senders[1].last = segment.now.at;
         assert_eq!(segment.advance(1), []);
     }
 }

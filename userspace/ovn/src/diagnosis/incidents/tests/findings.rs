@@ -32,7 +32,7 @@ fn busy_healthy_segment_raises_no_incidents() {
             Mac([0x52, 0, 0, 0, 4, 1]),
             1,
         );
-        frames += 89;
+        frames += 89; // The 80 hosts' replies, plus 9 other frames.
         assert_eq!(segment.advance(1), [], "{period}");
     }
     assert!(frames > 10_000);
@@ -47,8 +47,8 @@ fn claim_on_node_address_is_reported_immediately() {
     assert_eq!(segment.advance(1), []);
     segment.answer(&own, B, 1);
     segment.advance(1);
-    let [(Cause::NodeAddressTaken, _, what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
+    let [(Cause::NodeAddressTaken, _, what)] = *segment.open_incidents() else {
+        panic!("{:?}", segment.open_incidents());
     };
     assert!(what.starts_with("52:00:00:00:00:0b claims"), "{what}");
 }
@@ -56,18 +56,18 @@ fn claim_on_node_address_is_reported_immediately() {
 #[test]
 fn old_mac_lists_affected_networks() {
     let mut segment = Segment::new();
-    segment.learn("172.18.0.9", A, 2);
+    segment.learn("172.18.0.9", A, SOURCE_AND_BLUE);
     segment.answer("172.18.0.9", A, 1);
     assert_eq!(segment.advance(4), []);
     segment.answer("172.18.0.9", B, 1);
     segment.advance(4);
-    let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
+    let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open_incidents() else {
+        panic!("{:?}", segment.open_incidents());
     };
     assert!(
         what.ends_with(
-            "is at 52:00:00:00:00:0b. Still with 52:00:00:00:00:0a: the default network, network \
-             blue"
+            "is at 52:00:00:00:00:0b. Still using 52:00:00:00:00:0a: the default network, \
+             network blue"
         ),
         "{what}"
     );
@@ -84,9 +84,7 @@ fn unresponsive_neighbour_is_reported_once_across_routers() {
         .collect();
     let request_from_all = |segment: &mut Segment, address| {
         for port in &ports {
-            segment
-                .mirror
-                .request(port, ip(address), false, segment.now);
+            segment.request_packet_in(port, ip(address));
             segment.request(ip(address), 1);
         }
     };
@@ -94,8 +92,8 @@ fn unresponsive_neighbour_is_reported_once_across_routers() {
         request_from_all(&mut segment, "172.18.0.9");
         segment.advance(1);
     }
-    let [(Cause::NoAnswer, "172.18.0.9", what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
+    let [(Cause::NoAnswer, "172.18.0.9", what)] = *segment.open_incidents() else {
+        panic!("{:?}", segment.open_incidents());
     };
     assert!(
         what.contains("no host answers") && what.contains("network blue, network green"),
@@ -111,7 +109,7 @@ fn unresponsive_neighbour_is_reported_once_across_routers() {
         segment.first_open().cause,
         Cause::AnswerLost,
         "{:?}",
-        segment.open()
+        segment.open_incidents()
     );
 }
 
@@ -120,14 +118,12 @@ fn scan_raises_single_incident() {
     let mut segment = Segment::new();
     let port = Arc::clone(&segment.group.followers[0].external_port);
     for host in 20..200_u8 {
-        segment
-            .mirror
-            .request(&port, [172, 18, 0, host].into(), false, segment.now);
+        segment.request_packet_in(&port, [172, 18, 0, host].into());
         segment.request([172, 18, 0, host].into(), 1);
     }
     segment.advance(2);
-    let [(Cause::Scan, _, what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
+    let [(Cause::Scan, _, what)] = *segment.open_incidents() else {
+        panic!("{:?}", segment.open_incidents());
     };
     assert!(
         what.contains("network blue sends requests for 180 addresses")
@@ -168,7 +164,7 @@ fn spoofed_neighbours_do_not_evict_existing_ones() {
         last: now,
         last_answer: None,
     });
-    let sent = segment.sent.iter().cloned().chain(forged);
+    let sent = segment.senders.iter().cloned().chain(forged);
     segment.neighbors.read(sent, 50_200, now.after(PERIOD));
     assert!(segment.neighbors.neighbours().count() <= 10_000);
     for host in 1..=200_u8 {
@@ -197,6 +193,7 @@ fn totals_survive_ebpf_counter_reset() {
         last_answer: Some(Millis(2)),
     };
     table.read([counts.clone()], 13, Millis(10));
+    // The counters reset, and then count 3 replies on top of the earlier 10.
     counts.frames = [0, 3, 0];
     counts.last = Millis(1_000);
     table.read([counts.clone()], 3, Millis(1_010));
@@ -234,6 +231,7 @@ fn incident_update_is_timestamped_but_not_logged_again() {
         let changes = incidents.update([issue.into()], Now { at, wall_ms });
         (changes.len(), incidents.open().next().unwrap().changed_ms)
     });
+    // Only the first update is logged, and only the one at 3 ms changes the description.
     assert_eq!(seen, [(1, None), (0, None), (0, Some(3)), (0, Some(3))]);
 }
 
@@ -252,16 +250,22 @@ fn incidents_are_bounded() {
         effect: String::new(),
         advice: String::new(),
     });
-    assert_eq!(incidents.update(issues.map(Finding::from), now).len(), 200);
-    assert_eq!((incidents.open().count(), incidents.left_out()), (200, 800));
+    let max_open = 200;
+    let max_closed = 20;
+    assert_eq!(
+        incidents.update(issues.map(Finding::from), now).len(),
+        max_open
+    );
+    assert_eq!(incidents.open().count(), max_open);
+    assert_eq!(incidents.left_out(), 1_000 - max_open as u64);
     let later = Now {
         at: Millis(20_000),
         ..now
     };
-    assert_eq!(incidents.update([], later).len(), 200);
+    assert_eq!(incidents.update([], later).len(), max_open);
     assert_eq!(
         (incidents.open().count(), incidents.over().count()),
-        (0, 20)
+        (0, max_closed)
     );
 }
 
@@ -303,11 +307,11 @@ fn stale_kernel_entry_is_reported() {
     segment.answer("172.18.0.9", A, 1);
     segment.host.insert(ip("172.18.0.9"), B);
     segment.advance(4);
-    let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
+    let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open_incidents() else {
+        panic!("{:?}", segment.open_incidents());
     };
     assert!(
-        what.ends_with("Still with 52:00:00:00:00:0b: the host"),
+        what.ends_with("Still using 52:00:00:00:00:0b: the host"),
         "{what}"
     );
 }
@@ -370,33 +374,67 @@ fn arp_and_ndp_meter_drops_are_summed_and_reported_once() {
 
 #[test]
 fn small_drop_counts_are_reported_only_when_harmful() {
-    let is_reported = |meter: &str, packets, reads, new_neighbours| {
+    struct Load {
+        drops_per_read: u64,
+        reads: u32,
+        new_neighbours: u8,
+    }
+
+    let is_reported = |meter: &str, load: Load| {
         let mut segment = Segment::new();
         let mut history = MeterHistory::default();
         let meter = meter.to_owned();
-        let drops = [MeterDrops { meter, packets }];
+        let drops = [MeterDrops {
+            meter,
+            packets: load.drops_per_read,
+        }];
         history.read(&[], &BTreeMap::new(), segment.now.at);
-        for host in 0..new_neighbours {
+        for host in 0..load.new_neighbours {
             segment.answer(&format!("172.18.3.{host}"), A, 1);
         }
-        for _ in 0..reads {
+        for _ in 0..load.reads {
             segment.advance(1);
             history.read(&drops, &BTreeMap::new(), segment.now.at);
         }
         let findings = history.take_findings(AgentMode::Observing, Some(&segment.neighbors));
         !findings.is_empty()
     };
-    assert!(!is_reported("arp-rate-limiter", 30, 2, 3));
-    assert!(!is_reported("arp-rate-limiter", 1, 3, 40));
-    assert!(is_reported("arp-rate-limiter", 2, 3, 0));
-    assert!(is_reported("arp-rate-limiter", 15, 1, 40));
-    assert!(is_reported("arp-resolve-rate-limiter", 5, 1, 0));
+    let short_burst = Load {
+        drops_per_read: 30,
+        reads: 2,
+        new_neighbours: 3,
+    };
+    assert!(!is_reported("arp-rate-limiter", short_burst));
+    let too_few_drops = Load {
+        drops_per_read: 1,
+        reads: 3,
+        new_neighbours: 40,
+    };
+    assert!(!is_reported("arp-rate-limiter", too_few_drops));
+    let sustained_drops = Load {
+        drops_per_read: 2,
+        reads: 3,
+        new_neighbours: 0,
+    };
+    assert!(is_reported("arp-rate-limiter", sustained_drops));
+    let many_new_neighbours = Load {
+        drops_per_read: 15,
+        reads: 1,
+        new_neighbours: 40,
+    };
+    assert!(is_reported("arp-rate-limiter", many_new_neighbours));
+    let dropped_requests = Load {
+        drops_per_read: 5,
+        reads: 1,
+        new_neighbours: 0,
+    };
+    assert!(is_reported("arp-resolve-rate-limiter", dropped_requests));
 }
 
 #[test]
 fn stale_rows_are_ignored_during_stall() {
     let mut segment = Segment::new();
-    segment.learn("172.18.0.9", A, 2);
+    segment.learn("172.18.0.9", A, SOURCE_AND_BLUE);
     segment.answer("172.18.0.9", B, 1);
     for _ in 0..10 {
         segment.stalled = segment.now.at;

@@ -25,7 +25,7 @@ impl Segment {
     }
 
     fn assert_only(&self, cause: Cause, subject: &str, expected: &str) {
-        let open = self.open();
+        let open = self.open_incidents();
         let [(found_cause, found_subject, what)] = *open else {
             panic!("expected one incident: {open:?}");
         };
@@ -64,9 +64,9 @@ fn incoming_frames_with_our_mac_are_reported_unless_reflected() {
         segment.send(ip("172.18.0.61"), mac, Some("eth1"), ANNOUNCEMENT);
         let outgoing = SenderCounts {
             port: None,
-            ..segment.sent[1].clone()
+            ..segment.senders[1].clone()
         };
-        segment.sent.push(outgoing);
+        segment.senders.push(outgoing);
         assert_eq!(segment.advance(2), []);
         segment.send(ip(address), mac, Some("eth1"), REQUEST);
         segment.advance(1);

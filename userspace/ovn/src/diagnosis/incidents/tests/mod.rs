@@ -42,6 +42,11 @@ const REQUEST: [u64; 3] = [1, 0, 0];
 const REPLY: [u64; 3] = [0, 1, 0];
 const ANNOUNCEMENT: [u64; 3] = [0, 0, 1];
 
+// Router counts to pass to `Segment::learn`. The routers are the source, blue and green, in order.
+const SOURCE_ONLY: usize = 1;
+const SOURCE_AND_BLUE: usize = 2;
+const ALL_ROUTERS: usize = 3;
+
 /// A node with two user-defined networks, and the hosts on its external network.
 struct Segment {
     group: BridgeGroup,
@@ -51,7 +56,7 @@ struct Segment {
     incidents: Incidents,
     forwarding: Forwarding,
     host: BTreeMap<IpAddr, Mac>,
-    sent: Vec<SenderCounts>,
+    senders: Vec<SenderCounts>,
     requested: BTreeMap<IpAddr, RequestCounts>,
     requests: RequestTable,
     attempts: Vec<Attempts>,
@@ -105,7 +110,7 @@ impl Segment {
             incidents: Incidents::default(),
             forwarding: Forwarding::default(),
             host: BTreeMap::new(),
-            sent: Vec::new(),
+            senders: Vec::new(),
             requested: BTreeMap::new(),
             requests: RequestTable::default(),
             attempts: Vec::new(),
@@ -141,11 +146,11 @@ impl Segment {
         let place = VlanAddress { vlan, address };
         let now = self.now.at;
         let index = self
-            .sent
+            .senders
             .iter()
             .position(|counts| counts.place == place && counts.mac == mac)
             .unwrap_or_else(|| {
-                self.sent.push(SenderCounts {
+                self.senders.push(SenderCounts {
                     place,
                     mac,
                     is_proxied: false,
@@ -155,10 +160,10 @@ impl Segment {
                     last: now,
                     last_answer: None,
                 });
-                self.sent.len() - 1
+                self.senders.len() - 1
             });
 
-        let counts = &mut self.sent[index];
+        let counts = &mut self.senders[index];
         for (total, new) in counts.frames.iter_mut().zip(frames) {
             *total += new;
         }
@@ -184,6 +189,12 @@ impl Segment {
             last: self.now.at,
         };
         self.requested.insert(address, counts);
+    }
+
+    /// Simulates the packet-in for a broadcast request from the follower on `port`.
+    fn request_packet_in(&mut self, port: &str, address: IpAddr) {
+        let is_probe = false;
+        self.mirror.request(port, address, is_probe, self.now);
     }
 
     /// Adds a MAC binding to the first `routers` routers. Returns the rows' UUIDs.
@@ -217,7 +228,7 @@ impl Segment {
             self.now.wall_ms += i64::try_from(PERIOD).unwrap();
 
             let total = self
-                .sent
+                .senders
                 .iter()
                 .flat_map(|counts| counts.frames)
                 .sum::<u64>();
@@ -225,7 +236,7 @@ impl Segment {
             let requested: Vec<_> = self.requested.values().copied().collect();
             self.neighbors.read_requests(Some(&requested));
             self.neighbors
-                .read(self.sent.iter().cloned(), new, self.now.at);
+                .read(self.senders.iter().cloned(), new, self.now.at);
             self.neighbors.follow_repairs(
                 Some(Bindings::from(&self.mirror)),
                 &self.host,
@@ -280,7 +291,7 @@ impl Segment {
     }
 
     /// Returns the cause, subject and description of each open incident.
-    fn open(&self) -> Vec<(Cause, &str, &str)> {
+    fn open_incidents(&self) -> Vec<(Cause, &str, &str)> {
         self.incidents
             .open()
             .map(|incident| {

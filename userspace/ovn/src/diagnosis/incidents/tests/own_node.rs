@@ -83,9 +83,9 @@ fn not_learnt_is_reported_only_on_switched_vlans() {
     for (learnt_vlan, incidents) in [(0, 0), (300, 1)] {
         let mut segment = Segment::new();
         for _ in 0..5 {
-            segment.sent.clear();
+            segment.senders.clear();
             segment.answer("10.3.0.9", A, 1);
-            segment.sent[0].place.vlan = 300;
+            segment.senders[0].place.vlan = 300;
             let snapshot = FdbSnapshot {
                 entries: 1,
                 most: 8_192,
@@ -96,7 +96,7 @@ fn not_learnt_is_reported_only_on_switched_vlans() {
                 .take(snapshot, &segment.neighbors, Millis(segment.now.at.0 - 1));
             segment.advance(1);
         }
-        assert_eq!(segment.open().len(), incidents, "{learnt_vlan}");
+        assert_eq!(segment.open_incidents().len(), incidents, "{learnt_vlan}");
     }
 }
 
@@ -151,7 +151,7 @@ fn wrong_gateway_vlan_raises_single_incident() {
     assert!(silent.issue.advice.contains("gateway VLAN") && silent.figures.unwrap().is_next_hop);
     let seen = incidents_without_answers(|segment| {
         segment.answer(GATEWAY, B, 1);
-        segment.sent.last_mut().unwrap().place.vlan = 100;
+        segment.senders.last_mut().unwrap().place.vlan = 100;
     });
     assert!(
         matches!(&*seen, [only] if only.issue.advice.ends_with("172.18.0.1 sends on VLAN 100")),

@@ -23,10 +23,10 @@ impl Segment {
         let mac = self.group.bridge_mac;
         let now = self.now.at;
         let before = self
-            .sent
+            .senders
             .extract_if(.., |counts| counts.port.is_none())
             .last();
-        self.sent.push(SenderCounts {
+        self.senders.push(SenderCounts {
             place: VlanAddress {
                 vlan: 0,
                 address: ip(sender),
@@ -80,7 +80,7 @@ fn only_sustained_solicited_floods_are_blamed_on_node() {
             segment.advance(1);
         }
         let found = segment
-            .open()
+            .open_incidents()
             .first()
             .map(|&(cause, subject, _)| (cause, subject));
         assert_eq!(found, expected.map(|subject| (Cause::Flood, subject)));

@@ -92,7 +92,7 @@ fn load_sharing_routers_are_not_reported() {
                 .map(|last| Mac([0x52, 0, 0, 0, 6, last]))
                 .collect();
             let mut turns = macs.iter().cycle();
-            segment.learn(address, macs[0], 3);
+            segment.learn(address, macs[0], ALL_ROUTERS);
             segment.host.insert(ip(address), macs[0]);
             for _ in 0..18 {
                 for mac in turns.by_ref().take(burst) {
@@ -116,11 +116,11 @@ fn request_and_reply_are_matched_across_readings() {
             segment.neighbors.read_requests(Some(&requested));
             segment
                 .neighbors
-                .read(segment.sent.iter().cloned(), 0, segment.now.at);
+                .read(segment.senders.iter().cloned(), 0, segment.now.at);
             segment.wait(1);
         };
         let requested = |segment: &Segment| segment.requested.values().copied().collect::<Vec<_>>();
-        segment.learn(address, A, 3);
+        segment.learn(address, A, ALL_ROUTERS);
         for _ in 0..5 {
             // The reading includes a burst of requests but not their replies.
             segment.request(ip(address), 10);
@@ -152,7 +152,7 @@ fn virtual_macs_identify_load_sharing_without_request_counts() {
             segment.neighbors.read_requests(None);
             segment
                 .neighbors
-                .read(segment.sent.iter().cloned(), 1, segment.now.at);
+                .read(segment.senders.iter().cloned(), 1, segment.now.at);
         }
         let (_, neighbour) = segment.neighbors.neighbours().next().unwrap();
         assert_eq!(neighbour.is_disputed(segment.now.at), is_disputed);
@@ -163,7 +163,7 @@ fn virtual_macs_identify_load_sharing_without_request_counts() {
 fn switch_pair_with_separate_request_macs_is_not_reported() {
     in_each_case(|mut segment, address| {
         let anycast = Mac([0, 0, 0x5e, 0, 1, 1]);
-        segment.learn(address, anycast, 3);
+        segment.learn(address, anycast, ALL_ROUTERS);
         // Both switches reply.
         segment.resolve(address, &[anycast, anycast]);
         for mac in [A, B].into_iter().cycle().take(12) {
@@ -180,7 +180,7 @@ fn alb_bond_does_not_trigger_old_mac() {
     in_each_case(|mut segment, address| {
         segment.host_sends(address, A, REQUEST);
         segment.resolve(address, &[B]);
-        segment.learn(address, B, 3);
+        segment.learn(address, B, ALL_ROUTERS);
         segment.advance(1);
         segment.host_sends(address, A, REQUEST);
         assert_eq!(segment.advance(5), []);
@@ -190,7 +190,7 @@ fn alb_bond_does_not_trigger_old_mac() {
 #[test]
 fn request_only_mac_is_stale_after_another_mac_replies() {
     in_each_case(|mut segment, address| {
-        segment.learn(address, A, 3);
+        segment.learn(address, A, ALL_ROUTERS);
         segment.host_sends(address, A, REQUEST);
         segment.advance(2);
         segment.resolve(address, &[B]);
@@ -203,7 +203,7 @@ fn request_only_mac_is_stale_after_another_mac_replies() {
 fn mac_change_raises_old_mac_with_family_specific_advice() {
     for frames in [REQUEST, REPLY, ANNOUNCEMENT] {
         in_each_case(|mut segment, address| {
-            segment.learn(address, A, 3);
+            segment.learn(address, A, ALL_ROUTERS);
             segment.resolve(address, &[A]);
             segment.advance(1);
             let [_, replies, _] = frames;
@@ -221,7 +221,7 @@ fn mac_change_raises_old_mac_with_family_specific_advice() {
 #[test]
 fn announcement_resets_load_sharing() {
     in_each_case(|mut segment, address| {
-        segment.learn(address, A, 3);
+        segment.learn(address, A, ALL_ROUTERS);
         for mac in [A, B, A, B, A] {
             segment.resolve(address, &[mac]);
             segment.advance(1);
@@ -248,7 +248,7 @@ fn double_reply_is_reported_at_next_reading() {
             assert_eq!(has_sysctl, ip(address).is_ipv4());
             assert_eq!(segment.record(address).duplicates, [A, B].into());
             segment.advance(160);
-            assert_eq!(segment.open(), []);
+            assert_eq!(segment.open_incidents(), []);
         }
     });
 }
@@ -256,7 +256,7 @@ fn double_reply_is_reported_at_next_reading() {
 #[test]
 fn late_second_reply_is_tolerated_once_as_failover() {
     in_each_case(|mut segment, address| {
-        segment.learn(address, B, 3);
+        segment.learn(address, B, ALL_ROUTERS);
         for expected in [0, 1] {
             segment.resolve(address, &[A]);
             segment.wait(600);

@@ -38,7 +38,7 @@ fn next_hop_advice_matches_address_family() {
         segment.group.on_link =
             Arc::new(OnLink::new(["172.18.0.3/16".parse().unwrap()], [ip(hop)]));
         segment.answer(hop, A, 1);
-        segment.learn(hop, A, 2);
+        segment.learn(hop, A, SOURCE_AND_BLUE);
         let mut changes = segment.advance(1);
         for _ in 0..4 {
             segment.request(ip(hop), 2);
@@ -53,7 +53,7 @@ fn next_hop_advice_matches_address_family() {
 #[test]
 fn pod_requests_raise_no_answer_but_ovn_probes_do_not() {
     let mut segment = fast_aging_segment();
-    segment.learn(HOST, A, 3);
+    segment.learn(HOST, A, ALL_ROUTERS);
     for _ in 0..8 {
         segment.request(ip(HOST), 3);
         assert_eq!(segment.advance(2), []);
@@ -68,7 +68,7 @@ fn pod_requests_raise_no_answer_but_ovn_probes_do_not() {
 #[test]
 fn late_probe_round_spanning_two_readings_is_ignored() {
     let mut segment = fast_aging_segment();
-    segment.learn(HOST, A, 3);
+    segment.learn(HOST, A, ALL_ROUTERS);
     for requests in [1, 2, 3, 3, 3] {
         segment.request(ip(HOST), requests);
         assert_eq!(segment.advance(1), []);
@@ -78,7 +78,7 @@ fn late_probe_round_spanning_two_readings_is_ignored() {
 #[test]
 fn probes_batched_by_stall_are_ignored() {
     let mut segment = fast_aging_segment();
-    segment.learn(HOST, A, 1);
+    segment.learn(HOST, A, SOURCE_ONLY);
     segment.request(ip(HOST), 5);
     segment.advance(2);
     segment.request(ip(HOST), 1);
@@ -89,9 +89,7 @@ fn probes_batched_by_stall_are_ignored() {
 fn probe_packet_in_after_row_expiry_is_ignored() {
     let mut segment = fast_aging_segment();
     for router in segment.group.followers.clone() {
-        segment
-            .mirror
-            .request(&router.external_port, ip(HOST), false, segment.now);
+        segment.request_packet_in(&router.external_port, ip(HOST));
         segment.request(ip(HOST), 5);
     }
     assert_eq!(segment.advance(10), []);
@@ -105,7 +103,7 @@ fn requests_for_non_neighbour_addresses_are_ignored() {
     let node = segment.group.node_addresses[0];
     for _ in 0..10 {
         for address in [node, ip("172.18.0.60"), ip("0.0.0.0"), ip("169.254.0.4")] {
-            segment.mirror.request(&port, address, false, segment.now);
+            segment.request_packet_in(&port, address);
             segment.request(address, 2);
         }
         assert_eq!(segment.advance(1), []);
@@ -120,8 +118,8 @@ fn announce_only_host_raises_answer_lost() {
         segment.send(ip(HOST), A, Some("eth1"), ANNOUNCEMENT);
         segment.advance(1);
     }
-    let [(Cause::AnswerLost, HOST, what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
+    let [(Cause::AnswerLost, HOST, what)] = *segment.open_incidents() else {
+        panic!("{:?}", segment.open_incidents());
     };
     assert!(what.contains("only announces itself"), "{what}");
 }
@@ -132,12 +130,12 @@ fn short_lived_rows_prove_replies_are_learnt() {
     let mut resolve = |learnt: &str| {
         segment.request(ip(HOST), 1);
         segment.answer(HOST, A, 1);
-        for row in segment.learn(learnt, A, 3) {
+        for row in segment.learn(learnt, A, ALL_ROUTERS) {
             segment.mirror.remove(row, segment.now);
         }
         segment.advance(1);
         segment
-            .open()
+            .open_incidents()
             .iter()
             .map(|&(cause, ..)| cause)
             .collect::<Vec<_>>()
@@ -171,7 +169,7 @@ fn large_scan_stays_bounded_and_does_not_mask_next_hop() {
         assert!(segment.requests.targets().count() <= 4_097);
     }
     let open: Vec<_> = segment
-        .open()
+        .open_incidents()
         .iter()
         .map(|&(cause, subject, _)| (cause, subject))
         .collect();
@@ -202,7 +200,7 @@ fn advice_matches_agent_mode() {
     ] {
         let mut segment = Segment::new();
         segment.mode = mode;
-        segment.learn("172.18.0.9", A, 2);
+        segment.learn("172.18.0.9", A, SOURCE_AND_BLUE);
         segment.advance(2);
         segment.answer("172.18.0.9", B, 1);
         for _ in 0..5 {
@@ -228,18 +226,18 @@ fn advice_matches_agent_mode() {
 #[test]
 fn unmirrored_row_is_reported_only_on_retries_while_standing_down() {
     for (mode, rows, requests, is_incident) in [
-        (AgentMode::StandingDown, 1, 3, true),
-        (AgentMode::StandingDown, 1, 2, false),
-        (AgentMode::StandingDown, 3, 9, false),
+        (AgentMode::StandingDown, SOURCE_ONLY, 3, true),
+        (AgentMode::StandingDown, SOURCE_ONLY, 2, false),
+        (AgentMode::StandingDown, ALL_ROUTERS, 9, false),
         (
             AgentMode::Steering {
                 limits_scans: false,
             },
-            1,
+            SOURCE_ONLY,
             9,
             false,
         ),
-        (AgentMode::Paused, 1, 9, false),
+        (AgentMode::Paused, SOURCE_ONLY, 9, false),
     ] {
         let mut segment = Segment::new();
         segment.mode = mode;
@@ -249,7 +247,11 @@ fn unmirrored_row_is_reported_only_on_retries_while_standing_down() {
             segment.answer(HOST, A, 1);
             segment.advance(1);
         }
-        let causes: Vec<_> = segment.open().iter().map(|&(cause, ..)| cause).collect();
+        let causes: Vec<_> = segment
+            .open_incidents()
+            .iter()
+            .map(|&(cause, ..)| cause)
+            .collect();
         let expected = if is_incident {
             vec![Cause::AnswerLost]
         } else {
@@ -268,14 +270,14 @@ fn next_hop_with_existing_rows_recovers_when_forwarding_resumes() {
     let gateway = "172.18.0.1";
     let networks = ["172.18.0.0/16".parse().unwrap()];
     segment.group.on_link = Arc::new(OnLink::new(networks, [ip(gateway)]));
-    segment.learn(gateway, A, 3);
+    segment.learn(gateway, A, ALL_ROUTERS);
     segment.answer(gateway, A, 1);
     for _ in 0..4 {
         segment.advance(1);
         segment.request(ip(gateway), 2);
     }
     segment.advance(1);
-    for (forwarder, open) in [(B, 1), (A, 0)] {
+    for (forwarder, open_count) in [(B, 1), (A, 0)] {
         segment.attempts = vec![Attempts {
             address: ip("198.51.100.1"),
             mac: forwarder,
@@ -286,7 +288,12 @@ fn next_hop_with_existing_rows_recovers_when_forwarding_resumes() {
             silent_since: None,
         }];
         segment.advance(12);
-        assert_eq!(segment.open().len(), open, "{:?}", segment.open());
+        assert_eq!(
+            segment.open_incidents().len(),
+            open_count,
+            "{:?}",
+            segment.open_incidents()
+        );
     }
 }
 
@@ -318,7 +325,7 @@ fn subnet_sweep_raises_single_incident() {
 /// `old-mac` diagnosis.
 fn old_mac(mut segment: Segment, hop: &str, frames: [u64; 3]) -> Diagnosis {
     segment.group.on_link = Arc::new(OnLink::new(segment.group.on_link.networks(), [ip(hop)]));
-    segment.learn(hop, A, 3);
+    segment.learn(hop, A, ALL_ROUTERS);
     segment.advance(2);
     segment.send(ip(hop), B, Some("eth1"), frames);
     let issue = segment.advance(4).remove(0).issue;
@@ -360,10 +367,10 @@ fn local_gateway_reports_stale_udn_only_with_egress_ip() {
         segment.next_hops.without_egress_ip = followers
             .map(|router| Arc::clone(&router.external_port))
             .collect();
-        segment.learn(HOST, A, 3);
+        segment.learn(HOST, A, ALL_ROUTERS);
         segment.advance(2);
         segment.answer(HOST, B, 1);
-        segment.learn(HOST, B, 1);
+        segment.learn(HOST, B, SOURCE_ONLY);
         assert_eq!(segment.advance(4).len(), incidents);
     }
 }

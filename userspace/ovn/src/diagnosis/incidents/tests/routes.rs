@@ -97,7 +97,7 @@ fn bfd_down_stays_open_until_any_session_recovers() {
 
         segment.update_routes(&Zone::with_external_gateways(family, ["down", "up"]));
         segment.advance(7);
-        assert_eq!(segment.open(), []);
+        assert_eq!(segment.open_incidents(), []);
     }
 }
 

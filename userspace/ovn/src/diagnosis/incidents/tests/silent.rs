@@ -73,7 +73,7 @@ impl Segment {
         let now = self.now.at.after(PERIOD);
         self.attempts = destinations.evidence(&gateway, Some(&self.requests), now);
         self.advance(1);
-        self.open()
+        self.open_incidents()
             .into_iter()
             .map(|(cause, subject, _)| {
                 assert_eq!(cause, Cause::SilentHost);
@@ -87,7 +87,7 @@ impl Segment {
         let subnets = ["172.18.0.3/16", "fd00:18::3/64"].map(|subnet| subnet.parse().unwrap());
         let gateways = FAMILIES.map(|[_, gateway, _]| ip(gateway));
         segment.group.on_link = Arc::new(OnLink::new(subnets, gateways));
-        segment.learn(address, A, 2);
+        segment.learn(address, A, SOURCE_AND_BLUE);
         segment
     }
 
@@ -115,7 +115,7 @@ fn newly_silent_host_is_reported_with_router_count() {
             )
         );
         segment.advance(8);
-        assert_eq!(segment.open(), []);
+        assert_eq!(segment.open_incidents(), []);
     }
 }
 
@@ -204,7 +204,7 @@ fn incident_closes_on_ip_traffic_but_not_on_probe_reply() {
             assert!(what.contains("is answered, packets are not"), "{what}");
             segment.silent_after_reading(vec![answered(address, A, segment.now.at)]);
             segment.advance(1);
-            assert_eq!(segment.open(), []);
+            assert_eq!(segment.open_incidents(), []);
         }
     }
 }
@@ -263,7 +263,7 @@ fn remote_attempts_are_aggregated_by_next_hop() {
             segment.advance(1);
             segment.silent_after_reading(reading.collect());
             segment
-                .open()
+                .open_incidents()
                 .into_iter()
                 .map(|(.., what)| what.to_owned())
                 .collect::<Vec<_>>()
@@ -310,7 +310,7 @@ fn stray_request_does_not_make_working_mac_stale() {
                     .evidence(&gateway, None, segment.now.at);
                 segment.advance(3);
                 let causes: Vec<_> = segment
-                    .open()
+                    .open_incidents()
                     .into_iter()
                     .map(|(cause, ..)| cause)
                     .collect();
@@ -330,7 +330,7 @@ fn silent_request_only_mac_is_reported_with_last_replier() {
     for [_, gateway, remote] in FAMILIES {
         let mut segment = Segment::with_resolved(gateway);
         segment.send(ip(gateway), B, Some("eth1"), REQUEST);
-        segment.learn(gateway, B, 2);
+        segment.learn(gateway, B, SOURCE_AND_BLUE);
         segment.advance(1);
         // Other routers still use the original MAC and keep receiving traffic from it.
         let to_new_mac = |reading: &mut Destination| {
@@ -354,7 +354,7 @@ fn switch_pair_is_not_blamed_for_dead_server() {
             segment.send(ip(gateway), mac, Some("eth1"), frames);
             segment.advance(1);
         }
-        segment.learn(gateway, B, 2);
+        segment.learn(gateway, B, SOURCE_AND_BLUE);
         let to_requester = |reading: &mut Destination| {
             reading.all.mac = B;
             reading.all.silent_since = None;
@@ -379,7 +379,7 @@ fn failed_probe_disambiguates_next_hops_sharing_a_mac() {
         let mut segment = Segment::with_resolved(first);
         let on_link = OnLink::new(segment.group.on_link.networks(), [first, second].map(ip));
         segment.group.on_link = Arc::new(on_link);
-        segment.learn(second, A, 2);
+        segment.learn(second, A, SOURCE_AND_BLUE);
         segment.request(ip(second), 1);
         assert_eq!(segment.attempt(remote, answered_before), [second]);
     }
@@ -448,10 +448,10 @@ fn attempts_during_uplink_outage_are_ignored() {
     segment.advance(5);
     destinations.read(vec![unanswered(host, first, segment.now.at)]);
     destinations.ignore_until(segment.now.at);
-    for (more, expected) in [(0, &NONE[..]), (0, &NONE), (1, &NONE), (3, &[host])] {
+    for (new_attempts, expected) in [(0, &NONE[..]), (0, &NONE), (1, &NONE), (3, &[host])] {
         let mut reading = unanswered(host, first, segment.now.at);
         let (count, ..) = &mut reading.expected;
-        *count += more;
+        *count += new_attempts;
         destinations.read(vec![reading]);
         assert_eq!(segment.silent_hosts(&destinations), expected);
     }
@@ -464,12 +464,14 @@ fn offload_and_bonds_are_blind_spots() {
         topology.hardware_offload = hardware_offload;
         BlindSpot::of(&topology, &topology.groups[0])
     };
+    let in_software = |node: &Node| spot(node, false);
+    let offloaded = |node: &Node| spot(node, true);
     let plain = Node::new(&[Network::default_network()]);
-    assert_eq!(spot(&plain, false), None);
-    assert_eq!(spot(&plain, true), Some(BlindSpot::Offload));
+    assert_eq!(in_software(&plain), None);
+    assert_eq!(offloaded(&plain), Some(BlindSpot::Offload));
     let bond = Node::behind_patch_port(&["eth0", "eth1"], &[]);
-    assert_eq!(spot(&bond, false), Some(BlindSpot::Bond));
-    assert_eq!(spot(&bond, true), Some(BlindSpot::Offload));
+    assert_eq!(in_software(&bond), Some(BlindSpot::Bond));
+    assert_eq!(offloaded(&bond), Some(BlindSpot::Offload));
 }
 
 #[test]

@@ -8,7 +8,10 @@ fn full_fdb_reports_busiest_port_when_listing_is_available() {
     let port = |host| if host < 12 { "vm0" } else { "eth1" };
     let ports = (0..16).map(|host| ((0, Mac([2, 0, 0, 0, 0, host])), port(host).into()));
     for (ports, expected_suffix) in [
-        (Some(ports.collect()), "; the port with most is vm0: 12"),
+        (
+            Some(ports.collect()),
+            "; the port with the most entries is vm0: 12",
+        ),
         (None, " entries"),
     ] {
         let snapshot = FdbSnapshot {
@@ -20,7 +23,7 @@ fn full_fdb_reports_busiest_port_when_listing_is_available() {
             .forwarding
             .take(snapshot, &segment.neighbors, segment.now.at);
         segment.advance(1);
-        let (_, _, what) = segment.open()[0];
+        let (_, _, what) = segment.open_incidents()[0];
         assert!(what.ends_with(expected_suffix), "{what}");
     }
 }
@@ -46,7 +49,7 @@ fn scan_limit_is_advised_only_for_arp_scans() {
         let mut segment = Segment::new();
         let port = Arc::clone(&segment.group.followers[0].external_port);
         for address in (20..40).map(|host| ip(&format!("{prefix}{host}"))) {
-            segment.mirror.request(&port, address, false, segment.now);
+            segment.request_packet_in(&port, address);
             segment.request(address, 1);
         }
         segment.advance(2);

@@ -27,7 +27,7 @@ impl Segment {
 fn dispute_survives_unicast_probes_until_evidence_expires() {
     in_each_case(|mut segment, address| {
         segment.resolve(address, &[A, B]);
-        segment.learn(address, B, 3);
+        segment.learn(address, B, ALL_ROUTERS);
         for _ in 0..5 {
             segment.advance(29);
             let what = &segment.only_incident().what;
@@ -35,16 +35,16 @@ fn dispute_survives_unicast_probes_until_evidence_expires() {
             segment.resolve(address, &[B]);
         }
         segment.advance(12);
-        assert_eq!(segment.open(), []);
+        assert_eq!(segment.open_incidents(), []);
     });
 }
 
 #[test]
 fn dispute_closes_when_at_most_one_host_answers_broadcast() {
-    for (repliers, open) in [(&[B][..], 0), (&[], 0), (&[A, B], 1)] {
+    for (repliers, open_count) in [(&[B][..], 0), (&[], 0), (&[A, B], 1)] {
         in_each_case(|mut segment, address| {
             segment.resolve(address, &[A, B]);
-            segment.learn(address, B, 3);
+            segment.learn(address, B, ALL_ROUTERS);
             segment.advance(30);
             let (&place, _) = segment.neighbors.neighbours().next().unwrap();
             let started_at = segment.now.at;
@@ -53,7 +53,7 @@ fn dispute_closes_when_at_most_one_host_answers_broadcast() {
                 .neighbors
                 .note_broadcast(place, started_at, segment.now.at);
             segment.advance(20);
-            assert_eq!(segment.open().len(), open);
+            assert_eq!(segment.open_incidents().len(), open_count);
         });
     }
 }
@@ -73,7 +73,7 @@ fn flapping_failover_is_reported_until_address_settles() {
         }
         assert!(segment.only_incident().advice.contains("flapping failover"));
         segment.advance(12);
-        assert_eq!(segment.open(), []);
+        assert_eq!(segment.open_incidents(), []);
     });
 }
 
@@ -86,7 +86,7 @@ fn node_address_taken_stays_open_until_node_announces() {
     assert_eq!(segment.only_incident().cause, Cause::NodeAddressTaken);
     segment.send(own, segment.group.bridge_mac, None, ANNOUNCEMENT);
     segment.advance(6);
-    assert_eq!(segment.open(), []);
+    assert_eq!(segment.open_incidents(), []);
 }
 
 #[test]
@@ -99,9 +99,9 @@ fn dead_gateway_incident_stays_open_until_gateway_is_seen() {
     segment.advance(45);
     assert_eq!(segment.only_incident().cause, Cause::NoAnswer);
     segment.host_sends(GATEWAY, A, REQUEST);
-    segment.learn(GATEWAY, A, 3);
+    segment.learn(GATEWAY, A, ALL_ROUTERS);
     segment.advance(6);
-    assert_eq!(segment.open(), []);
+    assert_eq!(segment.open_incidents(), []);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn off_subnet_gateway_is_advised_to_announce_with_reply() {
         ("172.18.0.3/16", "arping -U"),
     ] {
         let mut segment = Segment::with_gateway(network);
-        segment.learn(GATEWAY, A, 3);
+        segment.learn(GATEWAY, A, ALL_ROUTERS);
         segment.host_sends(GATEWAY, B, ANNOUNCEMENT);
         segment.advance(5);
         let advice = &segment.only_incident().advice;
@@ -126,7 +126,7 @@ fn off_subnet_gateway_is_advised_to_announce_with_reply() {
 fn meter_advice_only_refers_to_existing_incidents() {
     for meter in ["arp-resolve-rate-limiter", "arp-rate-limiter"] {
         let mut segment = Segment::new();
-        segment.learn("172.18.0.9", A, 3);
+        segment.learn("172.18.0.9", A, ALL_ROUTERS);
         for _ in 0..3 {
             segment.send(
                 segment.group.node_addresses[0],
@@ -164,13 +164,13 @@ fn drops_during_mass_move_are_reported_only_for_stale_rows() {
         for host in 0..=255 {
             let address = format!("172.18.7.{host}");
             segment.send(ip(&address), B, Some("eth1"), ANNOUNCEMENT);
-            segment.learn(&address, if host == 255 { last } else { B }, 3);
+            segment.learn(&address, if host == 255 { last } else { B }, ALL_ROUTERS);
         }
         segment.advance(1);
         segment.simulate_drops("arp-rate-limiter");
         segment.advance(1);
         if last == B {
-            assert_eq!(segment.open(), []);
+            assert_eq!(segment.open_incidents(), []);
         } else {
             let effect = &segment.incidents.open().last().unwrap().issue.effect;
             assert!(effect.contains("MAC of 172.18.7.255:"), "{effect}");

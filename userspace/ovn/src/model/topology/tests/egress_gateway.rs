@@ -58,7 +58,8 @@ fn skipped_egress_port_does_not_affect_primary_group() {
 
 #[test]
 fn egress_gateway_group_requires_default_router() {
-    let topology = build_topology("breth1", [-1, 8]);
+    let failed_ofport = -1;
+    let topology = build_topology("breth1", [failed_ofport, 8]);
     assert_eq!(
         skipped_objects(&topology),
         ["breth1", "exgw-rtoe-GR_node-1"]

@@ -94,7 +94,7 @@ fn router_with_misconfigured_external_switch_is_skipped() {
             let localnet = node.localnet("one", "elsewhere", 0);
             node.external_side(&network, "ext_blue", &[localnet]);
         }),
-        ["GR_blue_node-1: the bridge br-none of ovn-bridge-mappings does not exist"]
+        ["GR_blue_node-1: the bridge br-none in ovn-bridge-mappings does not exist"]
     );
 }
 
@@ -183,7 +183,7 @@ fn secondary_localnet_on_uplink_bridge_is_skipped() {
     assert_eq!(
         found,
         [
-            "patch-vlan7_ovn_localnet_port-to-br-int: it is of a secondary localnet network, and \
+            "patch-vlan7_ovn_localnet_port-to-br-int: it belongs to a secondary localnet network, and \
              bridge br-up is not the default network's"
         ]
     );

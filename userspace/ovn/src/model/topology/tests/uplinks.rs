@@ -61,6 +61,8 @@ fn bond_member_is_monitored_when_down_but_not_when_missing() {
 fn wire_vlan_follows_physical_bridge_config() {
     let tag = |id| ("tag", number(id));
     let mode = |name| ("vlan_mode", text(name));
+    // `wire` is the routers' VLAN on the wire. `from_wire` is how the bridge sees wire VLANs 0
+    // (untagged), 100 and 200, with `None` for dropped frames.
     let check = |peer: &[(&str, Datum)], bond: &[(&str, Datum)], wire, from_wire| {
         let mut node = Node::behind_patch_port(&MEMBERS, peer);
         node.set(Table::Port, "bond0", bond);

@@ -188,7 +188,7 @@ fn uplink_configured_as_representor_is_reported() {
     };
 
     let message = reason(&node_with_uplink("ens3", &[]), "ens3");
-    let expected = "it has no uplink beside ens3, pf0hpf, which lead to the host: ";
+    let expected = "it has no uplink, only host-facing ports (ens3, pf0hpf): ";
     assert!(message.starts_with(expected), "{message}");
     for (uplink, ids) in [("ens3", &[("bridge-uplink", "ens3")][..]), ("eth0", &[])] {
         let reason = reason(&node_with_uplink(uplink, ids), uplink);

@@ -320,7 +320,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
             writeln!(
                 output,
                 "{name}: the flows with {lease} are the lease; they get an idle timeout, and \
-                 the flows that they own end with them"
+                 the flows that they own expire with them"
             )?;
         }
         if let Some(mode) = &bridge.mirror {
@@ -391,7 +391,8 @@ mod tests {
                 simulate_mirror(members.clone(), None, rows.clone(), settings, now);
             (writes.len(), status.left_out)
         };
-        assert_eq!(writes_and_left_out(None), (18, 0));
-        assert_eq!(writes_and_left_out(Some(4)), (8, 5));
+        // Each mirrored neighbour is written to both followers. A limit of 4 leaves out 5 of the 9.
+        assert_eq!(writes_and_left_out(None), (9 * 2, 0));
+        assert_eq!(writes_and_left_out(Some(4)), (4 * 2, 5));
     }
 }

@@ -105,7 +105,7 @@ impl fmt::Display for Record {
         write!(f, "{} {} ", self.time, self.bridge)?;
         match &self.about {
             About::Bridge { .. } if self.event == Event::GroupGone => {
-                f.write_str("is shared by no gateway routers any more")
+                f.write_str("is no longer shared by gateway routers")
             }
             About::Bridge { source: None, .. } => f.write_str("has no source with a datapath yet"),
             About::Bridge {

@@ -15,10 +15,10 @@ const SOURCE: Router = ("rtoe-GR_node", 1);
 const BLUE: Router = ("rtoe-GR_blue_node", 2);
 const GREEN: Router = ("rtoe-GR_green_node", 3);
 
-fn now(at: u64) -> Now {
+fn now(at_ms: u64) -> Now {
     Now {
-        at: Millis(at),
-        wall_ms: WALL_MS.saturating_add_unsigned(at),
+        at: Millis(at_ms),
+        wall_ms: WALL_MS.saturating_add_unsigned(at_ms),
     }
 }
 
@@ -72,31 +72,31 @@ impl Harness {
             harness.watch.upsert(row.clone(), false, now(0));
         }
         harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN]))], 0);
-        assert_eq!(harness.lines(0).len(), 1);
+        assert_eq!(harness.lines_at(0).len(), 1);
         harness
     }
 
-    fn regroup(&mut self, groups: &[(&str, GroupMembers)], at: u64) {
+    fn regroup(&mut self, groups: &[(&str, GroupMembers)], at_ms: u64) {
         let groups = groups
             .iter()
             .cloned()
             .map(|(bridge, members)| (bridge.into(), members));
-        self.watch.set_groups(groups.collect(), now(at));
+        self.watch.set_groups(groups.collect(), now(at_ms));
     }
 
-    fn put(&mut self, row: BindingRow, at: u64) {
-        self.watch.upsert(row, true, now(at));
+    fn put(&mut self, row: BindingRow, at_ms: u64) {
+        self.watch.upsert(row, true, now(at_ms));
     }
 
-    fn delete(&mut self, row: &BindingRow, at: u64) {
-        self.watch.remove(row.uuid, now(at));
+    fn delete(&mut self, row: &BindingRow, at_ms: u64) {
+        self.watch.remove(row.uuid, now(at_ms));
     }
 
-    /// Drains the lines that `--watch` would print at time `at`.
-    fn lines(&mut self, at: u64) -> Vec<String> {
+    /// Drains the lines that `--watch` would print at time `at_ms`.
+    fn lines_at(&mut self, at_ms: u64) -> Vec<String> {
         let lines: Vec<String> = self
             .watch
-            .take(now(at))
+            .take(now(at_ms))
             .iter()
             .map(ToString::to_string)
             .collect();
@@ -105,8 +105,8 @@ impl Harness {
     }
 
     /// Asserts that exactly one line is pending and returns it without its timestamp.
-    fn line(&mut self, at: u64) -> String {
-        let lines = self.lines(at);
+    fn line_at(&mut self, at_ms: u64) -> String {
+        let lines = self.lines_at(at_ms);
         let [line] = lines.as_slice() else {
             panic!("expected exactly one line: {lines:?}");
         };
@@ -140,7 +140,7 @@ fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
         ("breth2", GroupMembers::default()),
     ];
     harness.regroup(&groups, 0);
-    let lines = harness.lines(0).join("\n");
+    let lines = harness.lines_at(0).join("\n");
     insta::assert_snapshot!(lines, @"
     2023-11-14T22:13:20.000Z breth0 bindings of rtoe-GR_node: 2, followers: 2, their rows: 2 right, 2 missing
     2023-11-14T22:13:20.000Z breth1 bindings of rtoe-GR_up_node: 0, followers: 0, their rows: 0 right
@@ -154,7 +154,7 @@ fn a_neighbour_that_is_learnt_and_mirrored_between_two_reads_is_one_line_with_th
     for (at, row) in (7..).zip(synced_rows("172.18.0.1")) {
         harness.put(row, at);
     }
-    let lines = harness.lines(100).join("\n");
+    let lines = harness.lines_at(100).join("\n");
     insta::assert_snapshot!(lines, @"2023-11-14T22:13:20.007Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; of 2 followers 2 right");
 }
 
@@ -163,13 +163,13 @@ fn late_follower_rows_get_separate_line() {
     let mut harness = Harness::start(&[]);
     harness.put(row(SOURCE, "fe80::1", MAC, WALL_MS), 5);
     assert_eq!(
-        harness.line(100),
+        harness.line_at(100),
         "breth0 fe80::1 02:42:ac:12:00:01 learnt; of 2 followers 0 right, 2 missing"
     );
     harness.put(row(BLUE, "fe80::1", MAC, WALL_MS), 105);
     harness.put(row(GREEN, "fe80::1", MAC, WALL_MS), 110);
     assert_eq!(
-        harness.line(200),
+        harness.line_at(200),
         "breth0 fe80::1 02:42:ac:12:00:01 followers changed; of 2 followers 2 right"
     );
 }
@@ -180,7 +180,7 @@ fn mac_change_reports_old_and_new_mac() {
     harness.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
     harness.put(row(BLUE, "172.18.0.1", OTHER_MAC, WALL_MS + 6), 6);
     assert_eq!(
-        harness.line(100),
+        harness.line_at(100),
         "breth0 172.18.0.1 02:42:ac:12:00:99 moved from 02:42:ac:12:00:01; of 2 followers 1 right, 1 wrong"
     );
 }
@@ -189,10 +189,10 @@ fn mac_change_reports_old_and_new_mac() {
 fn refresh_is_reported_only_when_follower_state_changes() {
     let mut harness = Harness::start(&synced_rows("172.18.0.1"));
     harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 20_000), 20_000);
-    assert_eq!(harness.lines(20_100), Vec::<String>::new());
+    assert_eq!(harness.lines_at(20_100), Vec::<String>::new());
     harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200_000), 200_000);
     assert_eq!(
-        harness.line(200_100),
+        harness.line_at(200_100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; of 2 followers 0 right, 2 stale"
     );
     harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 201_000), 201_000);
@@ -200,7 +200,7 @@ fn refresh_is_reported_only_when_follower_state_changes() {
         harness.put(row(follower, "172.18.0.1", MAC, WALL_MS + 201_000), 201_050);
     }
     assert_eq!(
-        harness.line(201_100),
+        harness.line_at(201_100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; of 2 followers 2 right"
     );
 }
@@ -211,11 +211,11 @@ fn removed_neighbour_reports_remaining_follower_rows() {
     harness.delete(&row(SOURCE, "172.18.0.1", MAC, WALL_MS), 5);
     harness.delete(&row(GREEN, "172.18.0.1", MAC, WALL_MS), 5);
     assert_eq!(
-        harness.line(100),
+        harness.line_at(100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 gone; 1 of 2 followers keep a row"
     );
     harness.delete(&row(BLUE, "172.18.0.1", MAC, WALL_MS), 200);
-    assert_eq!(harness.lines(300), Vec::<String>::new());
+    assert_eq!(harness.lines_at(300), Vec::<String>::new());
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn short_lived_row_is_not_reported() {
     let row = row(SOURCE, "172.18.0.1", MAC, WALL_MS);
     harness.put(row.clone(), 5);
     harness.delete(&row, 6);
-    assert_eq!(harness.lines(100), Vec::<String>::new());
+    assert_eq!(harness.lines_at(100), Vec::<String>::new());
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn address_change_is_reported_as_gone_and_learnt() {
     let mut moved = row(SOURCE, "172.18.0.2", MAC, WALL_MS);
     moved.uuid = row(SOURCE, "172.18.0.1", MAC, WALL_MS).uuid;
     harness.put(moved, 5);
-    let lines = harness.lines(100);
+    let lines = harness.lines_at(100);
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert!(lines[0].contains("172.18.0.1") && lines[0].contains("gone"));
     assert!(lines[1].contains("172.18.0.2") && lines[1].contains("learnt"));
@@ -244,7 +244,7 @@ fn node_address_is_reported_as_not_mirrored() {
     let mut harness = Harness::start(&[]);
     harness.put(row(SOURCE, "172.18.0.4", MAC, WALL_MS), 5);
     assert_eq!(
-        harness.line(100),
+        harness.line_at(100),
         "breth0 172.18.0.4 02:42:ac:12:00:01 learnt; a node's address, not mirrored"
     );
 }
@@ -255,7 +255,7 @@ fn invalid_and_unrelated_rows_are_ignored() {
     harness.put(row(("rtoe-GR_node", 99), "172.18.0.1", MAC, WALL_MS), 5);
     harness.put(row(SOURCE, "172.18.0.2", "none", WALL_MS), 5);
     harness.put(row(("rtoe-GR_foreign", 7), "172.18.0.3", MAC, WALL_MS), 5);
-    assert_eq!(harness.lines(100), Vec::<String>::new());
+    assert_eq!(harness.lines_at(100), Vec::<String>::new());
 }
 
 #[test]
@@ -264,17 +264,17 @@ fn new_follower_prints_one_bridge_summary() {
     let red = ("rtoe-GR_red_node", 4);
     harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 5);
     assert_eq!(
-        harness.line(100),
+        harness.line_at(100),
         "breth0 bindings of rtoe-GR_node: 1, followers: 3, their rows: 2 right, 1 missing"
     );
     harness.put(row(red, "172.18.0.1", MAC, WALL_MS), 105);
     assert_eq!(
-        harness.line(200),
+        harness.line_at(200),
         "breth0 172.18.0.1 02:42:ac:12:00:01 followers changed; of 3 followers 3 right"
     );
     // Setting the same group again prints nothing.
     harness.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 205);
-    assert_eq!(harness.lines(300), Vec::<String>::new());
+    assert_eq!(harness.lines_at(300), Vec::<String>::new());
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn another_source_is_reported_with_the_neighbours_that_differ() {
     rows.push(row(BLUE, "172.18.0.3", MAC, WALL_MS));
     let mut harness = Harness::start(&rows);
     harness.regroup(&[("breth0", group(BLUE, &[GREEN]))], 5);
-    let lines = harness.lines(100).join("\n");
+    let lines = harness.lines_at(100).join("\n");
     insta::assert_snapshot!(lines, @"
     2023-11-14T22:13:20.005Z breth0 bindings of rtoe-GR_blue_node: 2, followers: 1, their rows: 1 right, 1 missing
     2023-11-14T22:13:20.005Z breth0 172.18.0.2 02:42:ac:12:00:01 gone; 0 of 1 followers keep a row
@@ -298,11 +298,11 @@ fn removed_group_is_reported_once_then_ignored() {
     harness.regroup(&[], 5);
     harness.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
     assert_eq!(
-        harness.line(100),
-        "breth0 is shared by no gateway routers any more"
+        harness.line_at(100),
+        "breth0 is no longer shared by gateway routers"
     );
     harness.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200), 200);
-    assert_eq!(harness.lines(300), Vec::<String>::new());
+    assert_eq!(harness.lines_at(300), Vec::<String>::new());
 }
 
 #[test]
