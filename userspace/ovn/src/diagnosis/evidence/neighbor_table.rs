@@ -116,6 +116,11 @@ impl NeighborTable {
         self.evict_excess();
     }
 
+    /// When the eBPF maps were last read. The table lacks any later frame.
+    pub(crate) const fn read_at(&self) -> Option<Millis> {
+        self.read_at
+    }
+
     /// Records that a broadcast ARP request or multicast NS for an address was sent between `after`
     /// and `before`.
     #[doc(hidden)]

@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    ops::RangeInclusive,
     sync::Arc,
 };
 
@@ -230,6 +231,27 @@ impl<'a> BindingIndex<'a> {
             }
         }
         macs
+    }
+
+    /// Returns the MAC to which `address` is redirected, if any.
+    pub(crate) fn redirect_target(&self, address: IpAddr) -> Option<Mac> {
+        self.redirects
+            .iter()
+            .find(|redirect| redirect.ip == address)
+            .map(|redirect| redirect.to)
+    }
+
+    /// Returns the MACs of the rows for `address` that were written in `period`, which is in ms
+    /// since the epoch.
+    pub(crate) fn macs_written_in(
+        &self,
+        address: IpAddr,
+        period: RangeInclusive<i64>,
+    ) -> impl Iterator<Item = Mac> {
+        self.rows
+            .macs_and_timestamps(address)
+            .filter(move |(_, timestamp)| period.contains(timestamp))
+            .map(|(mac, _)| mac)
     }
 
     /// Returns the timestamp of the source row for `address`, if any, in ms since the epoch.

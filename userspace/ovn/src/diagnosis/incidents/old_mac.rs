@@ -73,6 +73,9 @@ impl Inspection<'_> {
         }
 
         if routers.iter().any(|(_, known)| is_old(*known)) {
+            if bindings.is_some_and(|rows| self.may_have_just_moved(address, mac, rows)) {
+                return None;
+            }
             self.add_shared_bindings(address, &mut routers);
         }
         let routers_with_mac = routers.len();
@@ -131,6 +134,23 @@ impl Inspection<'_> {
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
             ..Figures::new(routers.len(), "routers")
         }))
+    }
+
+    /// Whether `address` may have moved away from `mac` since the eBPF maps were read.
+    ///
+    /// Redirects and rows change within milliseconds of an announcement, which the neighbour table
+    /// only counts at its next reading. Until then, the new MAC would look like the old one.
+    pub(super) fn may_have_just_moved(
+        &self,
+        address: IpAddr,
+        mac: Mac,
+        rows: &BindingIndex<'_>,
+    ) -> bool {
+        let read_at = self.evidence.book.read_at().unwrap_or(self.now.at);
+        let since_reading = self.now.wall_ms_of(read_at)..=self.now.wall_ms;
+        rows.macs_written_in(address, since_reading)
+            .chain(rows.redirect_target(address))
+            .any(|other| other != mac)
     }
 
     /// Returns the MACs that answered a TCP SYN or ping after `since`, either for the neighbour

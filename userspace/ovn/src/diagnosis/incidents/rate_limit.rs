@@ -240,7 +240,10 @@ impl Inspection<'_> {
                 .is_some_and(|at| self.has_lasted(at, PROPAGATION_MS));
             let is_row_missing =
                 has_replied && (macs.len() < receivers || waiting.contains(&address));
-            let is_row_stale = has_moved && macs.iter().any(|(_, mac)| !current.contains(mac));
+            let may_have_just_moved = |mac| self.may_have_just_moved(address, mac, &rows);
+            let is_row_stale = has_moved
+                && macs.iter().any(|(_, mac)| !current.contains(mac))
+                && !neighbour.mac().is_some_and(may_have_just_moved);
             is_row_missing || is_row_stale
         });
         Some(unlearnt.map(|(at, _)| at.address).collect())

@@ -80,6 +80,12 @@ impl<'a> RouterRows<'a> {
             .collect()
     }
 
+    /// The MAC and the timestamp (ms since the epoch) of each router's row for an address.
+    pub(crate) fn macs_and_timestamps(&self, ip: IpAddr) -> impl Iterator<Item = (Mac, i64)> {
+        self.bindings(ip)
+            .map(|(_, mac, timestamp)| (mac, timestamp))
+    }
+
     /// The MAC and the timestamp (ms since the epoch) of the source's row for an address.
     pub(crate) fn source_mac_and_timestamp(&self, ip: IpAddr) -> Option<(Mac, i64)> {
         let (_, mac, timestamp) = self

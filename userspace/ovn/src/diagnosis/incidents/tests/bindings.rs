@@ -107,6 +107,47 @@ fn fully_redirected_stale_rows_are_not_reported() {
 }
 
 #[test]
+fn redirect_started_after_counter_reading_is_not_reported() {
+    let mut segment = Segment::new();
+    segment.learn("172.18.0.9", A, ALL_ROUTERS);
+    segment.answer("172.18.0.9", A, 1);
+    segment.advance(5);
+
+    // B's announcement has started a redirect, but only the next reading will count the frame.
+    segment.redirects.push(Redirect {
+        ip: ip("172.18.0.9"),
+        from: [A].into(),
+        to: B,
+        routed: [].into(),
+    });
+    assert_eq!(segment.advance(1), []);
+}
+
+#[test]
+fn row_written_after_counter_reading_is_judged_at_next_reading() {
+    // The address has failed over from A to B, and no router has a row yet.
+    let mut segment = Segment::new();
+    for mac in [A, B] {
+        segment.answer("172.18.0.9", mac, 1);
+        segment.advance(5);
+    }
+
+    // The source learns A between the next reading and its diagnosis, as in a failback.
+    segment.diagnosis_delay_ms = 100;
+    let next_reading_ms = segment.now.wall_ms + i64::try_from(PERIOD).unwrap();
+    let late_row = BindingRow {
+        timestamp: next_reading_ms + 50,
+        ..row(1, &segment.group.source, "172.18.0.9", A)
+    };
+    segment.mirror.upsert(&late_row, segment.now);
+    assert_eq!(segment.advance(1), []);
+
+    // The following reading still has no frame from A, so the row is wrong.
+    segment.advance(1);
+    assert_eq!(segment.first_open().cause, Cause::OldMac);
+}
+
+#[test]
 fn steering_is_advised_only_when_routers_exceed_meter_rate() {
     // OVN's meter allows 25 packets a second, and each router's copy counts as one.
     for (routers, is_advised) in [(25, false), (26, true)] {

@@ -71,6 +71,8 @@ struct Segment {
     redirects: Vec<crate::steering::redirect::Redirect>,
     stalled: Millis,
     frames_read: u64,
+    /// The time between reading the counters and diagnosing them.
+    diagnosis_delay_ms: u64,
     now: Now,
 }
 
@@ -127,6 +129,7 @@ impl Segment {
             redirects: Vec::new(),
             stalled: Millis(0),
             frames_read: 0,
+            diagnosis_delay_ms: 0,
             now,
         };
         // Take the initial reading, which the agent treats as containing counts of unknown age.
@@ -242,6 +245,9 @@ impl Segment {
                 &self.host,
                 self.now.at,
             );
+
+            self.now.at = self.now.at.after(self.diagnosis_delay_ms);
+            self.now.wall_ms += i64::try_from(self.diagnosis_delay_ms).unwrap();
 
             let evidence = Evidence {
                 group: &self.group,
