@@ -34,7 +34,7 @@ const PARTIAL: &str = "partial.json";
 #[command(name = "neighsteer-bench", bin_name = "cargo xtask bench")]
 struct Args {
     /// Run only the scenarios whose name contains this text: frames, pings, rows, hosts, rest,
-    /// programs, gateway, start, nodes, churn, zone, files
+    /// busy, programs, gateway, healing, start, nodes, churn, zone, files
     #[arg(value_name = "SCENARIO", value_delimiter = ',')]
     names: Vec<String>,
     /// The same as SCENARIO
