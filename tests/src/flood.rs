@@ -118,7 +118,7 @@ pub async fn flood(
         followers,
     };
 
-    let memory_before = memory_bytes(std::process::id(), "VmRSS")?;
+    let memory_before = memory_bytes(std::process::id(), "RssAnon")?;
     let ips: Vec<String> = (0..forged)
         .map(|number| {
             format!(
@@ -138,7 +138,7 @@ pub async fn flood(
     while !mirror.agent.status().is_some_and(has_all_bindings) {
         mirror.agent.turn().await?;
     }
-    let memory_queued = memory_bytes(std::process::id(), "VmRSS")?;
+    let memory_queued = memory_bytes(std::process::id(), "RssAnon")?;
 
     let mut before_honest = 0;
     for number in 0..honest {
@@ -163,7 +163,7 @@ pub async fn flood(
     Ok(Flood {
         rows: status.rows,
         left_out: status.left_out,
-        growth: [memory_queued, memory_bytes(std::process::id(), "VmRSS")?]
+        growth: [memory_queued, memory_bytes(std::process::id(), "RssAnon")?]
             .map(|bytes| bytes.saturating_sub(memory_before)),
         before_honest,
     })

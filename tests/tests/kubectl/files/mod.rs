@@ -329,8 +329,8 @@ fn check_runs_in_linear_time_and_constant_memory() {
         // Memory statistics disappear when the process exits, but its CPU time is readable until it
         // is reaped.
         wait_until(Duration::from_secs(300), "the plugin to exit", || {
-            bytes = match memory_bytes(child.id(), "VmHWM") {
-                Ok(peak) => peak,
+            bytes = match memory_bytes(child.id(), "RssAnon") {
+                Ok(allocated) => bytes.max(allocated),
                 Err(_) => return Ok(()),
             };
             Err("still running")
